@@ -83,8 +83,9 @@ async def _print_cause(store: JobStore, job_id: JobId, attempt: int, form: Forma
         found = await find_surely(store.site, job_id)
     except UnknownJob:
         return  # its result was not kept
-    for each in attempts_of(found):
-        if each.number == attempt and each.cause:
+    runs = [each for each in attempts_of(found) if each.number == attempt]
+    for each in runs[-1:]:
+        if each.cause:
             if form is Format.JSON:
                 print_json({"attempt": attempt, "cause": each.cause})
             else:

@@ -55,6 +55,8 @@ def job_lines(found: Found) -> Iterator[str]:
         yield f"worker    {found.worker}"
     if found.cancel_reason is not None:
         yield f"cancel requested: {found.cancel_reason}"
+    if (known := found.job or found.ending) is not None:
+        yield from _call_lines(known)
     if found.job is not None:
         yield from _standing_lines(found.job)
     if found.ending is not None:
@@ -70,7 +72,9 @@ def attempts_of(found: Found) -> tuple[Attempt, ...]:
     ending = found.ending
     if ending is None:
         return found.job.history if found.job else ()
-    if any(each.number == ending.attempt for each in ending.history) or not ending.attempt:
+    # Numbers repeat after a replay or an interruption.
+    is_known = any(each.number == ending.attempt for each in ending.history)
+    if not ending.attempt or (is_known and not ending.started_unix_ms):
         return ending.history
     last = Attempt(
         ending.attempt,
@@ -83,19 +87,27 @@ def attempts_of(found: Found) -> tuple[Attempt, ...]:
     return (*ending.history, last)
 
 
+def _call_lines(known: Job | Ending) -> Iterator[str]:
+    if known.args is not None:
+        yield f"args      {json.dumps(plain_value(known.args), ensure_ascii=False)}"
+    if known.limits:
+        yield f"limits    {' '.join(known.limits)}"
+    if known.group:
+        yield f"group     {known.group}"
+    if known.snoozes:
+        yield f"snoozes   {known.snoozes}"
+
+
 def _standing_lines(job: Job) -> Iterator[str]:
-    yield f"args      {json.dumps(plain_value(job.args), ensure_ascii=False)}"
     if job.due_unix_ms:
         yield f"due       {when(job.due_unix_ms)}"
     if job.expires_unix_ms:
         yield f"expires   {when(job.expires_unix_ms)}"
-    if job.limits:
-        yield f"limits    {' '.join(job.limits)}"
-    if job.group:
-        yield f"group     {job.group}"
 
 
 def _ending_lines(ending: Ending) -> Iterator[str]:
+    if ending.started_unix_ms:
+        yield f"started   {when(ending.started_unix_ms)}"
     yield f"ended     {when(ending.ended_unix_ms)}"
     if ending.worker:
         yield f"worker    {ending.worker}"

@@ -139,7 +139,7 @@ async def show_job(request: Request) -> dict[str, Any]:
     found = await find_surely(console.jobs.site, job_id)
     details = job_json(found)
     is_cut = False
-    for part, value in (("job", "args"), ("ending", "result")):
+    for part, value in (("job", "args"), ("ending", "args"), ("ending", "result")):
         if details[part] is not None:
             complete = redacted(details[part][value], full=True)
             details[part][value] = complete if full else redacted(details[part][value])
@@ -260,7 +260,7 @@ def _row(found: Found) -> dict[str, Any]:
         "attempts_max": job.attempts_max if job else None,
         "worker": found.worker or (ending.worker if ending else ""),
         "tags": list(found.tags),
-        "args": _line(job.args) if job else "",
+        "args": _line(found.args or {}),
         "created_unix_ms": found.created_unix_ms,
         "due_unix_ms": job.due_unix_ms if job and found.state is State.LATER else 0,
         "ended_unix_ms": ending.ended_unix_ms if ending else 0,
@@ -294,7 +294,7 @@ def _contains(found: Found, text: str) -> bool:
 def _searched_text(found: Found) -> str:
     known = found.job or found.ending
     causes = [attempt.cause for attempt in known.history] if known else []
-    args = msgspec.json.encode(plain(found.job.args)).decode() if found.job else ""
+    args = msgspec.json.encode(plain(found.args)).decode() if found.args else ""
     ended = found.ending.cause if found.ending else ""
     return "\n".join((str(found.id), found.name, *found.tags, args, *causes, ended)).casefold()
 

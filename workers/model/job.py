@@ -27,6 +27,7 @@ PRIORITY_MAX = 9
 PRIORITY_DEFAULT = 4
 _ITEM = re.compile(r"[0-9][0-7][0-9a-f]{19}")  # revisions have 63 bits
 HISTORY_MAX = 10  # attempts stored in full; older ones are only counted
+ARGS_KEPT_BYTES_MAX = 16 * 1024  # in an ending, which stays in the memory of every member
 DAY_MS = 86_400_000
 GROUP_TTL_MS = DAY_MS  # how long a job without a stored ending remains counted in its group
 
@@ -39,6 +40,8 @@ class JobId(str):
         item: the last part of the job's key.
     """
 
+    __slots__ = ("item", "queue")
+    __match_args__ = ("queue", "item")
     queue: str
     item: str
 
@@ -199,6 +202,9 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
         tags: the tags of the job.
         log: the end of the last attempt's output.
         history: the earlier attempts; see Job.
+        args: the arguments as JSON shows them, shortened beyond ARGS_KEPT_BYTES_MAX. None if the
+            job itself is kept, as a dead one is, or if the result leaves no room.
+        limits, group, snoozes: see Job; stored with the arguments.
     """
 
     state: State
@@ -215,6 +221,10 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
     tags: tuple[str, ...] = ()
     log: str = ""
     history: tuple[Attempt, ...] = ()
+    args: dict[str, object] | None = None
+    limits: tuple[str, ...] = ()
+    group: str = ""
+    snoozes: int = 0
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield all details by name in plain form, so that `dict(ending)` is ready for JSON."""
@@ -224,6 +234,7 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
             state=self.state.value,
             result=plain_result(self),
             tags=list(self.tags),
+            limits=list(self.limits),
             history=_details(self.history),
         )
         yield from shown.items()
@@ -296,6 +307,37 @@ def plain_result(ending: Ending) -> Any:
 def encode_ending(ending: Ending) -> bytes:
     """Return an ending as stored."""
     return _json.encode(ending)
+
+
+def encode_record(ending: Ending, job: Job) -> bytes:
+    """Return an ending as stored in place of its job, with what people look for in the job."""
+    record = msgspec.structs.replace(
+        ending, args=job.args, limits=job.limits, group=job.group, snoozes=job.snoozes
+    )
+    value = _json_or_nothing(record)
+    if not 0 < len(value) <= ARGS_KEPT_BYTES_MAX:
+        value = _json.encode(msgspec.structs.replace(record, args=_shortened(job.args)))
+    return value if len(value) <= VALUE_BYTES_MAX else encode_ending(ending)
+
+
+def _shortened(args: dict[str, object]) -> dict[str, object]:
+    """Return arguments of a limited size: the largest ones are replaced by a note."""
+    sizes = {name: len(_json_or_nothing(value)) for name, value in args.items()}
+    kept, left_bytes = dict(args), ARGS_KEPT_BYTES_MAX
+    for name in sorted(sizes, key=sizes.__getitem__):
+        left_bytes -= sizes[name]
+        if not sizes[name]:
+            kept[name] = "(not kept: JSON cannot show it)"
+        elif left_bytes < 0:
+            kept[name] = f"(not kept: {sizes[name]} bytes)"
+    return kept
+
+
+def _json_or_nothing(value: object) -> bytes:
+    try:
+        return _json.encode(value)
+    except TypeError:  # keys that only msgpack has, such as tuples
+        return b""
 
 
 def is_done(value: bytes) -> bool:

@@ -11,7 +11,15 @@ from coord.client import ops
 from coord.model import KeyValue
 from coord.requests import Compare, TxnOp
 from coord.workers.model.functions import Wanted, wanted_by
-from coord.workers.model.job import Attempt, Ending, Job, JobId, encode_ending, encode_job
+from coord.workers.model.job import (
+    Attempt,
+    Ending,
+    Job,
+    JobId,
+    encode_ending,
+    encode_job,
+    encode_record,
+)
 from coord.workers.model.places import Places, QueuePlaces
 from coord.workers.model.states import Move, State
 from coord.workers.steps.due import DueKind, due_delete, due_put
@@ -55,12 +63,12 @@ def end_steps(
 ) -> list[TxnOp]:
     """Return the operations that end a job; the caller must delete it from its current place."""
     at, item, name = places.queue(job_id.queue), job_id.item.encode(), str(job_id).encode()
-    value = encode_ending(ending)
     steps: list[TxnOp] = []
     if ending.state is State.DEAD:
-        steps += [ops.put(at.done + item, value), ops.put(at.dead + item, encode_job(job))]
+        steps.append(ops.put(at.done + item, encode_ending(ending)))
+        steps.append(ops.put(at.dead + item, encode_job(job)))
     elif job.result_ttl_ms:
-        steps.append(ops.put(at.done + item, value, lease=lease))
+        steps.append(ops.put(at.done + item, encode_record(ending, job), lease=lease))
     for limit in job.limits:
         steps += [ops.delete(places.admitted(limit) + name)]
     if job.unique and not job.unique_until_unix_ms:
@@ -72,7 +80,9 @@ def end_steps(
         # replayed or purged.
         own = 0 if job.is_staged or ending.state is State.DEAD else lease
         steps.append(ops.delete(places.group_open(job.group) + name))
-        steps.append(ops.put(places.group_ended(job.group) + name, value, lease=own))
+        steps.append(
+            ops.put(places.group_ended(job.group) + name, encode_ending(ending), lease=own)
+        )
         if ending.state in (State.CANCELLED, State.EXPIRED):
             steps.append(ops.put(places.group_kept(job.group) + name, encode_job(job), lease=own))
     return steps

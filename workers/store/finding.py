@@ -57,6 +57,12 @@ class Found:
         return self.kv.claims + (self.job.tries if self.job else 0)
 
     @property
+    def args(self) -> dict[str, object] | None:
+        """The arguments by name, in plain form; None if they are not kept. See `Ending.args`."""
+        known = self.job or self.ending
+        return known.args if known else None
+
+    @property
     def tags(self) -> tuple[str, ...]:
         """The tags of the job."""
         known = self.job or self.ending

@@ -28,7 +28,7 @@ from coord.workers.interfaces import JobClient
 from coord.workers.model.functions import Wanted
 from coord.workers.model.job import Job, decode_ending, decode_job
 from coord.workers.model.places import Places
-from coord.workers.model.states import Move
+from coord.workers.model.states import Move, State
 from coord.workers.pipelines.spawning import adding
 from coord.workers.steps.enqueue import enqueue, queue_limit
 from coord.workers.steps.held import end_held, leave, put_back, retry, snooze, tell
@@ -251,7 +251,10 @@ class Committer:
         held, lease = entry.held, 0
         if (kept_ms := held.job.kept_ms) and not isinstance(entry.verdict, PutBack):
             lease = await self._leases.lease_for(kept_ms)
-        return settling(self._places, self._worker, held, entry.verdict, lease, now_unix_ms)
+        entry.verdict, step = _storable(
+            self._places, self._worker, held, entry.verdict, lease, now_unix_ms
+        )
+        return step
 
     def _refused(self, batch: _Batch, error: CoordError) -> None:
         """Handle a transaction that the store refuses as it is."""
@@ -345,6 +348,13 @@ def settling(
         lease: the lease for its ending; 0 for none.
         now_unix_ms: the current time.
     """
+    return _storable(places, worker, held, verdict, lease, now_unix_ms)[1]
+
+
+def _storable(
+    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
+) -> tuple[Verdict, Txn]:
+    """Return the verdict that is stored, which logs and counters tell, and its transaction."""
     try:
         return _fitting(places, worker, held, verdict, lease, now_unix_ms)
     except Misuse as error:
@@ -372,8 +382,11 @@ def settled(reply: Reply, held: HeldJob) -> Settled:
     for answer in reply.replies:
         if isinstance(answer, TxnReply) and answer.succeeded:
             return Settled.CANCELLED
-        if isinstance(answer, RangeReply) and any(_is_ours(kv.value, held) for kv in answer.kvs):
-            return Settled.DONE
+        for kv in answer.kvs if isinstance(answer, RangeReply) else ():
+            if _is_ours(kv.value, held):
+                ending = decode_ending(kv.value)
+                is_cancelled = ending is not None and ending.state is State.CANCELLED
+                return Settled.CANCELLED if is_cancelled else Settled.DONE
     return Settled.STALE
 
 
@@ -385,12 +398,12 @@ def size_bytes(settlement: Txn) -> int:
 
 def _fitting(
     places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
-) -> Txn:
+) -> tuple[Verdict, Txn]:
     found = _transaction(places, worker, held, verdict, lease, now_unix_ms)
     if size_bytes(found) > SETTLEMENT_BYTES_MAX:
         detail = f"{size_bytes(found)} bytes; {SETTLEMENT_BYTES_MAX} are allowed"
         raise Misuse(detail, ErrorCode.REQUEST_TOO_LARGE)
-    return found
+    return verdict, found
 
 
 def _transaction(
@@ -408,7 +421,7 @@ def _transaction(
         # If the cancellation of the job was requested, it ends instead.
         end = cancelled(held, worker, now_unix_ms)
         ended = end_held(places, held.id, held.job, worker, end.ending, lease).nested()
-        otherwise = (ops.get(at.later + item), ended)
+        otherwise = (ops.get(at.later + item), ops.get(at.done + item), ended)
     return Txn(move.compare, move.ops, otherwise)
 
 

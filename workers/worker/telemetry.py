@@ -9,9 +9,10 @@ Jobs can cause thousands of lines per second, so they are formatted by hand, as 
 import asyncio
 import functools
 import logging
+import math
 import re
 import time
-from collections.abc import MutableMapping
+from collections.abc import Callable, MutableMapping
 from datetime import UTC, datetime
 from typing import Any
 
@@ -30,6 +31,9 @@ _json = msgspec.json.Encoder(enc_hook=str)
 _METHODS = {"exception": "error", "warn": "warning"}  # levels named differently from their methods
 _WAITS_S = doubling(0.001, 23)  # to over an hour
 _RUNS_S = doubling(0.001, 23)
+REPEAT_S = 30.0
+_TROUBLES_MAX = 256
+_NUMBERS = re.compile(r"\d+")
 _LEVELS = {State.DEAD: "error"}
 
 
@@ -129,7 +133,8 @@ def log_verdict(
         cause, again = headline(verdict.attempt.cause), _at(verdict.due_unix_ms)
         log.warning("attempt failed", state=State.LATER.value, **about, again_at=again, cause=cause)
     elif isinstance(verdict, Leave):
-        log.warning("left to other workers", **about, cause=verdict.wanted.why)
+        state = State.LATER if verdict.is_for_all else State.PARKED
+        log.warning("left to other workers", state=state.value, **about, cause=verdict.wanted.why)
     elif not isinstance(verdict, PutBack):
         again = _at(verdict.due_unix_ms)
         log.info("job put off", state=State.LATER.value, **about, again_at=again)
@@ -168,6 +173,32 @@ class WorkerLog:
             self._echo.say(b"".join(lines))
 
 
+class RareRepeats:
+    """A processor for structlog: logs an error that lasts every REPEAT_S, not at each retry."""
+
+    def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
+        self._now_s = now_s
+        self._troubles: dict[str, tuple[float, int]] = {}
+        """When each was last logged, and how often it was left out since."""
+
+    def __call__(
+        self, logger: object, method: str, event: MutableMapping[str, Any]
+    ) -> MutableMapping[str, Any]:
+        """Return a line, with the number of like ones left out before it, or drop it."""
+        if method != "warning" or "error" not in event:
+            return event
+        trouble = _NUMBERS.sub("", repr(event))  # sizes and pauses differ each time
+        now_s = self._now_s()
+        logged_s, repeats = self._troubles.pop(trouble, (-math.inf, 0))
+        if now_s - logged_s < REPEAT_S:
+            self._troubles[trouble] = (logged_s, repeats + 1)
+            raise structlog.DropEvent
+        self._troubles[trouble] = (now_s, 0)
+        if len(self._troubles) > _TROUBLES_MAX:
+            del self._troubles[next(iter(self._troubles))]
+        return {**event, "repeats": repeats} if repeats else event
+
+
 def configure_log(level: str, log_format: str) -> WorkerLog:
     """Send all logs of this process to standard error, and return the writer.
 
@@ -177,7 +208,7 @@ def configure_log(level: str, log_format: str) -> WorkerLog:
     """
     log = WorkerLog(Echo())
     structlog.configure(
-        processors=[_as_json if log_format == "json" else _as_text],
+        processors=[RareRepeats(), _as_json if log_format == "json" else _as_text],
         wrapper_class=structlog.make_filtering_bound_logger(getattr(logging, level.upper())),
         logger_factory=lambda *_: log,
         cache_logger_on_first_use=True,

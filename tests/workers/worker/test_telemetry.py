@@ -10,7 +10,7 @@ import pytest
 import structlog
 
 from coord.monitoring.echo import PIECES_MAX, Echo
-from coord.workers.worker.telemetry import configure_log
+from coord.workers.worker.telemetry import RareRepeats, configure_log
 
 
 @pytest.fixture(autouse=True)
@@ -87,3 +87,16 @@ def test_nobody_waits_for_a_reader_that_stands_still(monkeypatch: pytest.MonkeyP
     dropped = [data for data in slow.taken if b"dropped" in data]
     assert dropped
     assert PIECES_MAX <= slow.taken.count(b"piece") <= PIECES_MAX + 2
+
+
+def test_an_error_that_lasts_is_logged_rarely_and_others_at_once() -> None:
+    now_s = 0.0
+    written = structlog.testing.LogCapture()
+    log = structlog.wrap_logger(None, [RareRepeats(lambda: now_s), written])
+    for retry in range(200):
+        now_s = retry / 5
+        log.warning("cluster unavailable", error=f"no space: {retry} bytes are free")
+    log.warning("cluster unavailable", error="no leader")
+    for job in ("a:1", "a:2"):
+        log.warning("attempt failed", job=job)
+    assert [each.get("repeats") for each in written.entries] == [None, 149, None, None, None]

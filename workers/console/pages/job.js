@@ -21,6 +21,7 @@ export function view(job, route, { refresh, go, draw }) {
     question: action === "retry" ? null : `${LABELS[action]} this job?`,
     then: (response) => (action === "delete" && !response.refused.length ? go("/jobs") : refresh()),
   });
+  const args = (job.job ?? ending)?.args;
   const cause = job.state === "done" ? "" : ending?.cause || job.job?.history?.at(-1)?.cause || "";
   return [
     pageHeader([job.name || "(unknown function)", " ", badge(job.state)], job.can.map(actionFor)),
@@ -30,7 +31,7 @@ export function view(job, route, { refresh, go, draw }) {
     section("Timeline", timeline(job)),
     job.state === "held" ? section("Live log", liveLog(job, draw)) : null,
     job.attempts.length ? section("Attempts", h("ol", { class: "attempts" }, job.attempts.map((each) => attempt(each, cause)))) : null,
-    job.job ? section("Arguments", jsonText(job.job.args)) : null,
+    args ? section("Arguments", jsonText(args)) : null,
     ending && job.state === "done" ? section("Result", jsonText(ending.result)) : null,
     job.is_cut ? h("p", null, link(`/jobs/${encodeURIComponent(job.id)}?full`, "Show long values in full")) : null,
   ];

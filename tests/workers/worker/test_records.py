@@ -1,0 +1,69 @@
+"""What the log and the record of an ended job say."""
+
+from typing import Any
+
+import pytest
+from structlog.testing import capture_logs
+
+from coord.limits import VALUE_BYTES_MAX
+from coord.workers import App, Kit, Snooze, State
+from coord.workers.commands.job_text import attempts_of, job_lines
+
+app = App()
+
+
+@app.job(attempts_max=1)
+def export(customer: str, data: Any = None, size: int = 0) -> str:
+    return "x" * size
+
+
+@pytest.mark.parametrize("group", ["", "export"])
+@pytest.mark.parametrize("size", [900_000, VALUE_BYTES_MAX - 10])
+def test_the_log_tells_the_stored_state(group: str, size: int) -> None:
+    with Kit(app), capture_logs() as logs:
+        ending = export.options(group=group).enqueue("ann", size=size).wait()
+    assert [each["state"] for each in logs if "state" in each] == [ending.state.value]
+
+
+def test_the_arguments_stay_however_a_job_ends() -> None:
+    with Kit(app) as kit:
+        kit.fail_next("export", ValueError())
+        export.enqueue("ann")
+        export.enqueue("ann")
+        export.enqueue("ann").cancel()
+        app.jobs.pause("shut")
+        export.options(queue="shut", expires_after_ms=5).enqueue("ann")
+        kit.advance(seconds=1)
+        found = kit.jobs()
+    assert {each.state.value for each in found} == {"done", "dead", "cancelled", "expired"}
+    assert all('args      {"customer": "ann"}' in job_lines(each) for each in found)
+
+
+@pytest.mark.parametrize(
+    ("data", "kept"),
+    [
+        (b"\xff", "/w=="),
+        ("x" * 16_000, "x" * 16_000),
+        ("x" * 700_000, "(not kept: 700002 bytes)"),
+        ({(1, 2): 3}, "(not kept: JSON cannot show it)"),
+    ],
+    ids=["bytes", "long", "huge", "odd keys"],
+)
+def test_no_argument_costs_a_job_its_result_or_the_other_arguments(data: Any, kept: str) -> None:
+    with Kit(app):
+        ending = export.enqueue("ann", data, 700_000).wait()
+    assert ending.state is State.DONE
+    assert ending.args == {"customer": "ann", "data": kept, "size": 700_000}
+
+
+def test_the_runs_before_and_after_a_replay_stay() -> None:
+    with Kit(app) as kit:
+        kit.fail_next("export", ValueError("down"))
+        handle = export.options(limits=("disk",), group="night").enqueue("ann")
+        kit.run()
+        app.jobs.replay(handle.id)
+        kit.fail_next("export", Snooze(10))
+        kit.advance(seconds=1)
+        found = handle.status()
+    assert ["down" in each.cause for each in attempts_of(found)] == [True, False]
+    assert {"limits    disk", "group     night", "snoozes   1"} <= set(job_lines(found))
