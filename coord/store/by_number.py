@@ -47,6 +47,7 @@ class Present(Protocol):
     latest: dict[bytes, KeyValue]
     live: OrderedKeys[bytes]
     pending: list[Changed]
+    current: Callable[[bytes], KeyValue | None]
 
 
 def wants_an_end(op: Range) -> bool:
@@ -133,8 +134,8 @@ class KeyOrder:
     def _can_follow(self, history: History) -> bool:
         if self._seen < history.compact_revision or self.is_idle(history.revision):
             return False
-        revisions = range(self._seen + 1, history.revision + 1)
-        return sum(map(history.change_count, revisions)) <= max(self._size, _IDLE_CHANGES)
+        counts = list(map(history.change_count, range(self._seen + 1, history.revision + 1)))
+        return max(counts) <= _IDLE_CHANGES and sum(counts) <= max(self._size, _IDLE_CHANGES)
 
     def _follow(self, space: Present, first: int) -> None:
         low, high = self._low, self._high if self._next is None else self._next
@@ -226,7 +227,7 @@ class KeyOrders:
         high = high_of(op.range_end)
         changed = [key_of(each) for each in space.pending]
         keys += [key for key in changed if key >= op.key and (high is None or key < high)]
-        found = {key: kv for key in keys if (kv := space.latest.get(key)) is not None}
+        found = {key: kv for key in keys if (kv := space.current(key)) is not None}
         return [found[key] for key in sorted(found)]
 
     def order_for(self, op: Range) -> KeyOrder:
@@ -261,7 +262,7 @@ def _newest(space: Present, op: Range, want: int) -> list[bytes] | None:
     is_newest = op.sort_order is SortOrder.DESCEND and op.sort_target is not SortTarget.VERSION
     if op.value_prefix or not is_newest:
         return None
-    history, latest, number_of = space.history, space.latest, _NUMBER_OF[op.sort_target]
+    history, number_of = space.history, _NUMBER_OF[op.sort_target]
     low, high = op.key, high_of(op.range_end)
     least, greatest = _bounds(op)
     found: list[bytes] = []
@@ -280,7 +281,7 @@ def _newest(space: Present, op: Range, want: int) -> list[bytes] | None:
             keys = [history.key_at(revision, 0)]
         for key in keys:
             if key >= low and (high is None or key < high):
-                kv = latest.get(key)
+                kv = space.current(key)
                 if kv is not None and number_of(kv) == revision:
                     found.append(key)
         if len(found) >= want:

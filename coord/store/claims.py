@@ -10,20 +10,20 @@ name is in use, "~" and its claim's revision in 16 hex digits are appended, whic
 that name.
 """
 
+from bisect import bisect_left
+
 from coord import limits
 from coord.errors import ErrorCode
 from coord.model import Cause, KeyValue
 from coord.requests import Claim, ClaimReply, GiveBack, GiveBackReply
 from coord.store.keyspace import Keyspace
+from coord.store.lease_keys import in_order
 from coord.store.rejection import Rejection
 from coord.store.scan import next_bytes
 from coord.store.spans import high_of, prefix_end
 
 _SAFE_KEYS = 16  # so few claimed keys always fit into one answer
 _PAUSE_KEYS = 4096  # claimed keys of an ending lease returned between two pauses
-_PAUSE_CHUNKS = 64  # chunks of keys looked through between two pauses
-_PICKED_KEYS = 4096  # from this number on, the keys of a lease are picked from all keys,
-_PICKED_SHARE = 16  # if there are at most this many times as many
 _BLOCK_KEYS = 256  # number of keys to check at a time, if the first ones were not all free
 
 
@@ -83,7 +83,7 @@ def _fitting(space: Keyspace, keys: list[bytes]) -> list[bytes]:
 def _is_free(space: Keyspace, op: Claim, key: bytes) -> bool:
     target = op.target + key[len(op.source) :]
     return (
-        target not in space.latest
+        space.current(target) is None
         and key not in space.origins
         and space.latest[key].mod_revision != space.making
         and len(target) <= limits.KEY_BYTES_MAX
@@ -92,7 +92,7 @@ def _is_free(space: Keyspace, op: Claim, key: bytes) -> bool:
 
 def give_back(space: Keyspace, op: GiveBack) -> GiveBackReply:
     """Return a claimed key to its old name, if the claim with this token is still valid."""
-    kv = space.latest.get(op.key)
+    kv = space.current(op.key)
     if kv is None or op.key not in space.origins or kv.create_revision != op.create_revision:
         return GiveBackReply(space.shown_revision, moved=False)
     _return(space, op.key)
@@ -104,37 +104,32 @@ def end_lease(space: Keyspace, lease_id: int, cause: Cause) -> None:
 
     This happens in the pending revision, in key order, and removes the lease.
     """
-    keys = _in_order(space, space.leases.table[lease_id].keys or set())
-    origins = space.origins
-    claimed = [at for at, key in enumerate(keys) if key in origins] if origins else []
+    keys = in_order(space.keys_of(lease_id))
     begin = 0
-    for number, at in enumerate(claimed, 1):
+    for number, at in enumerate(_claimed_among(space, lease_id, keys), 1):
         if number % _PAUSE_KEYS == 0:
             space.pause()
-        space.remove_all(keys[begin:at], cause)
+        if begin < at:
+            space.remove_all(keys[begin:at], cause)
         _return(space, keys[at])
         begin = at + 1
-    space.remove_all(keys[begin:], cause)
+    space.remove_all(keys[begin:] if begin else keys, cause)
     space.leases.drop(lease_id)
 
 
-def _in_order(space: Keyspace, keys: set[bytes]) -> list[bytes]:
-    """Return the keys of a lease in ascending order."""
-    if len(keys) < _PICKED_KEYS or len(keys) * _PICKED_SHARE < len(space.latest):
-        return sorted(keys)
-    # Picking them from all keys, which are in order, takes a fraction of the time of sorting them.
-    found: list[bytes] = []
-    for number, some in enumerate(space.live.common(keys), 1):
-        found += some
-        if number % _PAUSE_CHUNKS == 0:
-            space.pause()
-    return found
+def _claimed_among(space: Keyspace, lease_id: int, keys: list[bytes]) -> list[int]:
+    """Return the positions of the claimed ones among the sorted keys of a lease."""
+    origins = space.origins
+    if len(keys) <= len(origins):
+        return [at for at, key in enumerate(keys) if key in origins]
+    claimed = [key for key in origins if space.latest[key].lease == lease_id]
+    return sorted([bisect_left(keys, key) for key in claimed])
 
 
 def _return(space: Keyspace, key: bytes) -> None:
     origin = space.origins[key]
     before = space.remove(key, Cause.GIVEN_BACK)
-    if origin in space.latest:
+    if space.current(origin) is not None:
         origin = _beside(space, origin, before.create_revision)
     revision = space.making
     back = KeyValue(origin, before.value, revision, revision, 1, 0, before.claims)
@@ -146,6 +141,6 @@ def _beside(space: Keyspace, origin: bytes, token: int) -> bytes:
     while True:
         suffix = b"~%016x" % token
         name = origin[: limits.KEY_BYTES_MAX - len(suffix)] + suffix
-        if name not in space.latest:
+        if space.current(name) is None:
             return name
         token += 1

@@ -29,7 +29,7 @@ def put(space: Keyspace, op: Put) -> PutReply:
         key = _same_sequence(space, key)
     if op.lease and op.lease not in space.leases.table:
         raise Rejection(ErrorCode.LEASE_NOT_FOUND, f"lease {op.lease}")
-    before = space.latest.get(key)
+    before = space.current(key)
     revision = space.making
     if before is None:
         if op.ignore_value or op.ignore_lease:
@@ -67,7 +67,7 @@ def _same_sequence(space: Keyspace, prefix: bytes) -> bytes:
         detail = "same_sequence without a sequenced put before it in the transaction"
         raise Rejection(ErrorCode.INVALID_OPTION, detail)
     key = prefix + space.sequenced
-    before = space.latest.get(key)
+    before = space.current(key)
     if before is not None and before.mod_revision == space.making:
         raise Rejection(ErrorCode.DUPLICATE_KEY, f"{key!r} is put twice")
     return key
@@ -91,12 +91,16 @@ def delete(space: Keyspace, op: DeleteRange) -> DeleteReply:
     Raises:
         Rejection: the deleted keys were requested and do not fit into one answer.
     """
+    gone: list[KeyValue] = []
     if not op.range_end:
-        gone = [space.remove(op.key, Cause.DELETED)] if op.key in space.latest else []
+        if space.current(op.key) is not None:
+            gone = [space.remove(op.key, Cause.DELETED)]
+        count = len(gone)
     else:
         high = high_of(op.range_end)
         if op.prev_kv:
             check_count(space.live.count(op.key, high))
-            check_bytes(kvs_bytes([space.latest[key] for key in space.live.slice(op.key, high)]))
-        gone = space.remove_range(op.key, high)
-    return DeleteReply(space.shown_revision, len(gone), tuple(gone) if op.prev_kv else ())
+            gone = [space.latest[key] for key in space.live.slice(op.key, high)]
+            check_bytes(kvs_bytes(gone))
+        count = space.remove_range(op.key, high)
+    return DeleteReply(space.shown_revision, count, tuple(gone) if op.prev_kv else ())

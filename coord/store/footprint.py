@@ -20,7 +20,7 @@ _PLAIN = {KeyValue}
 _VERSION_BYTES = 200  # overhead of an old version: two objects, its numbers, references
 _ROW_BYTES = 50  # overhead of a key in a snapshot
 _MEMORY_PER_ROW = 4  # ratio of a change's size in memory to that in a snapshot
-_PORTION_CHANGES = 8192  # changes counted by one call of follow(): a millisecond or two
+_PORTION_CHANGES = 2048  # changes counted by one call of follow(): a few milliseconds
 _CHANGE_BYTES = 50  # overhead of a change in a revision with several
 
 
@@ -56,7 +56,7 @@ class Footprint:
     @property
     def snapshot_bytes(self) -> int:
         """Estimated size of a snapshot, rounded up."""
-        live_bytes = self.live_bytes + _ROW_BYTES * len(self._space.latest)
+        live_bytes = self.live_bytes + _ROW_BYTES * self._space.key_count
         return live_bytes + self._replaced_bytes + self._own_bytes // _MEMORY_PER_ROW
 
     @property
@@ -87,6 +87,7 @@ class Footprint:
         """
         history = self._space.history
         if self._live_bytes < 0:
+            self._space.removals.finish()
             self._live_revision = history.revision
             self._live_bytes = sum(map(_live_bytes, self._space.latest.values()))
         while self._next_revision <= history.revision:
@@ -161,7 +162,7 @@ class Footprint:
         revision = self._next_revision
         if type(entry) is Record:
             own_bytes = _own_bytes(entry)
-            replaced_bytes = self._count_all(entry.changes, revision)
+            replaced_bytes = self._count_all(entry.part(0, len(entry.changes)), revision)
         else:
             assert type(entry) is KeyValue, "changes are counted before they are forgotten"
             own_bytes = _VERSION_BYTES
@@ -175,7 +176,7 @@ class Footprint:
         record = self._space.history.entry(revision)
         assert type(record) is Record
         begin, replaced_bytes = self._counted
-        some = record.changes[begin : begin + _PORTION_CHANGES]
+        some = record.part(begin, begin + _PORTION_CHANGES)
         self._counted = (begin + len(some), replaced_bytes + self._count_all(some, revision))
         if self._counted[0] < len(record.changes):
             return False

@@ -16,7 +16,7 @@ the search alternates between going back and looking forwards from the requested
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import msgspec
 
@@ -44,7 +44,8 @@ class Change(msgspec.Struct, frozen=True, gc=False):
 Changed = Change | KeyValue | bytes
 """A change in a record.
 
-A KeyValue was removed by a `Run`. Bytes are only its key, after the rest was compacted.
+A KeyValue was removed by a `Run`. Bytes are only its key: the rest was compacted, or has not
+arrived yet (removals.py).
 """
 
 
@@ -94,11 +95,31 @@ def as_change(changed: Changed, revision: int, removed_by: Cause = Cause.DELETED
 
 
 class Record(msgspec.Struct, gc=False):
-    """All changes of one revision, in order; `first` finds a key's first change."""
+    """All changes of one revision, in order; `first` finds a key's first change.
+
+    `changes` has all keys. Previous versions must be read with `change` or `part`, which first call
+    `fill` for those of runs.
+    """
 
     changes: list[Changed]
     runs: tuple[Run, ...] = ()
+    fill: Callable[[list[Changed], int, int], None] | None = None
     first: dict[bytes, int] | None = None
+
+    def change(self, place: int) -> Changed:
+        """Return the change at a position."""
+        changed = self.changes[place]
+        return self.part(place, place + 1)[0] if type(changed) is bytes else changed
+
+    def part(self, start: int, stop: int) -> list[Changed]:
+        """Return the changes at the positions [start, stop)."""
+        if self.fill is not None:
+            self.fill(self.changes, start, stop)
+        return self.changes[start:stop]
+
+    def each(self) -> Iterator[Changed]:
+        """Return all changes, one by one."""
+        return map(self.change, range(len(self.changes))) if self.runs else iter(self.changes)
 
     @property
     def removed_by(self) -> Cause:
@@ -120,7 +141,7 @@ class Record(msgspec.Struct, gc=False):
         """Return the first change of `key`, None if it was not changed."""
         changes = self.changes
         if len(changes) <= _INDEX_CHANGES:
-            for change in changes:
+            for change in self.each():
                 if key_of(change) == key:
                     return change
             return None
@@ -131,7 +152,7 @@ class Record(msgspec.Struct, gc=False):
                     self.first.setdefault(key_of(changes[place]), place)
         places = [run.place_of(key, changes) for run in self.runs] if self.runs else []
         found = [place for place in (self.first.get(key), *places) if place is not None]
-        return changes[min(found)] if found else None
+        return self.change(min(found)) if found else None
 
     def before(self, key: bytes) -> KeyValue | None:
         """Return the version of `key` before this revision, which changed it."""
@@ -261,7 +282,7 @@ class History:
             if type(entry) is KeyValue:
                 yield entry, self.befores[at >> _SHIFT][at & _MASK]
             elif type(entry) is Record:
-                for changed in entry.changes:
+                for changed in entry.each():
                     change = as_change(changed, revision)
                     yield change.kv, change.before
 
@@ -305,7 +326,7 @@ class History:
         at = revision - self.base
         entry = self.records[at >> _SHIFT][at & _MASK]
         if type(entry) is Record:
-            return [self._event(each, entry, revision) for each in entry.changes]
+            return [self._event(each, entry, revision) for each in entry.each()]
         assert type(entry) is KeyValue, "revision is not kept"
         return [self._lone_event(entry, self.befores[at >> _SHIFT][at & _MASK], revision)]
 
@@ -317,7 +338,7 @@ class History:
         at = revision - self.base
         entry = self.records[at >> _SHIFT][at & _MASK]
         if type(entry) is Record:
-            return self._event(entry.changes[place], entry, revision)
+            return self._event(entry.change(place), entry, revision)
         assert type(entry) is KeyValue, "revision is not kept"
         return self._lone_event(entry, self.befores[at >> _SHIFT][at & _MASK], revision)
 

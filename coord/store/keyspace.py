@@ -9,6 +9,8 @@ items.
 """
 
 from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterator
+from functools import partial
 from itertools import repeat
 from operator import attrgetter
 
@@ -28,6 +30,7 @@ from coord.store.history import (
 )
 from coord.store.leases import Leases
 from coord.store.order import OrderedKeys
+from coord.store.removals import Removals
 from coord.store.scan import FrozenScan, next_bytes
 
 KeyScan = FrozenScan[bytes, KeyValue, KeyValue]
@@ -52,15 +55,21 @@ class Keyspace:
     """The current keys, their indexes, and the history."""
 
     __slots__ = (
-        "claimed", "deleted", "history", "key_scans", "latest", "leases", "live", "orders",
-        "origin_order", "origin_scans", "origins", "pause", "pending", "replaced", "replaced_by",
-        "runs", "sequenced", "tombstones", "undone_origins",
+        "claimed", "current", "deleted", "history", "key_scans", "latest", "leases", "live",
+        "orders", "origin_order", "origin_scans", "origins", "pause", "pending", "removals",
+        "replaced", "replaced_by", "runs", "sequenced", "tombstones", "undone_origins",
     )  # fmt: skip
 
-    def __init__(self, history: History, leases: Leases) -> None:
+    def __init__(
+        self, history: History, leases: Leases, latest: dict[bytes, KeyValue] | None = None
+    ) -> None:
         self.history = history
         self.leases = leases
-        self.latest: dict[bytes, KeyValue] = {}
+        self.latest = {} if latest is None else latest
+        """Only for keys that are known to exist: it also has those of unfinished removals."""
+        self.removals = Removals(self.latest, leases)
+        self.current: Callable[[bytes], KeyValue | None] = self.removals.current
+        """Returns the current version of any key; None if it does not exist."""
         self.live: OrderedKeys[bytes] = OrderedKeys()
         self.tombstones: dict[bytes, KeyValue] = {}
         """Deleted keys that are still in the history, with their newest tombstones."""
@@ -103,6 +112,22 @@ class Keyspace:
         """The revision for answers: the pending one if it has changes."""
         return self.history.revision + 1 if self.pending else self.history.revision
 
+    @property
+    def key_count(self) -> int:
+        """Number of current keys."""
+        return len(self.latest) - self.removals.left
+
+    def keys_of(self, lease_id: int) -> Collection[bytes]:
+        """Return the keys of a lease, for immediate use; none if it does not exist."""
+        if self.removals.left:
+            self._detach_removed(lease_id)
+        lease = self.leases.table.get(lease_id)
+        return () if lease is None or lease.keys is None else lease.keys
+
+    def _detach_removed(self, lease_id: int) -> None:
+        for key in sorted(self.leases.unsorted_keys(lease_id)):
+            self.current(key)
+
     # --- change -----------------------------------------------------------------------------
 
     def write(self, kv: KeyValue, cause: Cause, origin: bytes | None = None) -> None:
@@ -118,7 +143,7 @@ class Keyspace:
             Rejection: the lease has too many keys; `rollback` must follow.
         """
         key = kv.key
-        before = self.latest.get(key)
+        before = self.current(key)
         old_lease = 0
         if before is None:
             before = self.tombstones.pop(key, None)
@@ -139,6 +164,8 @@ class Keyspace:
             if origin is None and old_origin is not None:
                 self._set_origin(key, None)
             if kv.lease:
+                if self.removals.left and self.leases.is_about_to_sort(kv.lease):
+                    self._detach_removed(kv.lease)
                 self.leases.attach(kv.lease, key)
         if origin is not None:
             self._set_origin(key, origin)
@@ -158,19 +185,26 @@ class Keyspace:
                 self._set_origin(key, None)
         return before
 
-    def remove_range(self, low: bytes, high: bytes | None) -> list[KeyValue]:
-        """Delete all keys of [low, high), as with `remove`; return their last versions."""
-        if self._is_run(self.live.count(low, high)):
-            return self._remove_run(self.live.take(low, high), Cause.DELETED)
-        return self._remove_each(self.live.slice(low, high), Cause.DELETED)
+    def remove_range(self, low: bytes, high: bytes | None) -> int:
+        """Delete all keys of [low, high), as with `remove`; return their number."""
+        keys = self.live.slice(low, high)
+        if self._is_run(len(keys)):
+            start = len(self.pending)
+            self._remove_run(keys, Cause.DELETED)
+            self.leases.detach_range(low, high)
+            for key in self.origin_order.slice(low, high):
+                self.undone_origins[start + bisect_left(keys, key)] = self.origins[key]
+                self._set_origin(key, None)
+        else:
+            self._remove_each(keys, Cause.DELETED)
+        return len(keys)
 
     def remove_all(self, keys: list[bytes], cause: Cause) -> None:
-        """Delete existing keys, given in ascending order, as with `remove`.
+        """Delete unclaimed keys of an ending lease, given in ascending order, as with `remove`.
 
         All calls for one revision must have the same cause.
         """
         if self._is_run(len(keys)):
-            self.live.remove_sorted(keys)
             self._remove_run(keys, cause)
         else:
             self._remove_each(keys, cause)
@@ -178,32 +212,32 @@ class Keyspace:
     def _is_run(self, count: int) -> bool:
         return count >= RUN_KEYS + RUN_STEP_KEYS * len(self.runs)
 
-    def _remove_run(self, keys: list[bytes], cause: Cause) -> list[KeyValue]:
-        """Delete keys, given in ascending order, that were removed from `live`."""
+    def _remove_run(self, keys: list[bytes], cause: Cause) -> None:
+        """Delete keys, given in ascending order, without looking at their versions."""
+        for portion in self._portions(keys):
+            self.live.remove_sorted(portion)
         start = len(self.pending)
-        for at in range(0, len(keys), PORTION_KEYS):
-            if at:
-                self.pause()
-            portion = keys[at : at + PORTION_KEYS]
-            gone = list(map(self.latest.pop, portion))
-            self.pending += gone
-            origins = map(self.origins.get, portion) if self.origins else repeat(None, len(portion))
-            self.undone_origins += origins
-            if self.origins:
-                for key in [key for key in portion if key in self.origins]:
-                    self._set_origin(key, None)
-        removed: list[KeyValue] = self.pending[start:]  # type: ignore[assignment]
-        self.leases.detach_all([kv for kv in removed if kv.lease])
+        self.removals.begin(keys, self.pending)
+        self.undone_origins += repeat(None, len(keys))
         self.runs.append(Run(self.making, start, len(self.pending), keys[0], keys[-1], cause))
-        return removed
 
-    def _remove_each(self, keys: list[bytes], cause: Cause) -> list[KeyValue]:
-        gone: list[KeyValue] = []
+    def _remove_each(self, keys: list[bytes], cause: Cause) -> None:
+        for portion in self._portions(keys):
+            for key in portion:
+                self.remove(key, cause)
+
+    def _portions(self, keys: list[bytes]) -> Iterator[list[bytes]]:
         for at in range(0, len(keys), PORTION_KEYS):
             if at:
                 self.pause()
-            gone += [self.remove(key, cause) for key in keys[at : at + PORTION_KEYS]]
-        return gone
+            yield keys[at : at + PORTION_KEYS]
+
+    def _fill_pending(self, start: int) -> None:
+        """Get the versions that the pending changes from `start` on have removed."""
+        for at in range(start, len(self.pending), PORTION_KEYS):
+            if at > start:
+                self.pause()
+            self.removals.fill(self.pending, at, at + PORTION_KEYS)
 
     def tombstone_of(self, key: bytes) -> KeyValue | None:
         """Return the tombstone of a key that does not exist, None if it is not in the history."""
@@ -256,7 +290,8 @@ class Keyspace:
         if isinstance(only, Change) and only.cause is plain_cause(only.kv):
             history.push(only.kv, only.before)
         else:
-            history.push(Record(pending, self._own_runs()), None)
+            runs = self._own_runs()
+            history.push(Record(pending, runs, self.removals.fill if runs else None), None)
         history.revision += 1
         if len(pending) > BULKY_CHANGES:
             history.bulky_revision = history.revision
@@ -288,6 +323,7 @@ class Keyspace:
     def _undo_run(self, run: Run) -> None:
         """Restore the keys of a large delete."""
         del self.runs[-1]
+        self._fill_pending(run.start)
         back: list[KeyValue] = self.pending[run.start :]  # type: ignore[assignment]
         origins = self.undone_origins[run.start :]
         del self.pending[run.start :], self.undone_origins[run.start :]
@@ -310,8 +346,9 @@ class Keyspace:
             self.deleted.remove(key)
             self.live.add(key)
         else:
-            if kv.lease and (kv_lease := self.leases.table[kv.lease]).keys:
-                kv_lease.keys.discard(key)  # missing if attaching it was what failed
+            # The key is missing there if attaching it was what failed.
+            if kv.lease and key in (self.leases.table[kv.lease].keys or ()):
+                self.leases.detach(kv.lease, key)
             if before is None or not before.version:
                 del self.latest[key]
                 self.live.remove(key)
@@ -346,7 +383,7 @@ class Keyspace:
 
     def value_at(self, key: bytes, revision: int) -> KeyValue | None:
         """Return `key` at a kept revision, or the current version; None if it does not exist."""
-        kv = self.latest.get(key) or self.tombstone_of(key)
+        kv = self.current(key) or self.tombstone_of(key)
         if self.pending and kv is not None and kv.mod_revision > self.history.revision:
             kv = self._before_pending(key)
         return self.history.value_at(kv, revision)
@@ -354,6 +391,7 @@ class Keyspace:
     def _before_pending(self, key: bytes) -> KeyValue | None:
         """Return the previous version of a key that was changed in the pending revision."""
         if self.replaced_by < len(self.pending):
+            self._fill_pending(self.replaced_by)
             for change in self.pending[self.replaced_by :]:
                 self.replaced.setdefault(key_of(change), before_of(change))
             self.replaced_by = len(self.pending)
@@ -366,6 +404,7 @@ class Keyspace:
 
     def tidy(self, items_max: int) -> bool:
         """Free about `items_max` compacted changes; return whether there are more."""
+        assert not self.removals.left, "changes are read, to count them, before they are freed"
         items_max = min(items_max, _TIDY_MOST)
         while self.runs and self.runs[0].revision < self.history.kept_from:
             del self.runs[0]
@@ -407,12 +446,12 @@ class Keyspace:
             for at in range(start, stop, PORTION_KEYS):
                 if at:
                     self.pause()
-                changes = record.changes[at : min(at + PORTION_KEYS, stop)]
+                end = min(at + PORTION_KEYS, stop)
+                changes = record.changes[at:end]
                 if is_run:
-                    gone: list[KeyValue] = changes  # type: ignore[assignment]
-                    keys = [kv.key for kv in gone]
+                    keys = [each if type(each) is bytes else key_of(each) for each in changes]
                     for scan in self.key_scans:
-                        scan.before_removal(keys, gone)
+                        scan.before_removal(keys, partial(_removed_versions, record, at, end))
                 else:
                     for change in changes:
                         self._tell_scans_one(key_of(change), before_of(change))
@@ -420,6 +459,11 @@ class Keyspace:
     def _tell_scans_one(self, key: bytes, before: KeyValue | None) -> None:
         for scan in self.key_scans:
             scan.before_change(key, before if before and before.version else None)
+
+
+def _removed_versions(record: Record, start: int, stop: int) -> list[KeyValue]:
+    """Return a part of a run, which the owner of a scan keeps from being freed."""
+    return record.part(start, stop)  # type: ignore[return-value]
 
 
 def _same(_: bytes, kv: KeyValue) -> KeyValue:

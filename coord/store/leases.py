@@ -6,29 +6,29 @@ of a lease that ends.
 """
 
 from heapq import heapify, heappop, heappush, heapreplace
-from itertools import groupby
-from operator import attrgetter
 
 import msgspec
 
 from coord import limits
 from coord.errors import ErrorCode
-from coord.model import KeyValue
+from coord.store.lease_keys import SortedKeys
 from coord.store.order import OrderedKeys
 from coord.store.rejection import Rejection
 from coord.store.scan import FrozenScan, next_int
 
 _HEAP_SLACK = 1024  # heap entries of ended leases that are tolerated
-
-_lease = attrgetter("lease")
+SORTED_KEYS = 16_384  # a lease that has had more keys keeps them in order
 
 
 class Lease(msgspec.Struct, gc=False):
-    """A lease; `keys` is None until the first key is attached."""
+    """A lease; `keys` is None until the first key is attached.
+
+    A set may still have keys of an unfinished removal; see `Keyspace.keys_of`.
+    """
 
     ttl_ms: int
     deadline_ms: int
-    keys: set[bytes] | None = None
+    keys: set[bytes] | SortedKeys | None = None
 
 
 class LeaseState(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -50,12 +50,13 @@ LeaseScan = FrozenScan[int, Lease, LeaseState]
 class Leases:
     """All living leases."""
 
-    __slots__ = ("_heap", "_order", "scans", "table")
+    __slots__ = ("_heap", "_order", "_sorted", "scans", "table")
 
     def __init__(self) -> None:
         self.table: dict[int, Lease] = {}
         self._order: OrderedKeys[int] = OrderedKeys()
         self._heap: list[tuple[int, int]] = []
+        self._sorted: dict[int, SortedKeys] = {}
         self.scans: list[LeaseScan] = []
 
     @classmethod
@@ -112,9 +113,9 @@ class Leases:
         return lease.ttl_ms
 
     def drop(self, lease_id: int) -> None:
-        """Remove a lease without keys."""
+        """Remove a lease whose keys were deleted."""
         lease = self.table[lease_id]
-        assert not lease.keys, "the keys of a lease are deleted before it"
+        self._sorted.pop(lease_id, None)
         for scan in self.scans:
             scan.before_change(lease_id, lease)
         del self.table[lease_id]
@@ -138,6 +139,8 @@ class Leases:
                 ErrorCode.TOO_MANY_LEASES,
                 f"lease {lease_id} already has {limits.LEASE_KEYS_MAX} keys; use another lease",
             )
+        if len(lease.keys) >= SORTED_KEYS and type(lease.keys) is set:
+            lease.keys = self._sorted[lease_id] = SortedKeys(lease.keys)
         lease.keys.add(key)
 
     def detach(self, lease_id: int, key: bytes) -> None:
@@ -146,16 +149,24 @@ class Leases:
         assert keys is not None, "an attached key is known to its lease"
         keys.remove(key)
 
-    def detach_all(self, kvs: list[KeyValue]) -> None:
-        """Detach many keys from their leases."""
-        for lease_id, group in groupby(kvs, key=_lease):
-            keys = self.table[lease_id].keys
-            assert keys is not None, "an attached key is known to its lease"
-            gone = [kv.key for kv in group]
-            if len(gone) == len(keys):
-                keys.clear()
-            else:
-                keys.difference_update(gone)
+    def detach_range(self, low: bytes, high: bytes | None) -> None:
+        """Detach the keys of [low, high) from the leases that keep theirs in order."""
+        for keys in self._sorted.values():
+            keys.remove_range(low, high)
+
+    def detach_removed(self, lease_id: int, key: bytes) -> None:
+        """Detach a key of a large removal, unless `detach_range` or `drop` has done so."""
+        if keys := self.unsorted_keys(lease_id):
+            keys.discard(key)
+
+    def unsorted_keys(self, lease_id: int) -> set[bytes]:
+        """Return the keys of a lease if it has them as a set, else none."""
+        lease = self.table.get(lease_id)
+        return lease.keys if lease is not None and type(lease.keys) is set else set()
+
+    def is_about_to_sort(self, lease_id: int) -> bool:
+        """Whether the next `attach` puts the keys of a lease in order."""
+        return len(self.unsorted_keys(lease_id)) >= SORTED_KEYS
 
     def reattach(self, lease_id: int, key: bytes) -> None:
         """Attach a key to its lease again, to undo `detach`."""

@@ -148,7 +148,7 @@ class Store:
     @property
     def key_count(self) -> int:
         """Live keys."""
-        return len(self._space.latest)
+        return self._space.key_count
 
     @property
     def lease_count(self) -> int:
@@ -163,13 +163,12 @@ class Store:
 
     def mod_revision(self, key: bytes) -> int:
         """Return the revision that last wrote a key; 0 if it does not exist."""
-        kv = self._space.latest.get(key)
+        kv = self._space.current(key)
         return 0 if kv is None else kv.mod_revision
 
     def lease_keys(self, lease: int) -> Collection[bytes]:
         """Return the keys of a lease, for immediate use; none if it does not exist."""
-        living = self._space.leases.table.get(lease)
-        return () if living is None or living.keys is None else living.keys
+        return self._space.keys_of(lease)
 
     def next_deadline_ms(self) -> int | None:
         """Return the cluster time of the next lease expiry, None without leases."""
@@ -390,7 +389,7 @@ class Store:
         """
         space = self._space
         if not range_end:
-            newest = space.latest.get(key) or space.tombstone_of(key)
+            newest = space.current(key) or space.tombstone_of(key)
             found = space.history.changes_to(newest, revision)
             if found is not None:
                 return iter([row for row in found if row >= (revision, place)])

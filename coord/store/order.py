@@ -9,7 +9,7 @@ Ranges are half open, [low, high); `high` None means no upper limit.
 """
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterator, Set
+from itertools import filterfalse
 from typing import Generic, TypeVar
 
 K = TypeVar("K", bytes, int)
@@ -85,18 +85,10 @@ class OrderedKeys(Generic[K]):
         ):
             stop = bisect_right(keys, greatest, at, min(at + len(chunk), len(keys)))
             if stop - at < len(chunk):
-                gone = set(keys[at:stop])
-                left += [key for key in chunk if key not in gone]
+                left += filterfalse(set(keys[at:stop]).__contains__, chunk)
             at = stop
         assert at == len(keys), "removed key is not in the order"
         self._replace(first, last, left)
-
-    def common(self, keys: Set[K]) -> Iterator[list[K]]:
-        """Yield the keys that are also in `keys`, in ascending order, one chunk after the other."""
-        if self.fresh:
-            self.fold()
-        for chunk in self._chunks:
-            yield list(filter(keys.__contains__, chunk))
 
     def add_sorted(self, keys: list[K]) -> None:
         """Add new keys in ascending order; this is faster for many adjacent keys."""
@@ -115,21 +107,10 @@ class OrderedKeys(Generic[K]):
 
     def take(self, low: K, high: K | None) -> list[K]:
         """Remove and return all keys of [low, high), in ascending order."""
-        if self.fresh:
-            self.fold()
-        first = bisect_left(self._greatest, low)
-        if first == len(self._chunks):
-            return []
-        last = len(self._chunks) if high is None else bisect_left(self._greatest, high, first) + 1
-        keys = [key for chunk in self._chunks[first:last] for key in chunk]
-        start = bisect_left(keys, low)
-        stop = len(keys) if high is None else bisect_left(keys, high, start)
-        if start < stop:
-            taken = keys[start:stop]
-            del keys[start:stop]
-            self._replace(first, last, keys)
-            return taken
-        return []
+        taken = self.slice(low, high)
+        if taken:
+            self.remove_sorted(taken)
+        return taken
 
     def _replace(self, first: int, last: int, keys: list[K]) -> None:
         """Replace chunks by new ones with the given sorted keys."""

@@ -100,7 +100,7 @@ def _read_now(space: Keyspace, op: Range) -> tuple[list[KeyValue], int]:
     """Return the keys read, in key order, and the count of the whole range."""
     latest = space.latest
     if not op.range_end:
-        kv = latest.get(op.key)
+        kv = space.current(op.key)
         return ([], 0) if kv is None else ([kv], 1)
     high = high_of(op.range_end)
     if op.count_only:
@@ -165,7 +165,10 @@ def _count_past(space: Keyspace, low: bytes, high: bytes | None, at: int) -> int
     """Return the number of keys of a range at an earlier revision."""
     history = space.history
     now = space.live.count(low, high)
-    if space.pending or now + space.deleted_count(low, high) <= space.revision - at:
+    changes = space.revision - at
+    if at < history.bulky_revision:
+        changes += history.change_count(history.bulky_revision)
+    if space.pending or now + space.deleted_count(low, high) <= changes:
         existing = (space.value_at(key, at) for key in _candidates(space, low, high))
         return sum(kv is not None for kv in existing)
     seen: set[bytes] = set()
@@ -174,7 +177,7 @@ def _count_past(space: Keyspace, low: bytes, high: bytes | None, at: int) -> int
         if key in seen or key < low or (high is not None and key >= high):
             continue
         seen.add(key)
-        now += (before is not None and before.version > 0) - (key in space.latest)
+        now += (before is not None and before.version > 0) - (space.current(key) is not None)
     return now
 
 

@@ -42,7 +42,7 @@ def answer_get(state: State, op: Range) -> RangeReply | None:
     """Answer a simple read of one key; None for any other read."""
     if op.range_end or op != Range(op.key):
         return None
-    kv = state.space.latest.get(op.key)
+    kv = state.space.current(op.key)
     revision = state.space.history.revision
     return RangeReply(revision) if kv is None else RangeReply(revision, (kv,), False, 1)
 
@@ -110,12 +110,10 @@ def _time_to_live(state: State, op: LeaseTimeToLive) -> LeaseTimeToLiveReply:
     lease = state.space.leases.table.get(op.lease)
     if lease is None:
         return LeaseTimeToLiveReply(op.lease, -1, 0)
-    keys: list[bytes] = []
-    if op.keys and lease.keys:
-        check_count(len(lease.keys))
-        keys = sorted(lease.keys)
+    keys = state.space.keys_of(op.lease) if op.keys else ()
+    check_count(len(keys))
     remaining_ms = max(lease.deadline_ms - state.time_ms, 0)
-    return LeaseTimeToLiveReply(op.lease, remaining_ms, lease.ttl_ms, tuple(keys))
+    return LeaseTimeToLiveReply(op.lease, remaining_ms, lease.ttl_ms, tuple(sorted(keys)))
 
 
 def _lease_list(state: State) -> LeaseListReply:

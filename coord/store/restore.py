@@ -63,7 +63,7 @@ class SnapshotLoader:
         """
         self._reader.finish()
         assert self._head is not None
-        space = Keyspace(self._history().history(), _restored_leases(self._leases))
+        space = Keyspace(self._history().history(), _restored_leases(self._leases), self._latest)
         self._fill(space)
         _check_ascending([row.writer for row in self._writers], "writers")
         state = State(space, Writers.restored(self._writers))
@@ -75,7 +75,6 @@ class SnapshotLoader:
     def _fill(self, space: Keyspace) -> None:
         keys = list(self._latest)
         _check_ascending(keys, "keys")
-        space.latest = self._latest
         space.live = OrderedKeys.of_sorted(keys)
         space.tombstones = self._history().tombstones
         space.deleted = OrderedKeys.of_sorted(sorted(space.tombstones))

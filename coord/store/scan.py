@@ -28,7 +28,7 @@ def next_int(key: int) -> int:
     return key + 1
 
 
-def _last_key(removed: tuple[list[K], list[T]]) -> K:
+def _last_key(removed: tuple[list[K], object]) -> K:
     return removed[0][-1]
 
 
@@ -55,7 +55,7 @@ class FrozenScan(Generic[K, T, V]):
         self._following: Callable[[K], K] = following
         self._kept: dict[K, V | None] = {}
         self._changed: list[K] = []  # heap of the keys in _kept that existed at the start
-        self._removed: deque[tuple[list[K], list[T]]] = deque()
+        self._removed: deque[tuple[list[K], Callable[[], list[T]]]] = deque()
         """Keys of large deletes, ascending, that are not in _kept yet."""
         self.done = False
 
@@ -71,10 +71,10 @@ class FrozenScan(Generic[K, T, V]):
             self._kept[key] = self._freeze(key, value)
             heappush(self._changed, key)
 
-    def before_removal(self, keys: list[K], values: list[T]) -> None:
+    def before_removal(self, keys: list[K], values: Callable[[], list[T]]) -> None:
         """Like `before_change`, for many removed keys in ascending order.
 
-        They are processed when the scan reaches them.
+        Their values are requested when the scan reaches them.
         """
         start = len(keys) if self.done else bisect_left(keys, self._low)
         if start == len(keys):
@@ -82,13 +82,13 @@ class FrozenScan(Generic[K, T, V]):
         if self._removed and keys[start] <= self._removed[-1][0][-1]:
             while self._removed:
                 self._note_removed()
-        self._removed.append((keys[start:], values[start:]))
+        self._removed.append((keys[start:] if start else keys, lambda: values()[start:]))
 
     def _note_removed(self) -> None:
         """Keep the values of the next removed keys."""
         keys, values = self._removed.popleft()
         kept = self._kept
-        news = [pair for pair in zip(keys, values, strict=True) if pair[0] not in kept]
+        news = [pair for pair in zip(keys, values(), strict=True) if pair[0] not in kept]
         kept.update([(key, self._freeze(key, value)) for key, value in news])
         self._changed += [key for key, _ in news]
         self._changed.sort()  # a sorted list is a heap

@@ -175,9 +175,9 @@ class _Contents:
         return Undo(lasting or kv.key, what)
 
     def _undo_record(self, record: Record, revision: int) -> Iterator[Undo]:
-        changes, removed_by = record.changes, record.removed_by
-        for left in range(len(changes) - 1, -1, -1):
-            change = as_change(changes[left], revision, removed_by)
+        removed_by = record.removed_by
+        for left in range(len(record.changes) - 1, -1, -1):
+            change = as_change(record.change(left), revision, removed_by)
             before = self._lasting(change.before, revision)
             what = UNDO_DELETE * (not change.kv.version) | UNDO_MORE * (left > 0)
             yield Undo(before or change.kv.key, what | change.cause << UNDO_CAUSE_SHIFT)

@@ -126,7 +126,7 @@ def _holds(space: Keyspace, compare: Compare) -> bool:
     if isinstance(compare.value, bytes) is not wants_bytes:
         raise Rejection(ErrorCode.INVALID_OPTION, wrong_value_type(compare))
     if not compare.range_end:
-        kv = space.latest.get(compare.key)
+        kv = space.current(compare.key)
         return _relates(compare, kv)
     low, high = compare.key, high_of(compare.range_end)
     keys = space.live.slice(low, high, _BLOCK_KEYS)

@@ -7,6 +7,11 @@ import pytest
 from coord.model import KeyValue
 from coord.requests import Compact, DeleteRange, Put, Range, RangeReply, SortOrder, SortTarget, Txn
 from coord.store import by_number
+from coord.store.history import History
+from coord.store.keyspace import Keyspace
+from coord.store.leases import Leases
+from coord.store.machine import Store
+from coord.store.state import State
 from coord.testing.feed import Feed
 
 NEWEST = Range(b"k/", b"k0", limit=10, sort_order=SortOrder.DESCEND, sort_target=SortTarget.CREATE)
@@ -28,10 +33,11 @@ class Counted(dict[bytes, KeyValue]):
 
 
 def filled(count: int) -> tuple[Feed, Counted]:
-    feed = Feed()
+    latest = Counted()
+    feed = Feed(Store(State(Keyspace(History(), Leases(), latest))))
     for first in range(0, count, 500):
         feed.do(Txn((), tuple(Put(b"k/%06d" % at) for at in range(first, first + 500))))
-    latest = feed.store._space.latest = Counted(feed.store._space.latest)
+    latest.looked_up = 0
     return feed, latest
 
 

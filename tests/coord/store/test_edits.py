@@ -205,14 +205,14 @@ def test_a_long_delete_makes_nothing_for_each_key_and_is_undone_with_pauses_too(
     in_vain = Txn((), (everything, Put(b"x", lease=77)))
     failing = WriteFrame(INTERNAL_WRITER, 0, 1, (in_vain,))
     store.apply(2, Batch(0, (failing,)), lambda: pauses.append(store.revision))
-    assert len(pauses) == 2 + 2  # there and back
+    assert len(pauses) == 2 + 4  # there and back
     assert store._space.latest == held
     assert store.read(Range(b"k", b"l", count_only=True)).count == len(ops)  # type: ignore[union-attr]
 
     store.apply(3, Batch(0, (WriteFrame(INTERNAL_WRITER, 0, 1, (everything,)),)))
     record = store._space.history.entry(store.revision)
     assert isinstance(record, Record)
-    assert all(map(is_, record.changes, held.values()))
+    assert all(map(is_, record.each(), held.values()))
     assert not store._space.tombstones
 
 

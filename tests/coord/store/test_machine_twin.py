@@ -19,7 +19,7 @@ from coord.requests import (
     SortTarget,
     TxnReply,
 )
-from coord.store import by_number, claims, footprint, history, keyspace, order, ranges, reads
+from coord.store import by_number, footprint, history, keyspace, leases, order, ranges, reads
 from coord.store.snapshot import Snapshot
 from coord.testing.dumb_store import DumbStore
 from coord.testing.feed import Feed, load
@@ -206,8 +206,7 @@ def test_a_life_of_large_deletes_never_differs_from_the_twin_nor_its_snapshots_f
     monkeypatch.setattr(keyspace, "RUN_STEP_KEYS", 0)
     monkeypatch.setattr(footprint, "_PORTION_CHANGES", 2)
     monkeypatch.setattr(history, "_INDEX_CHANGES", seed % 3)
-    monkeypatch.setattr(claims, "_PICKED_KEYS", 0)
-    monkeypatch.setattr(claims, "_PAUSE_CHUNKS", 1)
+    monkeypatch.setattr(leases, "SORTED_KEYS", 1 + seed)
     random = Random(seed)
     twins = Twins()
     snapshot, wanted = None, b""
@@ -243,7 +242,7 @@ def test_members_agree_on_their_bytes_however_they_hold_what_was_deleted(
     digests = set()
     for run_keys in (1, 1000):
         monkeypatch.setattr(keyspace, "RUN_KEYS", run_keys)
-        monkeypatch.setattr(claims, "_PICKED_KEYS", run_keys)
+        monkeypatch.setattr(leases, "SORTED_KEYS", run_keys)
         random, twins = Random(5), Twins()
         for _ in range(400):
             twins.write(Draws(random, twins.twin).write())

@@ -1,0 +1,43 @@
+"""The keys of a large lease, kept in order: sorting a million at its end would take seconds."""
+
+from collections.abc import Collection, Iterator
+
+from coord.store.order import OrderedKeys
+
+
+class SortedKeys:
+    """Takes the place of a lease's set of keys."""
+
+    __slots__ = ("_count", "order")
+
+    def __init__(self, keys: Collection[bytes]) -> None:
+        self.order = OrderedKeys.of_sorted(sorted(keys))
+        self._count = len(keys)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(in_order(self))
+
+    def __contains__(self, key: object) -> bool:
+        return isinstance(key, bytes) and self.order.slice(key, None, 1) == [key]
+
+    def add(self, key: bytes) -> None:
+        """Add a new key."""
+        self.order.add(key)
+        self._count += 1
+
+    def remove(self, key: bytes) -> None:
+        """Remove an existing key."""
+        self.order.remove(key)
+        self._count -= 1
+
+    def remove_range(self, low: bytes, high: bytes | None) -> None:
+        """Remove all keys of [low, high)."""
+        self._count -= len(self.order.take(low, high))
+
+
+def in_order(keys: Collection[bytes]) -> list[bytes]:
+    """Return the keys of a lease in ascending order."""
+    return keys.order.slice(b"", None) if isinstance(keys, SortedKeys) else sorted(keys)
