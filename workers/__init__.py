@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from coord.workers.errors import UnknownJob as UnknownJob
     from coord.workers.errors import UnknownPipeline as UnknownPipeline
     from coord.workers.errors import UnknownSchedule as UnknownSchedule
+    from coord.workers.errors import WorkerStopping as WorkerStopping
     from coord.workers.gates.conditions import AllOf as AllOf
     from coord.workers.gates.conditions import AnyOf as AnyOf
     from coord.workers.gates.conditions import Ended as Ended
@@ -117,7 +118,7 @@ else:
                 "AppNotFound BadArguments DuplicateJob JobFailed NotEnded NotKept NotReplayable "
                 "NothingToRetry NothingToUndo PipelineEnded PipelineFailed PipelineRuns "
                 "ScheduleChanged SoftLimitExceeded StillFilling UnknownFunction UnknownGate "
-                "UnknownJob UnknownPipeline UnknownSchedule"
+                "UnknownJob UnknownPipeline UnknownSchedule WorkerStopping"
             ),
             "coord.workers.gates.conditions": (
                 "AllOf AnyOf Ended JobThere QueueSize Signal Size Time"

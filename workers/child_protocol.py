@@ -37,12 +37,13 @@ class Begin(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Run(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Run this job; `value` is the job as stored."""
+    """Run this job; `value` is the job as stored, `position` a newer checkpoint than that has."""
 
     run: int
     id: str
     attempt: int
     value: bytes
+    position: str = ""
 
 
 class Cancel(msgspec.Struct, frozen=True, array_like=True, tag=3):
@@ -63,6 +64,21 @@ class TellLog(msgspec.Struct, frozen=True, array_like=True, tag=5):
     beyond: int
 
 
+class Stopping(msgspec.Struct, frozen=True, array_like=True, tag=6):
+    """The worker was told to stop, and the grace time has begun."""
+
+
+class Interrupt(msgspec.Struct, frozen=True, array_like=True, tag=7):
+    """Interrupt a job: at its total limit if `is_overdue`, else because the worker stops."""
+
+    run: int
+    is_overdue: bool = False
+
+
+class Probe(msgspec.Struct, frozen=True, array_like=True, tag=8):
+    """Tell whether the event loop is blocked; the answer is Probed."""
+
+
 # --- from the child -----------------------------------------------------------------------------
 
 
@@ -74,12 +90,16 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         parameters: the parameters of each.
         queues: the default queue of each.
         space: the space of the application; b"" if it names none.
+        endpoints: the addresses that the application names; none if it leaves them open.
+        rss_bytes: memory in use before the first job; 0 if unknown.
     """
 
     functions: dict[str, str]
     parameters: dict[str, Parameters] = {}
     queues: dict[str, str] = {}
     space: bytes = b""
+    endpoints: tuple[str, ...] = ()
+    rss_bytes: int = 0
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
@@ -155,6 +175,29 @@ class PutOff(msgspec.Struct, frozen=True, array_like=True, tag=15):
     rss_bytes: int = 0
 
 
+class Stopped(msgspec.Struct, frozen=True, array_like=True, tag=19):
+    """A job that has ended early because its worker stops; this is not a failure."""
+
+    run: int
+    took_us: int
+    log: str = ""
+    rss_bytes: int = 0
+
+
+class Checkpoint(msgspec.Struct, frozen=True, array_like=True, tag=20):
+    """The position from which the next run of a job continues, as JSON."""
+
+    run: int
+    position: str
+
+
+class Probed(msgspec.Struct, frozen=True, array_like=True, tag=21):
+    """The line of code that blocks the event loop, or ""; and its run, or 0 if that is unknown."""
+
+    line: str = ""
+    run: int = 0
+
+
 class Recalled(msgspec.Struct, frozen=True, array_like=True, tag=16):
     """The jobs that the child returns, and those it still has.
 
@@ -178,9 +221,9 @@ class Said(msgspec.Struct, frozen=True, array_like=True, tag=17):
     is_last: bool = False
 
 
-ToChild = Begin | Run | Cancel | Recall | TellLog
-Outcome = Finished | Failed | PutOff
-FromChild = Loaded | NotLoaded | Report | Finished | Failed | PutOff | Recalled | Said
+ToChild = Begin | Run | Cancel | Recall | TellLog | Stopping | Interrupt | Probe
+Outcome = Finished | Failed | PutOff | Stopped
+FromChild = Loaded | NotLoaded | Report | Checkpoint | Outcome | Recalled | Said | Probed
 
 _encoder = msgspec.msgpack.Encoder()
 to_child: msgspec.msgpack.Decoder[ToChild] = msgspec.msgpack.Decoder(ToChild)

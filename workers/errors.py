@@ -70,6 +70,14 @@ class SoftLimitExceeded(Exception):
     """
 
 
+class WorkerStopping(BaseException):
+    """Raised in a job whose worker stops: clean up and end. It runs again; no attempt is counted.
+
+    Like KeyboardInterrupt, it passes `except Exception`. A job may raise it itself once
+    `ctx.stopping` is true, to end at a point of its choice.
+    """
+
+
 class AppNotLoaded(Exception):
     """A child process could not import the application; the reason is on standard error."""
 

@@ -57,6 +57,7 @@ class WorkerEntry(msgspec.Struct, frozen=True):
         clock_ahead_ms: how far its clock is ahead of the members' clocks, in whole seconds;
             negative if behind.
         functions: hash of the job functions it knows; "" if it does not publish them.
+        warnings: what is wrong with it now, for people.
     """
 
     name: str
@@ -75,6 +76,7 @@ class WorkerEntry(msgspec.Struct, frozen=True):
     failed: int = 0
     clock_ahead_ms: int = 0
     functions: str = ""
+    warnings: tuple[str, ...] = ()
 
 
 class Order(Enum):

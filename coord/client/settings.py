@@ -74,6 +74,11 @@ class Settings:
     clock_s: Callable[[], float] = boot_s
 
 
+def names_cluster(endpoints: str | None) -> bool:
+    """Tell whether the value of an option or of COORD_ENDPOINTS is meant as addresses."""
+    return endpoints is not None and endpoints.strip().lower() != REQUIRED
+
+
 def endpoints_from(
     given: str | Iterable[str] | None, environment: Mapping[str, str]
 ) -> tuple[str, ...]:

@@ -25,7 +25,7 @@ from coord import aio, workers
 from coord.client.credentials import Access
 from coord.client.event_loop import refuse_to_stop_loop
 from coord.client.ops import Text, key_bytes
-from coord.client.settings import ReadFrom
+from coord.client.settings import ReadFrom, endpoints_from
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.face import Face
 from coord.recipes.parts.timer import Timer, WallTimer
@@ -81,7 +81,7 @@ class App:
 
         Args:
             endpoints: as for `coord.connect`. None: COORD_ENDPOINTS, else the embedded store of
-                this machine.
+                this machine. Workers and commands use them unless they are given others.
             space: the prefix of all its keys; applications and workers with the same space share
                 queues.
             hooks: code to run around every job; the first hook is the outermost.
@@ -99,7 +99,7 @@ class App:
         self.timer = timer or WallTimer()
         self.hooks = tuple(hooks)
         self.include = _modules(include)
-        self._endpoints = endpoints
+        self._endpoints = tuple(endpoints) if isinstance(endpoints, Iterator) else endpoints
         self._read_from = read_from
         self._access = access
         self._connections = Connections(connect or self._connect, self.places, self.timer)
@@ -178,6 +178,15 @@ class App:
             return job
 
         return declare if function is None else declare(function)
+
+    @property
+    def endpoints(self) -> tuple[str, ...]:
+        """The addresses it was given; none if it leaves them to the environment.
+
+        Raises:
+            Misuse: an address is invalid.
+        """
+        return endpoints_from(self._endpoints or None, {})
 
     @property
     def names(self) -> tuple[str, ...]:

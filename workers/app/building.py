@@ -51,6 +51,7 @@ def new_job(
         backoff=options.backoff,
         soft_limit_ms=options.soft_limit_ms,
         hard_limit_ms=options.hard_limit_ms,
+        total_limit_ms=options.total_limit_ms,
         result_ttl_ms=options.result_ttl_ms,
         unique=_unique_hash(name, options.queue, unique, args) if unique else "",
         unique_until_unix_ms=_after(now_unix_ms, unique.window_ms) if unique else 0,

@@ -11,7 +11,9 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cached_property
-from typing import Protocol
+from typing import Any, Protocol
+
+import msgspec
 
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
@@ -69,12 +71,26 @@ class Running(Protocol):
 
     @property
     def deadline_unix_ms(self) -> int:
-        """When the job will be killed."""
+        """When its hard or total limit ends."""
         ...
 
     @property
     def cancelled(self) -> CancelSignal:
         """Whether the job was asked to end."""
+        ...
+
+    @property
+    def stopping(self) -> CancelSignal:
+        """Whether the worker was told to stop."""
+        ...
+
+    @property
+    def position(self) -> str:
+        """The last checkpoint as JSON; "" if there is none."""
+        ...
+
+    def checkpoint(self, position: object) -> None:
+        """Keep a position for the next run."""
         ...
 
     def progress(self, done: int, total: int = 0, message: str = "") -> None:
@@ -95,7 +111,7 @@ class Context:
         queue: the queue of the job.
         attempt: the number of this attempt, from 1.
         tags: the tags of the job.
-        deadline_unix_ms: when the job will be killed; 0 for never.
+        deadline_unix_ms: when its hard or total limit ends; 0 for never.
         cancelled: true once the job is asked to end; check it regularly in long loops.
     """
 
@@ -124,6 +140,30 @@ class Context:
         """
         self._told = (done, total, message)
         self._running.progress(done, total, message)
+
+    @property
+    def stopping(self) -> CancelSignal:
+        """True once the worker was told to stop: finish soon, or raise WorkerStopping."""
+        return self._running.stopping
+
+    @property
+    def position(self) -> Any:
+        """The last checkpoint of this run or an earlier one; None if there is none."""
+        return msgspec.json.decode(self._running.position or "null")
+
+    def checkpoint(self, position: object) -> None:
+        """Keep the position from which the job continues if it runs again.
+
+        This is cheap. The position is stored when this run ends, even by the death of its process.
+        If the whole worker is lost, the next run gets the position with which this one began.
+
+        Args:
+            position: numbers, texts, lists and dicts; at most 4,000 bytes as JSON.
+
+        Raises:
+            Misuse: the position is anything else; the previous one remains.
+        """
+        self._running.checkpoint(position)
 
     def say(self, message: str | None) -> None:
         """Replace the message of the last progress report; None restores it."""

@@ -71,6 +71,7 @@ class OptionChanges(TypedDict, total=False):
     backoff: Backoff
     soft_limit_ms: int
     hard_limit_ms: int
+    total_limit_ms: int
     result_ttl_ms: int
     expires_after_ms: int
     unique: Unique | None
@@ -98,6 +99,8 @@ class JobOptions:
         backoff: the waits between attempts.
         soft_limit_ms: after so long, an attempt is asked to end; 0 for never.
         hard_limit_ms: after so long, an attempt is killed; 0 for never.
+        total_limit_ms: so long after its first start, the job is stopped and dead, whatever
+            attempts it has left; 0 for never.
         result_ttl_ms: how long the ending is stored; 0 for not at all.
         expires_after_ms: the job expires if it has not started so long after enqueuing; 0 for
             never.
@@ -115,6 +118,7 @@ class JobOptions:
     backoff: Backoff = attrs.field(factory=Backoff)
     soft_limit_ms: int = 0
     hard_limit_ms: int = 0
+    total_limit_ms: int = 0
     result_ttl_ms: int = DAY_MS
     expires_after_ms: int = 0
     unique: Unique | None = None
@@ -163,4 +167,5 @@ class JobOptions:
 
 _TIMES = (
     "soft_limit_ms", "hard_limit_ms", "result_ttl_ms", "expires_after_ms", "delay_ms",
+    "total_limit_ms",
 )  # fmt: skip

@@ -13,18 +13,29 @@ import os
 import resource
 import signal
 import sys
+from contextlib import ExitStack, closing
 from types import FrameType
 from typing import NoReturn
 
+import msgspec
+
 from coord.cli.parent_death import die_with_parent
+from coord.workers.app.app import App
+from coord.workers.app.hooks import enter_process
 from coord.workers.app.load import load_app
-from coord.workers.child.attempt import Functions, loaded
+from coord.workers.child.attempt import loaded
 from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.channel import Channel
 from coord.workers.child.concurrent import serve_beside_each_other
 from coord.workers.child.exception_text import import_failure
-from coord.workers.child.process import ProcessState, address_space_bytes, mind_signals_in_forks
-from coord.workers.child.sequential import SequentialRunner
+from coord.workers.child.process import (
+    ProcessState,
+    address_space_bytes,
+    mind_signals_in_forks,
+    rss_bytes,
+)
+from coord.workers.child.programs import lead_group
+from coord.workers.child.sequential import KeptLoop, SequentialRunner
 from coord.workers.child_protocol import Begin, NotLoaded, sendable
 
 NOT_LOADED = 3
@@ -35,7 +46,7 @@ def main(arguments: list[str]) -> None:
     """Serve jobs until the worker closes the pipe."""
     parent, app, include, *memory = arguments
     die_with_parent(int(parent), signal.SIGKILL)
-    os.setpgid(0, 0)  # so that the worker can kill it together with the processes its jobs start
+    lead_group()
     # These signals may come from anywhere; only the worker decides what happens to a job. They get
     # a handler that does nothing, because programs started by jobs would inherit an ignored signal.
     # An alarm may be left over from an earlier job.
@@ -46,19 +57,20 @@ def main(arguments: list[str]) -> None:
     logs = JobLogs()
     streams = _part_from_worker(logs)
     functions = _load(app, include, channel)
-    if memory:
-        _limit_memory(int(memory[0]), app, channel)
-    found = loaded(functions)
-    gc.collect()
-    gc.freeze()  # imported modules stay, so the garbage collector need not scan them
-    channel.send(found)
-    wanted = channel.first()
-    if isinstance(wanted, Begin):
-        state = ProcessState(logs, streams)
-        if wanted.concurrent:
-            serve_beside_each_other(functions, channel, wanted, state)
-        else:
-            SequentialRunner(functions, channel, wanted, state).serve()
+    with closing(KeptLoop()) as loop, _started(functions, loop, channel):
+        if memory:
+            _limit_memory(int(memory[0]), app, channel)
+        found = loaded(functions)
+        gc.collect()
+        gc.freeze()  # imported modules stay, so the garbage collector need not scan them
+        channel.send(msgspec.structs.replace(found, rss_bytes=rss_bytes()))
+        wanted = channel.first()
+        if isinstance(wanted, Begin):
+            state = ProcessState(logs, streams)
+            if wanted.concurrent:
+                serve_beside_each_other(functions, channel, wanted, state, loop.get())
+            else:
+                SequentialRunner(functions, channel, wanted, state, loop).serve()
     sys.stdout.flush()
 
 
@@ -84,7 +96,7 @@ def _part_from_worker(logs: JobLogs) -> StandardStreams:
     return StandardStreams(logs)
 
 
-def _load(app: str, include: str, channel: Channel) -> Functions:
+def _load(app: str, include: str, channel: Channel) -> App:
     sys.path.insert(0, "")  # like `python -m`, so that applications in the current folder are found
     try:
         functions = load_app(app, filter(None, include.split(",")))
@@ -93,6 +105,14 @@ def _load(app: str, include: str, channel: Channel) -> Functions:
     if not logging.getLogger().handlers:
         logging.basicConfig(level=logging.INFO, format="%(levelname)s %(name)s: %(message)s")
     return functions
+
+
+def _started(app: App, loop: KeptLoop, channel: Channel) -> ExitStack:
+    try:
+        return enter_process(app.hooks, loop.run)
+    except Exception as error:  # noqa: BLE001 - hooks may raise anything
+        why, trace = import_failure(error)
+        _give_up(channel, f"its hook around_process failed: {why}", trace)
 
 
 def _give_up(channel: Channel, why: str, trace: str = "") -> NoReturn:

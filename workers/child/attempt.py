@@ -30,8 +30,11 @@ from coord.workers.child.exception_text import (
 )
 from coord.workers.child.process import end_copy, rss_bytes
 from coord.workers.child_protocol import (
+    Cancel,
+    Checkpoint,
     Failed,
     Finished,
+    Interrupt,
     Loaded,
     Outcome,
     PutOff,
@@ -39,11 +42,12 @@ from coord.workers.child_protocol import (
     Run,
     Said,
     Spawned,
+    Stopped,
     Tail,
     TellLog,
     sendable,
 )
-from coord.workers.errors import BadArguments, SoftLimitExceeded
+from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
 from coord.workers.model.checks import TIME_MS_MAX
 from coord.workers.model.functions import Parameters
 from coord.workers.model.job import Job, decode_job, encode_job, is_json
@@ -54,19 +58,33 @@ REPORTS_APART_S = 0.02  # minimum interval; of more frequent reports only the la
 MESSAGE_CHARS_MAX = 2_000
 SPAWNED_MAX = 900  # a transaction has at most TXN_OPS_MAX operations, including the end of this job
 SPAWNED_BYTES_MAX = 600 * 1024  # likewise; each is sent twice: with and without a limit
+POSITION_BYTES_MAX = 4_000  # a pipe takes this in one piece, so an interruption cannot cut it
 _LINE_CHARS_MAX = 2000  # an exception message may contain large data
 _PLAIN = (type(None), bool, int, str)
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
 
-Send = Callable[[Report], None]
+Send = Callable[[Report | Checkpoint], None]
 
 
 class CancelFlag(threading.Event):
     """Whether the job was asked to end; true if set, so that `if ctx.cancelled:` works."""
 
+    was_seen = False
+    """Whether the job has found it set."""
+
     def __bool__(self) -> bool:
         return self.is_set()
+
+    def is_set(self) -> bool:
+        """Tell whether it is set."""
+        if super().is_set():
+            self.was_seen = True
+        return self.was_seen
+
+    def wait(self, timeout: float | None = None) -> bool:
+        """Wait up to `timeout` seconds until it is set; return whether it is."""
+        return super().wait(timeout) and self.is_set()
 
 
 class JobContext:
@@ -78,26 +96,50 @@ class JobContext:
         queue: the queue of the job.
         attempt: the number of this attempt, from 1.
         tags: the tags of the job.
-        deadline_unix_ms: when the job will be killed; 0 for never.
+        deadline_unix_ms: when its hard or total limit ends; 0 for never.
         cancelled: true once the job is asked to end; check it regularly in long loops.
         cancel_reason: the reason given for the cancellation.
+        stopping: true once the worker was told to stop.
+        position: the last checkpoint as JSON; "" if there is none.
     """
 
-    def __init__(self, run: Run, job: Job, send: Send) -> None:
+    def __init__(self, run: Run, job: Job, send: Send, stopping: CancelFlag | None = None) -> None:
         self.id = run.id
         self.name = job.name
         self.queue = run.id.partition(":")[0]
         self.attempt = run.attempt
         self.tags = job.tags
         self.deadline_unix_ms = 0
-        if job.hard_limit_ms:
-            self.deadline_unix_ms = time.time_ns() // 1_000_000 + job.hard_limit_ms
+        if job.hard_limit_ms or job.total_limit_ms:
+            self.deadline_unix_ms = _deadline_unix_ms(job, time.time_ns() // 1_000_000)
+        self.position = run.position or job.position
+        self.stopping = CancelFlag() if stopping is None else stopping
+        self._run = run.run
+        self._send = send
         self.cancelled = CancelFlag()
         self.cancel_reason = ""
         self.spawned: list[Spawned] = []
         self._spawned_bytes = 0
         self._job = job
         self._reports = Reports(run.run, send)
+
+    def checkpoint(self, position: object) -> None:
+        """Give the worker the position from which the next run continues.
+
+        Raises:
+            Misuse: it is not JSON of at most POSITION_BYTES_MAX bytes; the last one remains.
+        """
+        try:
+            encoded = _json.encode(position)
+            is_exact = msgspec.json.decode(encoded) == position
+        except (TypeError, ValueError):
+            is_exact = False
+        if not is_exact or len(encoded) > POSITION_BYTES_MAX:
+            detail = f"position {position!r:.100}: numbers, texts, lists and dicts"
+            detail += f" that take at most {POSITION_BYTES_MAX} bytes as JSON"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
+        self.position = encoded.decode()
+        self._send(Checkpoint(self._run, self.position))
 
     def progress(self, done: int, total: int = 0, message: str = "") -> None:
         """Report the progress of the job. This is cheap; the report is lost if the worker is.
@@ -133,6 +175,11 @@ class JobContext:
     def close(self) -> None:
         """Send no more: the attempt has ended."""
         self._reports.close()
+
+
+def _deadline_unix_ms(job: Job, now_unix_ms: int) -> int:
+    hard = now_unix_ms + job.hard_limit_ms if job.hard_limit_ms else 0
+    return min(filter(None, (hard, job.overdue_unix_ms(now_unix_ms))))
 
 
 def _too_much(detail: str, code: ErrorCode) -> Exception:
@@ -232,8 +279,12 @@ def loaded(functions: Functions) -> Loaded:
         {name: function.parameters for name, function in found.items()},
     )
     if isinstance(functions, App):
-        space = functions.places.space
-        return msgspec.structs.replace(said, queues=functions.queues, space=space)
+        return msgspec.structs.replace(
+            said,
+            queues=functions.queues,
+            space=functions.places.space,
+            endpoints=functions.endpoints,
+        )
     return said
 
 
@@ -261,9 +312,26 @@ class Attempt:
     """Whether it runs in the event loop and can therefore be cancelled."""
     exited: BaseException | None = None
     """The exception with which a task of the job ended the event loop, and thus the job."""
+    interruption: type[BaseException] | None = None
+    """The exception with which the worker wants it interrupted."""
+
+    def hear(self, asked: Cancel | Interrupt) -> None:
+        """Tell the job through its context that it has to end."""
+        if isinstance(asked, Cancel):
+            self.context.cancel_reason = asked.reason
+        else:
+            self.interruption = SoftLimitExceeded if asked.is_overdue else WorkerStopping
+        self.context.cancelled.set()
+
+    def raise_interruption(self) -> None:
+        """Raise the exception that interrupts the job, if there is one."""
+        if self.interruption is not None:
+            self.context.cancelled.was_seen = True
+            raise self.interruption
 
     def call(self) -> object:
         """Call the job function; an async function returns a coroutine."""
+        self.raise_interruption()
         pid = os.getpid()
         try:
             return self.function.call(self.context, self.job.args)
@@ -273,6 +341,9 @@ class Attempt:
 
     def finished(self, result: object) -> Outcome:
         """Return the outcome of a function that returned."""
+        if self.interruption is WorkerStopping and self.context.cancelled.was_seen:
+            # It may have returned early, as from a cancellation, but its work is still wanted.
+            return self.raised(WorkerStopping())
         self._close()
         try:
             as_json, as_msgpack = encode_result(result)
@@ -300,6 +371,8 @@ class Attempt:
             return self.failed(f"{kind_of(error)}; describing it raises {kind_of(fault)}")
 
     def _raised(self, error: BaseException) -> Outcome:
+        if isinstance(error, WorkerStopping) and self.context.stopping:
+            return Stopped(self.run.run, self._took_us(), self.tail.text())
         if isinstance(error, Snooze):
             after_ms = _wait_ms(error)
             if after_ms is not None:
@@ -313,7 +386,7 @@ class Attempt:
             cause = f"bad arguments: {message_of(error)}"
             return self.failed(cause, again=False, is_misfit=True)
         cause = traceback_of(error)
-        if isinstance(error, SoftLimitExceeded) or self.soft_limited:
+        if self.soft_limited or (isinstance(error, SoftLimitExceeded) and not self.interruption):
             cause = f"soft limit of {self.job.soft_limit_ms} ms exceeded\n{cause}"
         elif isinstance(error, MemoryError):
             cause = f"out of memory\n{cause}"
@@ -377,7 +450,14 @@ class Attempt:
         return rss_bytes() if self.tell_rss else 0
 
 
-def begin(functions: Functions, run: Run, send: Send, *, tell_rss: bool = False) -> Attempt:
+def begin(
+    functions: Functions,
+    run: Run,
+    send: Send,
+    *,
+    tell_rss: bool = False,
+    stopping: CancelFlag | None = None,
+) -> Attempt:
     """Return the attempt that the worker requested.
 
     Raises:
@@ -392,7 +472,7 @@ def begin(functions: Functions, run: Run, send: Send, *, tell_rss: bool = False)
         known = ", ".join(functions.names) or "none"
         why = f"no job function named {job.name!r}; there are: {known}"
         raise NotRunnable(why, is_misfit=True)
-    return Attempt(run, job, function, JobContext(run, job, send), tell_rss=tell_rss)
+    return Attempt(run, job, function, JobContext(run, job, send, stopping), tell_rss=tell_rss)
 
 
 def not_runnable(run: Run, error: NotRunnable) -> Failed:

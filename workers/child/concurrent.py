@@ -1,8 +1,8 @@
 """A child that runs jobs concurrently: coroutines in its event loop, other functions in threads.
 
 It is a separate process, so that no job can delay the renewal of leases. A coroutine that is
-cancelled or reaches its soft limit gets CancelledError. A thread cannot be interrupted: `cancelled`
-is set in its context, and the hard limit ends the process.
+cancelled, interrupted or at its soft limit gets CancelledError. A thread cannot be interrupted:
+`cancelled` is set in its context, and the hard limit ends the process.
 """
 
 import asyncio
@@ -11,11 +11,11 @@ import os
 import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from operator import attrgetter
 from typing import NoReturn
 
 from coord.workers.child.attempt import (
     Attempt,
+    CancelFlag,
     Functions,
     NotRunnable,
     begin,
@@ -24,17 +24,24 @@ from coord.workers.child.attempt import (
 )
 from coord.workers.child.capture import JobLogs, current
 from coord.workers.child.channel import Channel
+from coord.workers.child.loop_probe import LoopProbe, blocking_line, context_of
 from coord.workers.child.process import ProcessState
+from coord.workers.child.programs import ending_programs
 from coord.workers.child_protocol import (
     Begin,
     Cancel,
+    Interrupt,
     Outcome,
+    Probe,
+    Probed,
     Recall,
     Recalled,
     Run,
+    Stopping,
     Tail,
     TellLog,
     ToChild,
+    sendable,
 )
 
 
@@ -67,12 +74,18 @@ class ConcurrentRunner:
         self._threads = ThreadPoolExecutor(wanted.threads, thread_name_prefix="job")
         self._running: dict[int, tuple[Attempt, asyncio.Task[None]]] = {}
         self._closed = asyncio.Event()
+        self._stopping = CancelFlag()
 
     async def serve(self) -> None:
         """Run jobs until the channel is closed and all jobs have ended."""
-        loop = asyncio.get_running_loop()
+        loop, probe = asyncio.get_running_loop(), LoopProbe()
 
         def take(messages: list[ToChild] | None) -> None:
+            for message in messages or ():  # these must not wait for the loop
+                if isinstance(message, Probe):
+                    self._channel.send(self._probed(probe, loop))
+                elif isinstance(message, Stopping):
+                    self._stopping.set()
             loop.call_soon_threadsafe(self._take, messages)
 
         self._channel.listen(take)
@@ -80,13 +93,23 @@ class ConcurrentRunner:
         await asyncio.gather(*(task for _, task in self._running.values()), return_exceptions=True)
         self._threads.shutdown()
 
+    def _probed(self, probe: LoopProbe, loop: asyncio.AbstractEventLoop) -> Probed:
+        frames = probe.blocking_frames()
+        if not frames:
+            return Probed()
+        # The context also finds tasks that a job has started, but only in the loops of asyncio.
+        log, blocking = context_of(frames).get(current), asyncio.current_task(loop)
+        running = self._running.copy().items()
+        runs = (run for run, (each, task) in running if each.tail is log or task is blocking)
+        return Probed(sendable(blocking_line(frames)), next(runs, 0))
+
     def _take(self, messages: list[ToChild] | None) -> None:
         if messages is None:
             self._closed.set()
         for message in messages or ():
             if isinstance(message, Run):
                 self._start(message)
-            elif isinstance(message, Cancel):
+            elif isinstance(message, Cancel | Interrupt):
                 self._cancel(message)
             elif isinstance(message, TellLog):
                 if message.run in self._running:
@@ -99,7 +122,13 @@ class ConcurrentRunner:
         self._last = run.run
         self._restore()
         try:
-            attempt = begin(self._functions, run, self._channel.send, tell_rss=self._tell_rss)
+            attempt = begin(
+                self._functions,
+                run,
+                self._channel.send,
+                tell_rss=self._tell_rss,
+                stopping=self._stopping,
+            )
         except NotRunnable as error:
             self._channel.send(not_runnable(run, error))
             return
@@ -120,10 +149,10 @@ class ConcurrentRunner:
         self._channel.answer(outcome)
         del self._running[attempt.run.run]
 
-    def _cancel(self, asked: Cancel) -> None:
+    def _cancel(self, asked: Cancel | Interrupt) -> None:
         if asked.run in self._running:
             attempt, _ = self._running[asked.run]
-            attempt.context.cancel_reason = asked.reason
+            attempt.hear(asked)
             self._interrupt(asked.run)
 
     def _reach_soft_limit(self, run: int) -> None:
@@ -136,6 +165,7 @@ class ConcurrentRunner:
         attempt, task = self._running[run]
         attempt.context.cancelled.set()
         if attempt.is_awaited:
+            attempt.context.cancelled.was_seen = True
             task.cancel()
 
     async def _run(self, attempt: Attempt) -> None:
@@ -159,9 +189,15 @@ class ConcurrentRunner:
                 result = await result  # type: ignore[misc]
             return attempt.finished(result)
         except BaseException as error:  # noqa: BLE001 - user code may raise anything
-            return attempt.raised(attempt.exited or error)
+            return self._after_error(attempt, attempt.raised(attempt.exited or error))
         finally:
             self._logs.end(attempt.tail)
+
+    def _after_error(self, attempt: Attempt, outcome: Outcome) -> Outcome:
+        # A young program may also be that of another job, so an ordinary failure beside other jobs
+        # does not cost the process.
+        is_suspect = attempt.context.cancelled or len(self._running) == 1
+        return ending_programs(outcome) if is_suspect else outcome
 
     async def _in_thread(self, attempt: Attempt) -> object:
         context = contextvars.copy_context()
@@ -172,7 +208,8 @@ class ConcurrentRunner:
 
     def exited(self, error: BaseException) -> None:
         """End the job whose task has ended the event loop, as `sys.exit` does."""
-        found = self._of_log(_log_of(error))
+        frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__))
+        found = self._of_log(context_of(frames).get(current))
         if found is not None:
             attempt, task = found
             attempt.exited = error
@@ -195,20 +232,23 @@ class ConcurrentRunner:
 
 
 def serve_beside_each_other(
-    functions: Functions, channel: Channel, wanted: Begin, state: ProcessState
+    functions: Functions,
+    channel: Channel,
+    wanted: Begin,
+    state: ProcessState,
+    loop: asyncio.AbstractEventLoop | None = None,
 ) -> None:
     """Run jobs in an event loop and in threads until the channel is closed."""
-    with asyncio.Runner() as runner:
-        loop = runner.get_loop()
-        host = ConcurrentRunner(functions, channel, wanted, state.logs, state.restore)
-        _announce_exits(host)
-        serving = loop.create_task(host.serve())
-        while not serving.done():
-            try:
-                loop.run_until_complete(serving)
-            except (SystemExit, KeyboardInterrupt) as error:
-                # Such an exception in a task ends the loop; the other jobs continue.
-                host.exited(error)
+    loop = loop or asyncio.new_event_loop()
+    host = ConcurrentRunner(functions, channel, wanted, state.logs, state.restore)
+    _announce_exits(host)
+    serving = loop.create_task(host.serve())
+    while not serving.done():
+        try:
+            loop.run_until_complete(serving)
+        except (SystemExit, KeyboardInterrupt) as error:
+            # Such an exception in a task ends the loop; the other jobs continue.
+            host.exited(error)
 
 
 def _announce_exits(host: ConcurrentRunner) -> None:
@@ -221,13 +261,3 @@ def _announce_exits(host: ConcurrentRunner) -> None:
         end_process(status)
 
     os._exit = leave
-
-
-def _log_of(error: BaseException) -> Tail | None:
-    """Return the log of the job in whose context the event loop ran the code that raised."""
-    for frame, _ in traceback.walk_tb(error.__traceback__):
-        handle = frame.f_locals.get("self")
-        if isinstance(handle, asyncio.Handle):
-            context: contextvars.Context = attrgetter("_context")(handle)  # public since 3.12
-            return context.get(current)
-    return None

@@ -2,7 +2,8 @@
 
 Jobs wait in order of arrival until they are started or taken back. If none is waiting, the main
 thread reads the channel. The soft limit is an alarm signal, which Python turns into an exception
-between two steps of the job's code.
+between two steps of the job's code. Interruptions by the worker use another signal, because jobs
+may handle alarms themselves.
 """
 
 import asyncio
@@ -16,6 +17,7 @@ from typing import Any, TypeVar
 
 from coord.workers.child.attempt import (
     Attempt,
+    CancelFlag,
     Functions,
     NotRunnable,
     begin,
@@ -25,31 +27,40 @@ from coord.workers.child.attempt import (
 from coord.workers.child.capture import current
 from coord.workers.child.channel import Channel, Listener
 from coord.workers.child.process import ProcessState
+from coord.workers.child.programs import ending_programs
 from coord.workers.child_protocol import (
     Begin,
     Cancel,
+    Interrupt,
     Outcome,
     Recall,
     Recalled,
     Run,
+    Stopping,
     TellLog,
     ToChild,
 )
 from coord.workers.errors import SoftLimitExceeded
 
 T = TypeVar("T")
+_INTERRUPT = signal.SIGRTMIN
 
 
 class SequentialRunner:
     """Runs the jobs that arrive through the channel until that is closed."""
 
     def __init__(
-        self, functions: Functions, channel: Channel, wanted: Begin, state: ProcessState
+        self,
+        functions: Functions,
+        channel: Channel,
+        wanted: Begin,
+        state: ProcessState,
+        loop: "KeptLoop | None" = None,
     ) -> None:
         self._functions = functions
         self._channel = channel
         self._state = state
-        self._loop = KeptLoop()
+        self._loop = loop or KeptLoop()
         self._tell_rss = wanted.tell_rss
         self._waiting: deque[Run] = deque()
         self._closed = False
@@ -59,12 +70,16 @@ class SequentialRunner:
         self._in_hand = 0
         """The run that was started and whose outcome has not been sent; 0 if none."""
         self._last = 0
-        self._asked: dict[int, str] = {}
+        self._asked: dict[int, Cancel | Interrupt] = {}
         self._log_asked: dict[int, TellLog] = {}
         self._alarm_armed = False
+        self._stopping = CancelFlag()
+        self._is_in_job = False
+        self._thread = threading.get_ident()
 
     def serve(self) -> None:
         """Run jobs until the channel is closed and all that arrived have been run."""
+        signal.signal(_INTERRUPT, self._on_interrupt)
         while (run := self._next()) is not None:
             outcome = self._run(run)
             self._channel.answer(outcome)
@@ -72,7 +87,6 @@ class SequentialRunner:
             # would take its outcome for lost.
             self._in_hand = 0
             self._state.restore()
-        self._loop.close()
 
     def _take(self, messages: list[ToChild] | None) -> None:
         answers: list[Recalled] = []  # several, if the child could not read for a while
@@ -83,8 +97,10 @@ class SequentialRunner:
                 if isinstance(message, Run):
                     self._waiting.append(message)
                     self._last = message.run
-                elif isinstance(message, Cancel):
+                elif isinstance(message, Cancel | Interrupt):
                     self._cancel(message)
+                elif isinstance(message, Stopping):
+                    self._stopping.set()
                 elif isinstance(message, TellLog):
                     self._tell_log(message)
                 elif isinstance(message, Recall):
@@ -107,13 +123,14 @@ class SequentialRunner:
     def _is_to_come(self, run: int) -> bool:
         return self._in_hand == run or any(waiting.run == run for waiting in self._waiting)
 
-    def _cancel(self, asked: Cancel) -> None:
+    def _cancel(self, asked: Cancel | Interrupt) -> None:
         running = self._running
         if running is not None and running.run.run == asked.run:
-            running.context.cancel_reason = asked.reason
-            running.context.cancelled.set()
+            running.hear(asked)
+            if isinstance(asked, Interrupt):
+                signal.pthread_kill(self._thread, _INTERRUPT)
         elif self._is_to_come(asked.run):
-            self._asked[asked.run] = asked.reason
+            self._asked[asked.run] = asked
 
     def _next(self) -> Run | None:
         self._running = None
@@ -137,16 +154,21 @@ class SequentialRunner:
 
     def _run(self, run: Run) -> Outcome:
         try:
-            attempt = begin(self._functions, run, self._channel.send, tell_rss=self._tell_rss)
+            attempt = begin(
+                self._functions,
+                run,
+                self._channel.send,
+                tell_rss=self._tell_rss,
+                stopping=self._stopping,
+            )
         except NotRunnable as error:
             return not_runnable(run, error)
         with self._guard:
             self._running = attempt
-            reason = self._asked.pop(run.run, None)
+            asked = self._asked.pop(run.run, None)
             log_asked = self._log_asked.pop(run.run, None)
-        if reason is not None:
-            attempt.context.cancel_reason = reason
-            attempt.context.cancelled.set()
+        if asked is not None:
+            attempt.hear(asked)
         if log_asked is not None:
             attempt.tell_log(log_asked, self._channel.send)
         self._state.logs.begin(attempt.tail)
@@ -155,7 +177,7 @@ class SequentialRunner:
         try:
             return attempt.finished(context.run(self._call, attempt))
         except BaseException as error:  # noqa: BLE001 - user code may raise anything
-            return attempt.raised(error)
+            return ending_programs(attempt.raised(error))
         finally:
             self._state.logs.end(attempt.tail)
 
@@ -173,8 +195,16 @@ class SequentialRunner:
             signal.setitimer(signal.ITIMER_REAL, 0)
 
     def _result(self, attempt: Attempt) -> object:
-        found = attempt.call()
-        return self._loop.run(found) if is_coroutine(found) else found  # type: ignore[arg-type]
+        try:
+            self._is_in_job = True
+            found = attempt.call()
+            return self._loop.run(found) if is_coroutine(found) else found  # type: ignore[arg-type]
+        finally:
+            self._is_in_job = False
+
+    def _on_interrupt(self, number: int, frame: FrameType | None) -> None:
+        if self._is_in_job and self._running is not None:
+            self._running.raise_interruption()
 
     def _on_alarm(self, number: int, frame: FrameType | None) -> None:
         if self._alarm_armed:
@@ -192,9 +222,13 @@ class KeptLoop:
     def __init__(self) -> None:
         self._runner = asyncio.Runner()
 
+    def get(self) -> asyncio.AbstractEventLoop:
+        """Return the loop, which is created on first use."""
+        return self._runner.get_loop()
+
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine until it ends, or until the soft limit, which cancels it."""
-        loop = self._runner.get_loop()
+        loop = self.get()
         task = loop.create_task(work)
         try:
             return loop.run_until_complete(task)

@@ -1,5 +1,6 @@
 """`-A package.module:attribute`: the application a command works with."""
 
+import functools
 import sys
 from collections.abc import Callable
 from typing import Any
@@ -7,13 +8,17 @@ from typing import Any
 import click
 
 from coord.client.ops import key_bytes
+from coord.client.settings import names_cluster
 from coord.workers.app.load import load_app
 from coord.workers.model.places import SPACE_DEFAULT, Places
 
 
 def app_option(*, required: bool) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Add `-A/--app`, passed as `app`. Modules in the current folder can be imported."""
-    return click.option(
+    """Add `-A/--app`, passed as `app`. Modules in the current folder can be imported.
+
+    The addresses of the application become the default of the command's `endpoints`.
+    """
+    option = click.option(
         "-A",
         "--app",
         "app",
@@ -24,6 +29,18 @@ def app_option(*, required: bool) -> Callable[[Callable[..., Any]], Callable[...
         help="The application: package.module:attribute, or a module that has one App. "
         "Default: COORD_APP.",
     )
+
+    def add(command: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(command)
+        def run(*args: Any, **given: Any) -> Any:
+            if given["app"] and not names_cluster(given.get("endpoints", "")):
+                own = load_app(given["app"]).endpoints
+                given["endpoints"] = ",".join(own) or given["endpoints"]
+            return command(*args, **given)
+
+        return option(run)
+
+    return add
 
 
 def space_option(command: Callable[..., Any]) -> Callable[..., Any]:

@@ -56,6 +56,12 @@ _OPTIONS = (
         type=SECONDS,
         help="Seconds after which an attempt is killed.",
     ),
+    _option(
+        "--total-limit",
+        "total_limit_ms",
+        type=SECONDS,
+        help="Seconds from the first start after which the job is dead.",
+    ),
     _option("--keep", "result_ttl_ms", type=SECONDS, help="Seconds to keep the result."),
     _option("--limit", "limits", multiple=True, help="Name of a limit. May be repeated."),
     _option("--tag", "tags", multiple=True, help="A label to search for. May be repeated."),

@@ -99,6 +99,10 @@ def _call_lines(known: Job | Ending) -> Iterator[str]:
 
 
 def _standing_lines(job: Job) -> Iterator[str]:
+    if job.position:
+        yield f"position  {job.position}"
+    if job.total_limit_ms and job.started_unix_ms:
+        yield f"overdue   {when(job.overdue_unix_ms(job.started_unix_ms))}"
     if job.due_unix_ms:
         yield f"due       {when(job.due_unix_ms)}"
     if job.expires_unix_ms:

@@ -35,7 +35,15 @@ class SpanType(click.ParamType):  # type: ignore[type-arg]  # generic only in ne
 
 SPAN = SpanType()
 _ZONE_ALONE = "--zone needs --cron, --at or --anchor"
-_JOB_FIELDS = ("attempts_max", "soft_limit_ms", "hard_limit_ms", "result_ttl_ms", "limits", "tags")
+_JOB_FIELDS = (
+    "attempts_max",
+    "soft_limit_ms",
+    "hard_limit_ms",
+    "total_limit_ms",
+    "result_ttl_ms",
+    "limits",
+    "tags",
+)
 _OWN_FIELDS = (
     "queue", "priority", "overlap", "catch_up", "catch_up_ms", "jitter_ms", "expires_ms",
 )  # fmt: skip
@@ -96,6 +104,12 @@ _OPTIONS = (
     ),
     _option(
         "--hard-limit", "hard_limit_ms", type=SPAN, help="Seconds after which an attempt is killed."
+    ),
+    _option(
+        "--total-limit",
+        "total_limit_ms",
+        type=SPAN,
+        help="Seconds from the first start after which the job is dead.",
     ),
     _option("--keep", "result_ttl_ms", type=SPAN, help="Seconds to keep the result."),
     _option("--limit", "limits", multiple=True, help="Name of a limit. May be repeated."),

@@ -201,6 +201,7 @@ def _lines(found: Knowing) -> list[str]:
         f"done: {entry.done}; failed attempts: {entry.failed}; holds: {entry.held}"
         + (f"; told to {entry.ending}" if entry.ending else ""),
     ]
+    lines += [f"warning: {text}" for text in entry.warnings]
     for job in entry.jobs:
         since = f"since {when(job.started_unix_ms)}" if job.started_unix_ms else "waits"
         lines.append(f"  {job.id} {job.name} attempt {job.attempt} {since}")

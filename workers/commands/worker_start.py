@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+import structlog
 
 from coord import aio
 from coord.cli.access import access_options, hand_on
@@ -22,25 +23,29 @@ from coord.cli.own_store import own_store
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.client.event_loop import run
 from coord.client.ops import key_bytes
+from coord.client.settings import ReadFrom, endpoints_from, names_cluster
 from coord.config import LOG_FORMATS, LOG_LEVELS
 from coord.limits import LEASE_TTL_MS_MAX
 from coord.monitoring.address import http_address_fault
 from coord.monitoring.echo import end_if_unread
+from coord.recipes.parts.timer import SteadyTimer
 from coord.workers.commands.init_process import stay_as_init
 from coord.workers.errors import AppNotLoaded
 from coord.workers.model.places import Places
 from coord.workers.store.jobs import JobStore
+from coord.workers.worker.child_pool import ChildPool, Pace
 from coord.workers.worker.processors import usable_processors
 from coord.workers.worker.reload import call_on_change
 from coord.workers.worker.settings import (
     APP_PATTERN,
+    CLEANUP_S,
     GRACE_S,
     PLACES_OF_APP,
     SLOTS_MAX,
     CrewSettings,
     WorkerSettings,
 )
-from coord.workers.worker.shutdown import shut_down_on_signals
+from coord.workers.worker.shutdown import Shutdown, shut_down_on_signals
 from coord.workers.worker.telemetry import Tally, WorkerLog, configure_log
 from coord.workers.worker.worker import Worker
 
@@ -138,7 +143,16 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     default=GRACE_S,
     show_default=True,
     callback=_in_s,
-    help="Seconds for running jobs to finish after TERM; then they return to the queue.",
+    help="Seconds for running jobs to finish after TERM; then they are interrupted.",
+)
+@click.option(
+    "--cleanup",
+    "cleanup_s",
+    type=click.FloatRange(0, SECONDS_MAX),
+    default=CLEANUP_S,
+    show_default=True,
+    callback=_in_s,
+    help="Seconds for interrupted jobs, and then for hooks, to clean up before they are killed.",
 )
 @click.option(
     "--cancel-grace",
@@ -198,8 +212,8 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     "--endpoints",
     envvar="COORD_ENDPOINTS",
     metavar="ADDRESSES",
-    help="Client addresses of some members. Default: COORD_ENDPOINTS, else the embedded "
-    "store of this machine.",
+    help="Client addresses of some members. Default: COORD_ENDPOINTS, else those of the "
+    "application, else the embedded store of this machine.",
 )
 @click.option(
     "--read-from",
@@ -211,8 +225,8 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 def start(**options: Any) -> int:
     """Run the jobs of some queues with the functions of an application.
 
-    After TERM or Ctrl-C, running jobs have the grace period to finish; the others return to the
-    queue and are logged. A second TERM, or QUIT, returns them at once.
+    After TERM or Ctrl-C, running jobs have the grace period to finish; the others are interrupted,
+    clean up, and return to the queue. A second TERM, or QUIT, kills and returns them at once.
 
     \b
     Example:
@@ -232,10 +246,8 @@ def start(**options: Any) -> int:
     except ValueError as error:
         raise click.UsageError(str(error)) from error
     try:
-        client = aio.connect(options["endpoints"], read_from=options["read_from"])
-        cluster = options["endpoints"] or own_store()
-        serving = {"cluster": cluster, "reload": options["reload"]}
-        tally = run(_work(client, settings, options["listen_http"], log, **serving))
+        serving = {name: options[name] for name in ("endpoints", "read_from", "reload")}
+        tally = run(_work(settings, options["listen_http"], log, **serving))
         log.msg(_line(_summary(settings.name, tally)))
     except AppNotLoaded as error:
         raise click.UsageError(f"cannot import the app {error}") from error
@@ -274,6 +286,7 @@ def _settings(
         fair=options["fair"],
         ttl_ms=options["ttl_ms"],
         grace_s=options["grace_s"],
+        cleanup_s=options["cleanup_s"],
         tags=tuple(tags),
         places=PLACES_OF_APP if space is None else Places(key_bytes(space)),
         steward=not no_steward,
@@ -281,22 +294,35 @@ def _settings(
 
 
 async def _work(
-    client: aio.Client,
     settings: WorkerSettings,
     listen_http: str | None,
     worker_log: WorkerLog,
     *,
-    cluster: str,
+    endpoints: str | None,
+    read_from: ReadFrom,
     reload: bool,
 ) -> Tally:
-    async with client:
-        worker = Worker(client, settings)
-        shut_down_on_signals(worker.shutdown)
+    shutdown, pool = Shutdown(), ChildPool(settings.crew, SteadyTimer(), Pace())
+    shut_down_on_signals(shutdown)
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(pool.stop)
+        if not names_cluster(endpoints):
+            await pool.start()  # only children import the application
+            endpoints = ",".join(pool.application.endpoints) or endpoints
+        client = await stack.enter_async_context(aio.connect(endpoints, read_from=read_from))
+        worker = Worker(client, settings, crew=pool)
+        worker.shutdown = shutdown
+        cluster = endpoints or own_store()
         queues = ", ".join(settings.queues)
         about = f"worker {settings.name}: {settings.crew.slots} slots for {queues}, on {cluster}"
         worker_log.msg(_line(about))
         _rarely_collect()
         async with _reloading(worker, reload), _served(worker, client, settings, listen_http):
+            await pool.start()
+            own = pool.application.endpoints
+            if own and set(own).isdisjoint(endpoints_from(endpoints, {})):
+                told = "the application names other addresses than those this worker uses"
+                structlog.get_logger("workers").warning(told, application=",".join(own))
             await worker.run()
     return worker.tally
 

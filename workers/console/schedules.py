@@ -24,7 +24,14 @@ from coord.workers.schedules.values import CatchUp, Overlap, Rule, Schedule
 from coord.workers.schedules.zones import iso
 
 NEXT_TIMES = 10
-_JOB_FIELDS = ("attempts_max", "soft_limit_ms", "hard_limit_ms", "result_ttl_ms", "tags")
+_JOB_FIELDS = (
+    "attempts_max",
+    "soft_limit_ms",
+    "hard_limit_ms",
+    "total_limit_ms",
+    "result_ttl_ms",
+    "tags",
+)
 
 
 class TryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -58,6 +65,7 @@ class SetBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     attempts_max: int | UnsetType = UNSET
     soft_limit_ms: int | UnsetType = UNSET
     hard_limit_ms: int | UnsetType = UNSET
+    total_limit_ms: int | UnsetType = UNSET
     result_ttl_ms: int | UnsetType = UNSET
     tags: tuple[str, ...] | UnsetType = UNSET
     revision: int | None = None

@@ -29,6 +29,7 @@ _BOUNDS = {
     "attempts_max": (1, ATTEMPTS_MAX),
     "soft_limit_ms": (0, TIME_MS_MAX),
     "hard_limit_ms": (0, TIME_MS_MAX),
+    "total_limit_ms": (0, TIME_MS_MAX),
     "result_ttl_ms": (0, TIME_MS_MAX),
     "tries": (0, UNIX_MS_MAX),
     "snoozes": (0, UNIX_MS_MAX),

@@ -130,8 +130,11 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
         feeds: later stages of its pipeline to which it may add jobs.
         tries: attempts recorded here; the store counts those lost with a worker (claims).
         snoozes: how often it asked to be run later.
-        history: the last failed attempts, oldest first.
+        history: the last failed or interrupted attempts, oldest first.
         checked: whether its arguments match the function as known to the program that enqueued it.
+        total_limit_ms: so long after its first start, it is dead; 0 for never.
+        started_unix_ms: its first start, once that run is over; else 0.
+        position: its last checkpoint as JSON; "" for none.
     """
 
     name: str
@@ -154,11 +157,14 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
     snoozes: int = 0
     history: tuple[Attempt, ...] = ()
     checked: bool = False
+    total_limit_ms: int = 0
+    started_unix_ms: int = 0
+    position: str = ""
 
     @property
     def was_started(self) -> bool:
         """Whether it was started before, and now waits to run again; it then no longer expires."""
-        return self.tries > 0 or self.snoozes > 0
+        return self.tries > 0 or self.snoozes > 0 or self.started_unix_ms > 0
 
     @property
     def is_staged(self) -> bool:
@@ -174,8 +180,15 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def with_attempt(self, attempt: Attempt) -> "Job":
         """Return the job with one more failed attempt."""
-        history = (*self.history, attempt)[-HISTORY_MAX:]
-        return msgspec.structs.replace(self, tries=attempt.number, history=history)
+        return msgspec.structs.replace(self.with_run(attempt), tries=attempt.number)
+
+    def with_run(self, run: Attempt) -> "Job":
+        """Return the job with one more entry in its history, and no more attempts counted."""
+        return msgspec.structs.replace(self, history=(*self.history, run)[-HISTORY_MAX:])
+
+    def overdue_unix_ms(self, start_unix_ms: int) -> int:
+        """Return when its total limit ends, for a run that starts at this time; 0 for never."""
+        return self.total_limit_ms and (self.started_unix_ms or start_unix_ms) + self.total_limit_ms
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield all details by name in plain form, so that `dict(job)` is ready for JSON."""

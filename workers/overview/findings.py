@@ -78,6 +78,7 @@ def _workers(facts: Facts, overview: Overview) -> Iterator[Finding]:
     yield from version_findings("workers", versions)
     for worker in overview.workers:
         about = f"worker {worker.name}"
+        yield from (warning(about, text) for text in worker.warnings)
         if worker.ending:
             yield note(about, f"is told to {worker.ending}; it holds {worker.held} jobs")
         times = [worker.started_unix_ms, *(job.started_unix_ms for job in worker.jobs)]

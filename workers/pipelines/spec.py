@@ -37,6 +37,7 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     result_ttl_ms: int = DAY_MS
     expires_after_ms: int = 0
     limits: tuple[str, ...] = ()
+    total_limit_ms: int = 0
 
     def job(self, group: str, now_unix_ms: int, feeds: tuple[str, ...] = ()) -> Job:
         """Return the job to enqueue.
@@ -54,6 +55,7 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             backoff=self.backoff,
             soft_limit_ms=self.soft_limit_ms,
             hard_limit_ms=self.hard_limit_ms,
+            total_limit_ms=self.total_limit_ms,
             result_ttl_ms=self.result_ttl_ms,
             limits=limit_names(self.name, self.limits, self.args),
             group=group,
@@ -73,6 +75,7 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             backoff=job.backoff,
             soft_limit_ms=job.soft_limit_ms,
             hard_limit_ms=job.hard_limit_ms,
+            total_limit_ms=job.total_limit_ms,
             result_ttl_ms=job.result_ttl_ms,
             expires_after_ms=max(0, job.expires_unix_ms - job.created_unix_ms),
             limits=job.limits,

@@ -111,7 +111,9 @@ def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limit
         queue_limited: whether the whole queue is under a limit.
     """
     at, item = places.queue(job_id.queue), job_id.item.encode()
-    fresh = msgspec.structs.replace(job, tries=0, snoozes=0, due_unix_ms=0, expires_unix_ms=0)
+    fresh = msgspec.structs.replace(
+        job, tries=0, snoozes=0, started_unix_ms=0, due_unix_ms=0, expires_unix_ms=0
+    )
     steps = into_line(places, job_id, fresh, queue_limited=queue_limited)
     if job.group:
         name = str(job_id).encode()

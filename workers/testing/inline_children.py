@@ -15,7 +15,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.child.attempt import Attempt, Functions, loaded
 from coord.workers.child.channel import Channel
 from coord.workers.child.concurrent import ConcurrentRunner
-from coord.workers.child_protocol import Begin, FromChild, ToChild, pack
+from coord.workers.child_protocol import Begin, FromChild, Outcome, ToChild, pack
 from coord.workers.worker.child_pool import IN_CHILD, ChildPool, Pace
 from coord.workers.worker.child_process import ChildOwner, ChildProcess
 from coord.workers.worker.settings import CrewSettings
@@ -25,13 +25,20 @@ Place = Callable[[Attempt], Awaitable[object]]
 """Runs a function that is not a coroutine, and returns its result."""
 
 
+class _NoPace(Pace):
+    """Learns nothing, so that what is claimed does not depend on real time."""
+
+    def note(self, name: str, took_us: int) -> None:
+        """Ignore a run time."""
+
+
 class InlineChildPool(ChildPool):
     """Runs all functions in this process: coroutines in this loop, others in `place` or threads."""
 
     def __init__(
         self, settings: CrewSettings, timer: Timer, functions: Functions, place: Place | None
     ) -> None:
-        super().__init__(settings, timer, Pace())
+        super().__init__(settings, timer, _NoPace())
         self._inline_functions = functions
         self._place = place
 
@@ -148,6 +155,9 @@ class InlineRunner(ConcurrentRunner):
         """Cancel all running coroutines."""
         for _, task in self._running.values():
             task.cancel()
+
+    def _after_error(self, attempt: Attempt, outcome: Outcome) -> Outcome:
+        return outcome  # the programs of this process are those of the test
 
     async def _in_thread(self, attempt: Attempt) -> object:
         if self._place is None:

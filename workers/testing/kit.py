@@ -16,13 +16,14 @@ Only the child processes are replaced: jobs run in the test process.
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from coord.recipes.face import Face
 from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient
 from coord.workers.app.app import App
+from coord.workers.app.hooks import enter_process
 from coord.workers.gates.store import GateStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.model.places import Places
@@ -70,6 +71,18 @@ class _Common:
         """
         self._world.functions.fail_next(name, error, times)
 
+    def stop_next(self, name: str, after_checkpoints: int = 1) -> None:
+        """Interrupt the next run of a job function as if its worker stopped; it then runs again.
+
+        Args:
+            name: the name of the job function.
+            after_checkpoints: which call of `ctx.checkpoint` raises WorkerStopping, from 1.
+
+        Raises:
+            UnknownFunction: the application has no function of this name.
+        """
+        self._world.functions.stop_next(name, after_checkpoints)
+
 
 class Kit(_Common):
     """A test kit for an application, for tests without an event loop.
@@ -101,6 +114,7 @@ class Kit(_Common):
             stack.callback(self._world.close)
             stack.callback(self._driver.close)
             stack.enter_context(_entered(self._app, self._world, self._portal))
+            stack.enter_context(enter_process(self._app.hooks, self._driver.drive))
             self._leaving = stack.pop_all()
         return self
 
@@ -186,19 +200,24 @@ class AsyncKit(_Common):
         self._app = app
         self._start = start
         self._patience_s = patience_s
-        self._leaving = ExitStack()
+        self._leaving = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
         self._world = KitWorld(self._app, self._start, self._patience_s)
         portal = KitPortal(waiting_in(asyncio.get_running_loop()))
-        with ExitStack() as stack:
+        async with AsyncExitStack() as stack:
             stack.callback(self._world.close)
             stack.enter_context(_entered(self._app, self._world, portal))
+            for around in (each.around_process() for each in self._app.hooks):
+                if isinstance(around, AbstractContextManager):
+                    stack.enter_context(around)
+                else:
+                    await stack.enter_async_context(around)
             self._leaving = stack.pop_all()
         return self
 
     async def __aexit__(self, *error: object) -> None:
-        self._leaving.close()
+        await self._leaving.aclose()
 
     async def run(self) -> None:
         """See `Kit.run`."""

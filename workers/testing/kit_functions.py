@@ -1,5 +1,6 @@
 """The job functions of an application for the test kit: with its clock, and failing on request."""
 
+import itertools
 from collections import deque
 from collections.abc import Mapping
 
@@ -8,7 +9,8 @@ import attrs
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.app import App
 from coord.workers.app.running import Runnable
-from coord.workers.child.attempt import JobContext
+from coord.workers.child.attempt import CancelFlag, JobContext
+from coord.workers.errors import WorkerStopping
 from coord.workers.model.functions import Parameters
 
 
@@ -19,6 +21,7 @@ class KitFunctions:
         self._app = app
         self._timer = timer
         self._failures: dict[str, deque[BaseException]] = {}
+        self._stops: dict[str, deque[int]] = {}
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -31,7 +34,9 @@ class KitFunctions:
         if found is None:
             return None
         failures = self._failures.get(name, deque())
-        return KitFunction(attrs.evolve(found, timer=self._timer), failures)
+        return KitFunction(
+            attrs.evolve(found, timer=self._timer), failures, self._stops.get(name, deque())
+        )
 
     def fail_next(self, name: str, error: BaseException, times: int) -> None:
         """Let the next attempts of a job function raise `error` instead of running.
@@ -42,6 +47,11 @@ class KitFunctions:
         self._app.job_type(name)
         self._failures.setdefault(name, deque()).extend([error] * times)
 
+    def stop_next(self, name: str, after_checkpoints: int) -> None:
+        """Interrupt the next run of a job function; see `Kit.stop_next`."""
+        self._app.job_type(name)
+        self._stops.setdefault(name, deque()).append(after_checkpoints)
+
 
 @attrs.frozen
 class KitFunction:
@@ -49,6 +59,7 @@ class KitFunction:
 
     _runnable: Runnable
     _failures: deque[BaseException]
+    _stops: deque[int] = attrs.Factory(deque)
 
     @property
     def run_in(self) -> str:
@@ -69,4 +80,20 @@ class KitFunction:
         """Call the function, unless it has to fail."""
         if self._failures:
             raise self._failures.popleft()
+        if self._stops:
+            _stop_after(context, self._stops.popleft())
         return self._runnable.call(context, args)
+
+
+def _stop_after(context: JobContext, checkpoints: int) -> None:
+    keep, calls = context.checkpoint, itertools.count(1)
+    context.stopping = CancelFlag()  # other jobs go on
+
+    def checkpoint(position: object) -> None:
+        keep(position)
+        if next(calls) == checkpoints:
+            context.stopping.set()
+            context.cancelled.set()
+            raise WorkerStopping
+
+    context.checkpoint = checkpoint  # type: ignore[method-assign]

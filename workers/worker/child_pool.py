@@ -18,12 +18,14 @@ from coord.workers.child_protocol import (
     Begin,
     Cancel,
     Failed,
+    Interrupt,
     Loaded,
     Outcome,
     Recall,
     Report,
     Run,
     Said,
+    Stopping,
     TellLog,
 )
 from coord.workers.errors import AppNotLoaded
@@ -128,15 +130,27 @@ class ChildPool:
         self._is_loaded = asyncio.Event()
         self._is_started = False
         self._not_loaded = ""
+        self._memory_warning = ""
 
     # --- lifetime ---
 
+    def use_timer(self, timer: Timer) -> None:
+        """Take the time from the worker, which may be created after its pool."""
+        self._timer = timer
+
+    @property
+    def pace(self) -> Pace:
+        """How long its jobs take."""
+        return self._pace
+
     async def start(self) -> None:
-        """Start the children and wait until each has imported the application.
+        """Start the children and wait until each has imported the application, unless that is done.
 
         Raises:
             AppNotLoaded: the import failed in one of them.
         """
+        if self._is_started:
+            return
         await self._start_child(concurrent=False)
         await self._is_loaded.wait()
         await asyncio.gather(*self._tasks)
@@ -146,6 +160,19 @@ class ChildPool:
             about = f"{self._settings.app}: "
             raise AppNotLoaded(about + self._not_loaded.removeprefix(about))
         self._is_started = True
+
+    async def let_exit(self, within_s: float) -> None:
+        """Let idle children run their hooks and exit; wait at most so long. Then call `stop`."""
+        self._stopping = True
+        started = [child for child in self._children if child.functions is not None]
+        for child in started:
+            child.retire()
+        try:
+            async with asyncio.timeout(within_s):
+                for child in started:
+                    await child.over()
+        except TimeoutError:
+            log.warning("a child has not exited in time, and is killed", cleanup_s=within_s)
 
     async def stop(self) -> None:
         """Kill all children and wait until they have ended."""
@@ -194,6 +221,18 @@ class ChildPool:
         long_ago_s = asyncio.get_running_loop().time() - STUCK_S
         return all(child.busy_since_s < long_ago_s for child in self._children if child.assigned)
 
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """What is wrong with the children now, for people."""
+        blocked = (child.loop_watch.trouble for child in self._children if child.assigned)
+        return tuple(filter(None, (*blocked, self._memory_warning)))
+
+    def watch_loops(self) -> None:
+        """Find out whether a job blocks its event loop; call this often while jobs run."""
+        for child in self._children:
+            if child.concurrent and child.assigned:
+                child.watch_loop(asyncio.get_running_loop().time())
+
     def ask_for_stacks(self) -> None:
         """Have every child write the stacks of its threads to standard error."""
         for child in self._children:
@@ -235,10 +274,21 @@ class ChildPool:
             return
         # If the job has not started, the first message takes it back and the second has no effect.
         child.send([Recall(), Cancel(held.run, reason)])
-        grace_s = self._settings.cancel_grace_ms / 1000
-        self._later(
-            grace_s, held, lambda found: self._kill_for(found, held, f"cancelled: {reason}")
-        )
+        self._kill_after_grace(held, f"cancelled: {reason}")
+
+    def announce_stop(self) -> None:
+        """Tell running jobs that the worker stops, and take back those that have not started."""
+        for child in self._children:
+            if child.assigned:
+                child.send([Recall(), Stopping()])
+
+    def interrupt(self) -> None:
+        """Interrupt the jobs that still run after `announce_stop`; `owner.ended` is called."""
+        for child in self._children:
+            for held in child.assigned.values():
+                if not held.is_overdue:  # else it is cleaning up already
+                    held.is_interrupted = True
+                    child.send([Interrupt(held.run)])
 
     def tell_log(self, held: HeldJob, beyond: int) -> None:
         """Request the output of a job after a byte of its log; `owner.said` is called with it."""
@@ -311,7 +361,7 @@ class ChildPool:
             child.busy_since_s = asyncio.get_running_loop().time()
             self._start_clock(held)
         child.assigned[held.run] = held
-        return Run(held.run, str(held.id), held.attempt, held.kv.value)
+        return Run(held.run, str(held.id), held.attempt, held.kv.value, held.position)
 
     def _start_clock(self, held: HeldJob) -> None:
         held.started_unix_ms = self._timer.now_unix_ms()
@@ -319,6 +369,19 @@ class ChildPool:
         if limit_ms:
             cause = f"hard limit of {limit_ms} ms exceeded"
             self._later(limit_ms / 1000, held, lambda child: self._kill_for(child, held, cause))
+        if held.job.total_limit_ms:
+            left_ms = held.job.overdue_unix_ms(held.started_unix_ms) - held.started_unix_ms
+            self._later(left_ms / 1000, held, lambda child: self._end_overdue(child, held))
+
+    def _end_overdue(self, child: ChildProcess, held: HeldJob) -> None:
+        held.is_overdue = True
+        if not held.is_interrupted:  # else it is cleaning up already
+            child.send([Interrupt(held.run, is_overdue=True)])
+            self._kill_after_grace(held, "it did not stop, and was killed")
+
+    def _kill_after_grace(self, held: HeldJob, cause: str) -> None:
+        grace_s = self._settings.cancel_grace_ms / 1000
+        self._later(grace_s, held, lambda child: self._kill_for(child, held, cause))
 
     def _later(self, delay_s: float, held: HeldJob, do: Callable[[ChildProcess], None]) -> None:
         run = held.run
@@ -359,6 +422,7 @@ class ChildPool:
         if first:
             child.concurrent = True not in kinds
         child.begin(self._begin(child.concurrent))
+        self._check_memory(child.application.rss_bytes)
         if first:
             self._is_loaded.set()
             sequences = self._settings.slots if True in kinds else 0
@@ -375,11 +439,12 @@ class ChildPool:
         head = child.head
         if head is not None and not child.concurrent:
             self._start_clock(head)
-        most = self._settings.child_memory_bytes_max
         worn_out = self._limit_reached(child) and not child.assigned
         is_over = isinstance(outcome, Failed) and outcome.replace
-        if worn_out or is_over or (most and outcome.rss_bytes > most):
+        if worn_out or is_over:
             self._retire(child)
+        elif outcome.rss_bytes and not child.retiring:
+            self._retire_if_grown(child, held, outcome.rss_bytes)
         if self.owner is not None:
             self.owner.ended(held, outcome)
 
@@ -424,10 +489,30 @@ class ChildPool:
     def _return(self, jobs: Sequence[HeldJob]) -> None:
         for held in jobs:
             held.stop_clocks()
+            if held.position or held.is_overdue:
+                held.keep_progress()
             held.run = 0
             held.started_unix_ms = 0
         if jobs and self.owner is not None:
             self.owner.returned(jobs)
+
+    def _check_memory(self, application_bytes: int) -> None:
+        most = self._settings.child_memory_bytes_max
+        if 0 < most <= application_bytes and not self._memory_warning:
+            self._memory_warning = (
+                f"the application alone takes {application_bytes >> 20} MiB of memory, more than"
+                f" --child-memory-max; a child is replaced once it has grown by {most >> 20} MiB"
+            )
+            log.warning(self._memory_warning)
+
+    def _retire_if_grown(self, child: ChildProcess, held: HeldJob, rss_bytes: int) -> None:
+        most = self._settings.child_memory_bytes_max
+        if most <= child.application.rss_bytes:  # a new child would be no better
+            most += child.application.rss_bytes
+        if rss_bytes > most:
+            about = {"mib": rss_bytes >> 20, "jobs": child.ended, "last": held.job.name}
+            log.warning("a child takes too much memory, and is replaced", **about)
+            self._retire(child)
 
     def _retire(self, child: ChildProcess) -> None:
         if not child.retiring:

@@ -19,14 +19,15 @@ from coord.client.outlasting import outlasting
 from coord.monitoring.echo import Echo
 from coord.workers.child_protocol import (
     Begin,
+    Checkpoint,
     Failed,
-    Finished,
     Frames,
     Loaded,
     NotLoaded,
     NotOurs,
     Outcome,
-    PutOff,
+    Probe,
+    Probed,
     Recalled,
     Report,
     Said,
@@ -36,8 +37,10 @@ from coord.workers.child_protocol import (
     pack,
 )
 from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.loop_watch import LoopWatch, Step
 
 _ANSWERS, _WORDS = 1, 2  # file descriptors of the child
+EXIT_S = 30.0  # for the hooks and threads of a child that is replaced; then it is killed
 DRAIN_S = 0.2  # after the end of a child, its pipes are closed even if others hold them open
 
 
@@ -98,8 +101,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.not_loaded = ""
         self.words = Tail()
         """The last output since its last answer."""
-        self._is_spoilt = False
-        """Whether a job ended the process, or left something running that cannot be stopped."""
+        self.loop_watch = LoopWatch()
         self._owner = owner
         self._echo = echo
         self._frames = Frames()
@@ -164,8 +166,19 @@ class ChildProcess(asyncio.SubprocessProtocol):
     def retire(self) -> None:
         """Let the child finish the jobs it was given, and then end."""
         self.retiring = True
-        if self._stdin is not None:
+        # The pipe stays open while it has jobs, which may still be cancelled or interrupted.
+        if not self.assigned and self._stdin is not None and not self._stdin.is_closing():
             self._stdin.close()
+            late = asyncio.get_running_loop().call_later(EXIT_S, self.kill, "it did not end")
+            self._over.add_done_callback(lambda _: late.cancel())
+
+    def watch_loop(self, now_s: float) -> None:
+        """Probe its event loop, if it is time to."""
+        step = self.loop_watch.step(now_s, self.assigned.values())
+        if step is Step.PROBE:
+            self.send([Probe()])
+        elif step is Step.DUMP_STACKS:
+            self.ask_for_stacks()
 
     def kill(self, reason: str) -> None:
         """Kill the child and all processes of its process group, such as those its jobs started.
@@ -217,6 +230,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
                 self._take(body)
         except (NotOurs, msgspec.MsgspecError) as error:
             self.kill(f"it sent invalid data: {error}")
+        if self.retiring:
+            self.retire()
 
     def pipe_connection_lost(self, fd: int, exc: Exception | None) -> None:
         """See asyncio.SubprocessProtocol. A living child that cannot answer any more is killed."""
@@ -227,8 +242,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
     def process_exited(self) -> None:
         """See asyncio.SubprocessProtocol. Processes started by its jobs may hold its pipes open."""
         assert self._transport is not None
-        if self.assigned or self._is_spoilt or self._transport.get_returncode():
-            self._end_group(self._transport.get_pid())
+        self._end_group(self._transport.get_pid())
         asyncio.get_running_loop().call_later(DRAIN_S, self._close_pipes)
 
     def _close_pipes(self) -> None:
@@ -256,21 +270,19 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
     def _take(self, body: bytes) -> None:
         message = from_child.decode(body)
-        if isinstance(message, Finished | Failed | PutOff):
+        if isinstance(message, Outcome):
             held = self.assigned.pop(message.run, None)
             if held is None:
                 return  # no longer this child's job: the child is being killed
             self.ended += 1
             self.busy_since_s = asyncio.get_running_loop().time()
             self.words.clear()
-            self._is_spoilt |= isinstance(message, Failed) and message.replace
             self._owner.answered(self, held, message)
-        elif isinstance(message, Report):
+        elif isinstance(message, Report | Said | Checkpoint):
             if message.run in self.assigned:
-                self._owner.reported(self.assigned[message.run], message)
-        elif isinstance(message, Said):
-            if message.run in self.assigned:
-                self._owner.said(self.assigned[message.run], message)
+                self._take_news(self.assigned[message.run], message)
+        elif isinstance(message, Probed):
+            self.loop_watch.answered(self.assigned.get(message.run), message.line)
         elif isinstance(message, Recalled):
             jobs = [self.assigned.pop(run) for run in message.runs if run in self.assigned]
             self._owner.recalled(self, jobs)
@@ -281,6 +293,14 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self._owner.loaded(self)
         elif isinstance(message, NotLoaded):
             self.not_loaded = message.why
+
+    def _take_news(self, held: HeldJob, news: Report | Said | Checkpoint) -> None:
+        if isinstance(news, Report):
+            self._owner.reported(held, news)
+        elif isinstance(news, Said):
+            self._owner.said(held, news)
+        else:
+            held.position = news.position
 
     def _miss(self, recalled: Recalled) -> None:
         """Fail attempts that the child has received but no longer has: their outcome was lost."""

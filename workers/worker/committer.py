@@ -361,7 +361,9 @@ def _storable(
         if isinstance(verdict, End) and verdict.attempt is None:
             cause = f"the result cannot be kept: {error}"
             verdict = bury(held, cause, worker, now_unix_ms)
-    for job in (_without_logs(held.job), msgspec.structs.replace(held.job, history=())):
+    forgetful = msgspec.structs.replace(held.job, history=())
+    as_new = msgspec.structs.replace(forgetful, position="", started_unix_ms=0)
+    for job in (_without_logs(held.job), forgetful, as_new):
         lighter = HeldJob(held.id, held.kv, job, held.attempt)
         try:
             return _fitting(places, worker, lighter, _without_log(verdict, job), lease, now_unix_ms)
@@ -415,7 +417,8 @@ def _transaction(
         move = _ending(places, worker, held, verdict, lease)
         otherwise = (ops.get(at.done + item),)
     elif isinstance(verdict, PutBack):
-        move = put_back(places, held.id, held.job, worker, held.token, held.attempt)
+        job = held.job.with_run(verdict.interrupted) if verdict.interrupted else held.job
+        move = put_back(places, held.id, job, worker, held.token, held.attempt)
     else:
         move = _waiting(places, worker, held, verdict, now_unix_ms)
         # If the cancellation of the job was requested, it ends instead.
@@ -487,4 +490,4 @@ def _without_log(verdict: Verdict, job: Job) -> Verdict:
         return End(ending, attempt, verdict.spawned)
     if isinstance(verdict, Retry):
         return Retry(msgspec.structs.replace(verdict.attempt, log=""), verdict.due_unix_ms)
-    return verdict
+    return PutBack() if isinstance(verdict, PutBack) else verdict

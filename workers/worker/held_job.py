@@ -12,7 +12,7 @@ import msgspec
 from attrs import Factory, define, frozen
 
 from coord.model import KeyValue
-from coord.workers.child_protocol import Finished, Outcome, PutOff, Spawned
+from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff, Spawned, Stopped
 from coord.workers.model.functions import Wanted
 from coord.workers.model.job import Attempt, Backoff, Ending, Job, JobId
 from coord.workers.model.states import State
@@ -22,6 +22,8 @@ Claim = tuple[bytes, int]
 NO_JOB = "(no job)"  # name of a dead job whose value was not a job
 Draw = Callable[[], float]
 """Returns a random number from 0 to 1."""
+LOST = "its worker was lost"
+INTERRUPTED = "interrupted, because its worker stopped; not counted"
 _NOTHING = msgspec.Raw(b"null")
 
 
@@ -46,6 +48,9 @@ class HeldJob:
         clocks: timers for its time limits.
         taken: for a job that other workers had left: what it needs, and the key that records this
             worker's claim.
+        is_interrupted: whether it was interrupted because the worker stops.
+        is_overdue: whether it was interrupted at its total limit.
+        position: its last checkpoint under this claim, as JSON; "" if there is none.
     """
 
     id: JobId
@@ -58,6 +63,22 @@ class HeldJob:
     cancel_reason: str | None = None
     clocks: list[asyncio.TimerHandle] = Factory(list)
     taken: tuple[Wanted, bytes] | None = None
+    is_interrupted: bool = False
+    is_overdue: bool = False
+    position: str = ""
+
+    def keep_progress(self) -> None:
+        """Put its first start and last checkpoint into a job that may run again."""
+        self.job = msgspec.structs.replace(
+            self.job,
+            started_unix_ms=self.job.started_unix_ms or self.started_unix_ms,
+            position=self.position or self.job.position,
+        )
+
+    def keep_losses(self) -> None:
+        """Put the attempts that were lost with their workers into the history of the job."""
+        for number in range(self.attempt - self.losses, self.attempt):
+            self.job = self.job.with_run(Attempt(number, LOST))
 
     def stop_clocks(self) -> None:
         """Cancel its time limits, because the attempt is over."""
@@ -104,6 +125,9 @@ class Snooze:
 class PutBack:
     """Return the job to the queue; the attempt does not count."""
 
+    interrupted: Attempt | None = None
+    """Its run for the history, if it was running."""
+
 
 @frozen
 class Leave:
@@ -137,15 +161,31 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
         return End(_done(held, outcome, worker, now_unix_ms), spawned=outcome.spawned)
     if held.cancel_reason is not None:
         return cancelled(held, worker, now_unix_ms, outcome.log)
+    if isinstance(outcome, Stopped) or (held.is_interrupted and isinstance(outcome, Failed)):
+        return interrupted(held, worker, now_unix_ms, outcome.log)
+    verdict: Snooze | Retry
     if isinstance(outcome, PutOff):
-        return Snooze(now_unix_ms + max(0, outcome.after_ms))
-    attempt = _came_to_nothing(held, outcome.cause, worker, now_unix_ms, outcome.log)
-    if not outcome.again or held.attempt >= held.job.attempts_max:
-        return _dead(held, attempt)
-    after_ms = outcome.after_ms
-    if after_ms < 0:
-        after_ms = wait_ms(held.job.backoff, held.attempt, draw)
-    return Retry(attempt, now_unix_ms + after_ms)
+        verdict, cause = Snooze(now_unix_ms + max(0, outcome.after_ms)), "it asked to be run later"
+    else:
+        cause, after_ms = outcome.cause, outcome.after_ms
+        attempt = _came_to_nothing(held, cause, worker, now_unix_ms, outcome.log)
+        if not held.is_overdue and (not outcome.again or held.attempt >= held.job.attempts_max):
+            return _dead(held, attempt)
+        if after_ms < 0:
+            after_ms = wait_ms(held.job.backoff, held.attempt, draw)
+        verdict = Retry(attempt, now_unix_ms + after_ms)
+    if held.is_overdue or 0 < held.job.overdue_unix_ms(held.started_unix_ms) <= verdict.due_unix_ms:
+        how = "exceeded" if held.is_overdue else "ends before the next attempt"
+        cause = f"total limit of {held.job.total_limit_ms} ms {how}\n{cause}"
+        return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, outcome.log))
+    return verdict
+
+
+def interrupted(held: HeldJob, worker: str, now_unix_ms: int, log: str = "") -> PutBack:
+    """Return the verdict on a job that has not ended when its worker stops."""
+    if not held.started_unix_ms:
+        return PutBack()
+    return PutBack(_came_to_nothing(held, INTERRUPTED, worker, now_unix_ms, log))
 
 
 def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
@@ -157,7 +197,9 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
         return bury(held, "this item is not a job", worker, now_unix_ms)
     if held.attempt > job.attempts_max:
         times = "once" if held.losses == 1 else f"{held.losses} times"
-        return bury(held, f"its worker was lost {times}", worker, now_unix_ms)
+        return bury(held, f"{LOST} {times}", worker, now_unix_ms)
+    if job.total_limit_ms and job.overdue_unix_ms(now_unix_ms) <= now_unix_ms:
+        return bury(held, f"total limit of {job.total_limit_ms} ms exceeded", worker, now_unix_ms)
     is_new = held.attempt == 1 and not job.was_started
     if is_new and 0 < job.expires_unix_ms <= now_unix_ms:
         cause = "not started in time"

@@ -2,8 +2,8 @@
 
 Verdicts are sent until the session ends, even after a long outage of the cluster. When the session
 is lost, the running jobs are killed, because the cluster has given them to other workers. When the
-worker is told to stop, running jobs may continue for a grace time; after that they are killed and
-returned to the queue at once.
+worker is told to stop, running jobs may continue for a grace time; after that they are interrupted,
+have some time to clean up, and return to the queue.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.recipes.progress import Reporter
 from coord.requests import TxnOp
-from coord.workers.child_protocol import Failed, Outcome, Report, Said
+from coord.workers.child_protocol import Failed, Finished, Outcome, Report, Said
 from coord.workers.gates.chore import GateChore
 from coord.workers.interfaces import JobClient
 from coord.workers.model.job import Job, JobId, decode_job
@@ -46,6 +46,7 @@ from coord.workers.worker.held_job import (
     Verdict,
     before_start,
     claim_of,
+    interrupted,
     judge,
 )
 from coord.workers.worker.job_requests import Cancels, LogFeeds
@@ -216,6 +217,8 @@ class WorkerSession:
         if job is None:
             job = Job(NO_JOB, {"value": kv.value}, attempts_max=1)
         held = HeldJob(job_id, kv, job, job.tries + kv.claims)
+        if kv.claims > 1:
+            held.keep_losses()
         self._held[claim_of(kv)] = held
         self._note_taken(held, fetched)
         if fetched.cancels:
@@ -287,6 +290,8 @@ class WorkerSession:
             return
         now_unix_ms = self._timer.now_unix_ms()
         self._tally.time(held, now_unix_ms)
+        if not isinstance(outcome, Finished):
+            held.keep_progress()
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
         self._settle(held, verdict)
         self._give_soon()
@@ -383,6 +388,7 @@ class WorkerSession:
         """Take back jobs that wait in children behind long ones; return those waiting too long."""
         self._looking = None
         self._pool.take_back()
+        self._pool.watch_loops()
         self._give()
         long_ago_s = asyncio.get_running_loop().time() - KEEP_S
         while self._backlog and self._backlog[0].held_s < long_ago_s:
@@ -405,7 +411,8 @@ class WorkerSession:
         # Killed jobs return to the queue at once, and so do those that children have returned
         # since.
         for held in self._pool.abandon("the worker was stopped"):
-            self._settle(held, PutBack())
+            held.keep_progress()
+            self._settle(held, interrupted(held, self._name, self._timer.now_unix_ms()))
         while self._backlog:
             self._settle(self._backlog.popleft(), PutBack())
         await self._fetcher.close()
@@ -438,7 +445,11 @@ class WorkerSession:
         await shutdown.at_least(Urgency.STOP)
         if shutdown.urgency is Urgency.STOP:
             self._tell_what_runs("told to stop", for_s=self._settings.grace_s)
+        self._pool.announce_stop()
         await asyncio.sleep(self._settings.grace_s)
+        if self._pool.assigned:
+            self._pool.interrupt()
+            await asyncio.sleep(self._settings.cleanup_s)
 
     def _tell_what_runs(self, told: str, for_s: float | str) -> None:
         """Log which jobs may continue, and for how long."""

@@ -11,6 +11,7 @@ from coord.workers.model.places import Places
 APP_PATTERN = r"[\w.]+(:\w+)?"
 SLOTS_MAX = 1024
 GRACE_S = 5.0  # service managers and container engines kill after 10 s
+CLEANUP_S = 2.0
 QUEUES_MAX = 64
 PLACES_OF_APP = Places()
 """A placeholder for the places of the application, which a child reports after importing it."""
@@ -69,6 +70,8 @@ class WorkerSettings:
         steward: whether it may become the steward.
         hand_back_s: how long it tries to return jobs when it ends; after that, they return when its
             lease expires.
+        cleanup_s: how long jobs may clean up after the grace time, and after them the hooks of
+            their processes; then they are killed.
     """
 
     name: str = field(validator=_name)
@@ -81,3 +84,4 @@ class WorkerSettings:
     places: Places = PLACES_OF_APP
     steward: bool = True
     hand_back_s: float = field(default=2.0, validator=and_(ge(0), le(60)))
+    cleanup_s: float = field(default=CLEANUP_S, validator=ge(0))

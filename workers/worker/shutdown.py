@@ -18,7 +18,7 @@ class Urgency(IntEnum):
 
     NONE = 0  #: continue
     DRAIN = 1  #: claim no more jobs; running ones may finish, however long that takes
-    STOP = 2  #: the same within the grace time; then kill the rest and return them
+    STOP = 2  #: the same within the grace time; then interrupt the rest and return them
     NOW = 3  #: kill all and return them
 
 

@@ -111,7 +111,7 @@ def log_verdict(
 ) -> None:
     """Log one line after the store has accepted or refused a verdict.
 
-    Jobs returned to the queue have not ended and are not logged.
+    Jobs that return to the queue without having run are not logged.
     """
     job, name, attempt = str(held.id), held.job.name, held.attempt
     if how is Settled.DONE and isinstance(verdict, End) and verdict.ending.state is State.DONE:
@@ -138,6 +138,8 @@ def log_verdict(
     elif not isinstance(verdict, PutBack):
         again = _at(verdict.due_unix_ms)
         log.info("job put off", state=State.LATER.value, **about, again_at=again)
+    elif verdict.interrupted is not None:
+        log.warning("job interrupted", state=State.READY.value, **about)
 
 
 def _at(unix_ms: int) -> str:

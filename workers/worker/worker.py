@@ -66,15 +66,16 @@ class Worker:
             client: connection to the store.
             settings: the settings of the worker.
             timer: another clock, for tests.
-            crew: another pool of children, for tests.
+            crew: its pool of children, which may have been started; None for a new one.
             draw: returns random numbers from 0 to 1, for the wait before a retry.
         """
         self._client = client
         self._settings = settings
         steady = SteadyTimer()
         self._timer = timer or steady
-        self._pace = Pace()
-        self._pool = crew or ChildPool(settings.crew, self._timer, self._pace)
+        self._pool = crew or ChildPool(settings.crew, self._timer, Pace())
+        self._pool.use_timer(self._timer)
+        self._pace = self._pool.pace
         self._draw = draw
         self._host = socket.gethostname()
         self._started_unix_ms = self._timer.now_unix_ms()
@@ -139,6 +140,7 @@ class Worker:
             failed=tally.failed,
             clock_ahead_ms=self._clock.ahead_ms,
             functions=self._pool.known.hash,
+            warnings=self._pool.warnings,
         )
 
     @property
@@ -165,6 +167,8 @@ class Worker:
             self._meet_application()
             while self.shutdown.urgency is Urgency.NONE:
                 await self._work_one_session()
+            if self.shutdown.urgency is not Urgency.NOW:
+                await self._pool.let_exit(self._settings.cleanup_s)
         finally:
             checking.cancel()
             await asyncio.wait((checking,))

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -339,3 +340,57 @@ def test_children_are_replaced_when_the_source_changes(shop: Shop, tmp_path: Pat
 
     wait_for(has_changed, 20, lambda: repr(found))
     assert bytes(first.result) == b"1"
+
+
+@pytest.mark.parametrize("with_children", [False, True])
+def test_the_programs_of_jobs_end_with_a_killed_worker(
+    shop: Shop, tmp_path: Path, with_children: bool
+) -> None:
+    pids = tmp_path / "pids"
+    shop.enqueue(Job("start_programs", {"pids": str(pids), "then": "wait"}))
+    worker = shop.worker("w", app="stopping_app:app")
+    shop.wait("progress/", b"running")
+    programs = [int(pid) for pid in pids.read_text().split()]
+    assert list(map(runs, programs)) == [True, True]
+    if with_children:
+        worker.send_signal(signal.SIGSTOP)
+        for child in json.loads(shop.wait("worker/w").value)["children"]:
+            os.kill(child, signal.SIGKILL)
+    worker.kill()
+    wait_for(lambda: not any(map(runs, programs)), 60.0, lambda: "a program goes on")
+
+
+def test_log_and_doctor_name_the_job_and_line_that_block_the_loop(
+    shop: Shop, endpoints: str
+) -> None:
+    shop.enqueue(Job("sleep_async"))
+    item = shop.enqueue(Job("block"))
+    worker = shop.worker("w", "-c", "2", app="stopping_app:app")
+    shop.wait("worker/w", b"blocks the event loop")
+    doctor = _coord("doctor", "--space", shop.space, "--endpoints", endpoints)
+    worker.send_signal(signal.SIGQUIT)
+    _, told = worker.communicate(timeout=20)
+    line = (HERE / "stopping_app.py").read_text().splitlines().index("    _library_call()") + 1
+    assert told.count("the event loop is blocked") == 1
+    for text in (doctor, told):
+        assert re.search(f"default:{item}.*stopping_app.py:{line} in _convert", text)
+
+
+def _coord(*arguments: str) -> str:
+    command = [sys.executable, "-m", "coord.cli", *arguments]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False).stdout
+
+
+def test_worker_and_commands_use_the_address_of_the_application(
+    shop: Shop, endpoints: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = f"from coord.workers import App\napp = App({endpoints!r})\n@app.job\ndef one(): ..."
+    (tmp_path / "addressed.py").write_text(source)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("COORD_ENDPOINTS", "required")
+    del shop._environment["COORD_ENDPOINTS"]
+    shop._environment["COORD_HOME"] = str(tmp_path / "home")
+    shop.worker("w", app="addressed")
+    job_id = _coord("job", "submit", "one", "-A", "addressed", "--space", shop.space)
+    assert shop.ending(job_id.strip().split(":")[1]).state is State.DONE
+    assert not (tmp_path / "home").exists()
