@@ -163,7 +163,7 @@ async def cancel(store: JobStore, id_: str, reason: str, yes: bool) -> None:
         coord pipeline cancel ID --reason "wrong input" --yes
     """
     pipelines = _pipelines(store)
-    found = await pipelines.explain(id_)
+    found = await pipelines.explain(id_, brief=True)
     count = sum(stage.open for stage in found.stages)
     confirm(f"cancel pipeline {found.run.name} with {count} open jobs", yes)
     await pipelines.cancel(id_, reason)
@@ -173,18 +173,25 @@ async def cancel(store: JobStore, id_: str, reason: str, yes: bool) -> None:
 @pipeline.command(name="retry")
 @click.argument("id_", metavar="ID")
 @click.option("--stage", default="", help="Continue from this stage. Default: where it failed.")
+@click.option(
+    "--again", is_flag=True, help="Run --stage and the stages after it anew, with all their jobs."
+)
 @with_job_store
-async def retry(store: JobStore, id_: str, stage: str) -> None:
+async def retry(store: JobStore, id_: str, stage: str, again: bool) -> None:
     """Continue a failed or cancelled pipeline; successful jobs are not repeated.
 
-    Dead, cancelled and expired jobs run again.
+    Dead, cancelled and expired jobs run again. With --again, the results of the stage and of all
+    that follow from it are deleted, and their successful jobs are repeated too.
 
     \b
     Example:
         coord pipeline retry ID
         coord pipeline retry ID --stage parse
+        coord pipeline retry ID --stage load --again
     """
-    await _pipelines(store).retry(id_, stage)
+    if again and not stage:
+        raise click.UsageError("--again needs --stage")
+    await _pipelines(store).retry(id_, stage, again=again)
     click.echo(f"{id_} continues")
 
 
@@ -211,7 +218,7 @@ async def _lacking(pipelines: PipelineStore, name: str, run: Run) -> str:
     if run.state is not RunState.RUNNING or at_work(run):
         return ""
     try:
-        return (await pipelines.explain(name)).waits_for
+        return (await pipelines.explain(name, brief=True)).waits_for
     except Refused:
         return ""  # it was removed meanwhile
 

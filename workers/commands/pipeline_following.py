@@ -41,7 +41,7 @@ async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
     pipelines = PipelineStore(store.client, store.places, store.site.timer)
 
     async def show_now() -> Run:
-        found = await pipelines.explain(id_)
+        found = await pipelines.explain(id_, brief=form is not Format.JSON)
         if form is Format.JSON:
             print_json(explanation_json(found))
         else:

@@ -5,14 +5,14 @@ from typing import Any
 from coord.workers.commands.job_text import when
 from coord.workers.commands.plain import plain
 from coord.workers.pipelines.explaining import PipelineExplanation
-from coord.workers.pipelines.run import Run, StageState
+from coord.workers.pipelines.run import STAGE_ENDED_WELL, Run, StageState
 
 COLUMNS = ("id", "name", "state", "stages", "now", "started", "ended")
 
 
 def run_row(pipeline: str, run: Run, waits_for: str = "") -> tuple[object, ...]:
     """Return a table row for a pipeline, with what it waits for if no stage is running."""
-    done = sum(stage.state is StageState.DONE for stage in run.stages.values())
+    done = sum(stage.state in STAGE_ENDED_WELL for stage in run.stages.values())
     return (
         pipeline,
         run.name,

@@ -10,7 +10,7 @@ import msgspec
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.limits import LEASE_TTL_MS_MAX
 from coord.workers.app.templates import without
-from coord.workers.gates.conditions import Ended, Signal, Size, Time
+from coord.workers.gates.conditions import Ended, Signal, Size, Time, leaves
 from coord.workers.gates.conditions import check as check_condition
 from coord.workers.model.checks import TIME_MS_MAX, check_job, check_types, check_whole
 from coord.workers.model.job import encode_job, rank
@@ -45,6 +45,7 @@ def check(pipeline: Pipeline) -> None:
     fed = {name for stage in pipeline.stages for name in stage.feeds}
     for stage in pipeline.stages:
         _check_stage(stage, stage.name in fed)
+        _check_when(stage, pipeline)
     _check_order(pipeline)
 
 
@@ -62,7 +63,7 @@ def check_call(what: str, call: Call, awaited: Collection[str] = ()) -> None:
     """
     if not 1 <= len(call.name) <= JOB_NAME_CHARS_MAX:
         raise _wrong(f"{what}: a job's name has 1 to {JOB_NAME_CHARS_MAX} characters")
-    check_name("queue", call.queue)
+    check_name(f"{what}: queue", call.queue)
     rank(call.priority)
     check_whole(f"{what}: expires_after_ms", call.expires_after_ms, 0, TIME_MS_MAX)
     call = msgspec.structs.replace(call, limits=without(call.limits, awaited))
@@ -101,18 +102,37 @@ def _check_stage(stage: Stage, is_fed: bool) -> None:
         raise _wrong(f"{what} has no jobs, and no stage feeds it")
     if (stage.retries > 0) != (stage.on_failure == "retry") or stage.retries < 0:
         raise _wrong(f"{what}: retries go with on_failure 'retry', at least 1")
+    if len(set(stage.added_args)) < len(stage.added_args):
+        raise _wrong(f"{what}: arg, failures_arg and id_arg need different names")
     if stage.gate is not None:
         check_condition(what, stage.gate, ALLOWED)
     for number, call in enumerate(stage.jobs):
-        check_call(f"{what}, job {number}", call, (stage.id_arg,))
+        check_call(f"{what}, job {number}", call, stage.added_args)
     if stage.for_each is not None:
-        check_call(what, stage.for_each.call, (stage.for_each.arg,))
+        check_call(what, stage.for_each.call, stage.added_args)
         if not stage.for_each.arg:
             raise _wrong(f"{what}: for_each needs the argument that takes the result")
     if stage.collect is not None:
-        check_call(what, stage.collect.call, (stage.collect.arg, stage.id_arg))
+        check_call(what, stage.collect.call, stage.added_args)
         if not stage.collect.stages:
             raise _wrong(f"{what} collects from no stage")
+
+
+def _check_when(stage: Stage, pipeline: Pipeline) -> None:
+    """Refuse stages that would wait for ever after a failure, or without one."""
+    what = f"stage {stage.name!r} with when {stage.when!r}"
+    if stage.when == "success":
+        for other in stage.needs:
+            if pipeline.stage(other).when == "failure":
+                raise _wrong(f"{what} waits for {other!r}, which runs only after a failure")
+        return
+    if not stage.awaits:
+        raise _wrong(f"{what} waits for no stage: name one in `after`")
+    if stage.feeds:
+        raise _wrong(f"{what} cannot feed other stages")
+    gate = () if stage.gate is None else tuple(leaves(stage.gate))
+    if any(isinstance(leaf, Ended | Size) for leaf in gate):
+        raise _wrong(f"{what}: its gate can wait for signals and times; name stages in `after`")
 
 
 def _check_order(pipeline: Pipeline) -> None:

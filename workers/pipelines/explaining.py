@@ -5,20 +5,23 @@ yet wait for their stage, which waits for other stages, signals and times. All d
 is asked for.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
+from attrs import frozen
 
 from coord.client import ops
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
-from coord.workers.gates.conditions import Verdict, signal_names_of, time_text
+from coord.workers.gates.conditions import Size, Verdict, signal_names_of, time_text
 from coord.workers.gates.given import decode_given
-from coord.workers.pipelines.places import PipelinePlaces
+from coord.workers.pipelines.counting import Counts, count_stage, open_by_queue
+from coord.workers.pipelines.places import PipelinePlaces, group_of
 from coord.workers.pipelines.plan import Facts, verdict
-from coord.workers.pipelines.run import Run, RunState, StageRun, StageState
+from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED_WELL, Run, StageRun, StageState
 from coord.workers.pipelines.spec import Pipeline, Stage
-from coord.workers.pipelines.tally import Tallies, Tally
+from coord.workers.pipelines.tally import EMPTY
 from coord.workers.store.site import Site
 from coord.workers.worker_registry import Knowing, knowing_workers, left_unrun, unrun_text
 
@@ -31,10 +34,11 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
         run: its progress.
         open: number of jobs that have not ended.
         done: number of jobs that succeeded.
-        failed: the jobs that did not succeed, with the state of each.
+        failed: the jobs that did not succeed, with the state of each; dead ones first.
         waits_for: what it waits for; None once it has opened.
         signals: signals that its gate still waits for; () once it has opened.
         unrun: why no living worker runs some of its jobs, as text.
+        failures: number of jobs that did not succeed; a brief explanation may name fewer.
     """
 
     name: str
@@ -45,21 +49,24 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
     waits_for: Verdict | None = None
     signals: tuple[str, ...] = ()
     unrun: tuple[str, ...] = ()
+    failures: int = 0
 
     def lines(self) -> Iterator[str]:
         """Yield the explanation as text."""
         at = self.run
         since = time_text(at.since_unix_ms)
-        total = max(at.listed, self.open + self.done + len(self.failed))
+        total = max(at.listed, self.open + self.done + self.failures)
         counts = f": {self.done} of {total} jobs done" if at.opened_unix_ms else ""
         counts += f", {self.open} open" if self.open else ""
-        counts += f", {len(self.failed)} failed" if self.failed else ""
+        counts += f", {self.failures} failed" if self.failures else ""
         yield f"stage {self.name} is {at.state.value} since {since}{counts}"
         if at.cause:
             yield f"  because {at.cause}"
         for text in at.opened_by if at.state is not StageState.WAITING else ():
             yield f"  it opened because {text}"
-        for job, state in sorted(self.failed.items())[:FAILED_TOLD]:
+        if at.when != "success":
+            yield f"  it runs {'only' if at.when == 'failure' else 'also'} after a failure"
+        for job, state in list(self.failed.items())[:FAILED_TOLD]:
             yield f"  job {job} is {state}"
         for text in self.unrun:
             yield f"  {text}"
@@ -77,7 +84,7 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
 
     def lines(self) -> Iterator[str]:
         """Yield the explanation as text."""
-        ended = sum(stage.run.state is StageState.DONE for stage in self.stages)
+        ended = sum(stage.run.state in STAGE_ENDED_WELL for stage in self.stages)
         state = self.run.state.value
         yield f"pipeline {self.id} ({self.run.name}) is {state}: " + (
             f"{ended} of {len(self.stages)} stages have ended well"
@@ -112,45 +119,61 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
 FAILED_TOLD = 10  # failed jobs listed
 
 
-async def explain(site: Site, pipeline: str, spec: Pipeline, run: Run) -> PipelineExplanation:
-    """Return an explanation of a pipeline from its jobs and signals."""
-    places = PipelinePlaces(site.places)
-    groups = places.groups(pipeline)
-    found, _ = await read_all(site.client, groups, prefix=True)
-    tallies = Tallies(groups)
-    for kv in found.values():
-        tallies.put(kv)
-    facts = await _facts(site, places, pipeline, spec, tallies)
-    is_open = any(facts.tally(stage.name).open for stage in spec.stages)
+@frozen
+class _CountedFacts(Facts):
+    """Facts for gates, which need only the numbers of jobs."""
+
+    counts: Mapping[str, Counts]
+
+    def size(self, leaf: Size) -> int:
+        """See Facts."""
+        counts = self.counts[leaf.stage]
+        return counts.done if leaf.well else counts.ended
+
+
+async def explain(
+    site: Site, pipeline: str, spec: Pipeline, run: Run, *, brief: bool = False
+) -> PipelineExplanation:
+    """Return an explanation of a pipeline from its jobs and signals; see `PipelineStore`."""
+    names = [stage.name for stage in spec.stages]
+    counted = await asyncio.gather(
+        *(count_stage(site, pipeline, name, brief=brief) for name in names)
+    )
+    counts = dict(zip(names, counted, strict=True))
+    facts = await _facts(site, PipelinePlaces(site.places), pipeline, spec, counts)
+    is_open = any(each.open for each in counted)
     living = await knowing_workers(site.client, site.places) if is_open else []
     stages = []
     for stage in spec.stages:
-        unrun = await _unrun(site, facts.tally(stage.name).open, living)
+        unrun = await _unrun(site, pipeline, stage.name, living) if counts[stage.name].open else ()
         stages.append(_stage(stage, run, facts, unrun))
     return PipelineExplanation(pipeline, run, tuple(stages))
 
 
-async def _unrun(site: Site, jobs: Collection[str], living: Sequence[Knowing]) -> tuple[str, ...]:
+async def _unrun(
+    site: Site, pipeline: str, stage: str, living: Sequence[Knowing]
+) -> tuple[str, ...]:
     """Return messages about a stage's open jobs that wait for a worker that can run them."""
-    by_queue: dict[str, set[str]] = {}
-    for job in jobs:
-        queue, _, item = job.partition(":")
-        by_queue.setdefault(queue, set()).add(item)
     said = []
-    for queue, items in sorted(by_queue.items()):
+    for queue, jobs in (await open_by_queue(site, pipeline, stage)).items():
         if not any(queue in each.worker.queues for each in living):
-            said.append(f"no living worker runs queue {queue}; {len(items)} of its jobs wait")
+            said.append(f"no living worker runs queue {queue}; {jobs} of its jobs wait")
             continue
-        for wanted, left in await left_unrun(site.client, site.places, queue, living):
-            if count := len(items & left):
+        kinds = await left_unrun(site.client, site.places, queue, living)
+        if not kinds:
+            continue
+        prefix = site.places.group_open(group_of(pipeline, stage)) + f"{queue}:".encode()
+        own, _ = await read_all(site.client, prefix, prefix=True)
+        for wanted, left in kinds:
+            if count := sum(prefix + item.encode() in own for item in left):
                 text = unrun_text(wanted.name, wanted.why)
                 said.append(f"{text}; {count} of its jobs wait")
     return tuple(said)
 
 
 async def _facts(
-    site: Site, places: PipelinePlaces, pipeline: str, spec: Pipeline, tallies: Tallies
-) -> Facts:
+    site: Site, places: PipelinePlaces, pipeline: str, spec: Pipeline, counts: Mapping[str, Counts]
+) -> _CountedFacts:
     reads = [ops.get(places.signal(pipeline, name)) for name in spec.signal_names]
     reply = await site.client.txn(success=reads)
     given = {}
@@ -158,20 +181,23 @@ async def _facts(
         kv = only(answer)
         if kv is not None:
             given[name] = decode_given(kv.value)
-    return Facts(tallies.of, given, None, site.timer.now_unix_ms())
+    return _CountedFacts(lambda _: EMPTY, given, None, site.timer.now_unix_ms(), counts)
 
 
-def _stage(stage: Stage, run: Run, facts: Facts, unrun: tuple[str, ...] = ()) -> StageExplanation:
-    tally: Tally = facts.tally(stage.name)
+def _stage(
+    stage: Stage, run: Run, facts: _CountedFacts, unrun: tuple[str, ...]
+) -> StageExplanation:
+    counts = facts.counts[stage.name]
     at = run.stages[stage.name]
-    waits = at.state is StageState.WAITING and run.state is RunState.RUNNING
+    waits = at.state is StageState.WAITING and run.state not in RUN_ENDED
     return StageExplanation(
         stage.name,
         at,
-        len(tally.open),
-        tally.done,
-        {job: tally.ended[job].value for job in sorted(tally.failed)},
+        counts.open,
+        counts.done,
+        {job: state.value for job, state in counts.failed.items()},
         verdict(stage, run, facts) if waits else None,
         tuple(each for each in signal_names_of(stage.gate) if waits and each not in facts.signals),
         unrun,
+        counts.failures,
     )

@@ -1,4 +1,4 @@
-"""Deletes pipelines some time after their end.
+"""Deletes pipelines some time after their end, and what a stage has left before it runs anew.
 
 One transaction deletes the pipeline itself, which is then unknown. The data of its jobs can be
 large, and is deleted in slices, because a large delete blocks all other requests. The entry that
@@ -16,14 +16,17 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of
 from coord.requests import Compare, TxnOp
-from coord.workers.pipelines.places import PipelinePlaces
+from coord.workers.model.job import JobId
+from coord.workers.pipelines.places import PipelinePlaces, group_of
 from coord.workers.pipelines.run import decode_run
+from coord.workers.pipelines.spec import Stage
 from coord.workers.steward.chore import Term
 from coord.workers.steward.news import SoonerNews
 from coord.workers.store.finding import range_replies
 
 PAGE_ENTRIES = 64
 SLICE_KEYS = 2_000  # deleted at once, in a few milliseconds
+SLICE_JOBS = 500  # of a stage that is cleared; each needs an operation
 
 log = structlog.get_logger("pipelines")
 
@@ -75,13 +78,43 @@ async def clear(
     Returns:
         Whether all of it was deleted; False if one of `guards` failed.
     """
-    for prefix in (places.jobs(pipeline), places.groups(pipeline)):
+    for prefix in (places.jobs(pipeline), places.groups(pipeline), places.stops_of(pipeline)):
         some = ops.get(prefix, prefix=True, limit=SLICE_KEYS, keys_only=True)
         while kvs := range_replies(await client.txn(success=[some]))[0].kvs:
             slice_ = ops.delete(prefix, range_end=kvs[-1].key + b"\0")
             if not (await client.txn(guards, [slice_])).succeeded:
                 return False
     return True
+
+
+async def clear_stage(
+    client: KeyStore, places: PipelinePlaces, pipeline: str, stage: Stage, guards: Sequence[Compare]
+) -> bool:
+    """Delete a slice of a stage's endings, failed jobs, and the jobs it added to other stages.
+
+    Returns:
+        Whether something was deleted; False if nothing is left, or one of `guards` failed.
+    """
+    space, group = places.space, group_of(pipeline, stage.name)
+    added = (places.pages(pipeline, fed) + b"s" for fed in stage.feeds)
+    ended = space.group_ended(group)
+    # The endings come last, because the steward takes their absence for the end of this work.
+    for prefix in (*added, space.group_kept(group), ended):
+        some = ops.get(prefix, prefix=True, limit=SLICE_JOBS, keys_only=True)
+        if kvs := range_replies(await client.txn(success=[some]))[0].kvs:
+            steps: list[TxnOp] = [ops.delete(prefix, range_end=ops.key_after(kvs[-1].key))]
+            if prefix == ended:
+                jobs = (JobId.parse(kv.key.removeprefix(ended).decode()) for kv in kvs)
+                steps += (_purge_if_dead(places, job) for job in jobs)
+            return (await client.txn(guards, steps)).succeeded
+    return False
+
+
+def _purge_if_dead(places: PipelinePlaces, job: JobId) -> TxnOp:
+    """Return the operation that deletes a dead job, whose replay would join the stage again."""
+    at, item = places.space.queue(job.queue), job.item.encode()
+    keys = (at.dead + item, at.done + item)
+    return ops.txn([ops.exists(at.dead + item)], [ops.delete(key) for key in keys])
 
 
 def removal(places: PipelinePlaces, pipeline: str, once: str) -> list[TxnOp]:

@@ -6,6 +6,7 @@
     pipeline/live/ID               its progress, until it has ended               value: Run
     pipeline/live/ID/cancel        a request to cancel it, with the reason
     pipeline/live/ID/signal/NAME   a signal for its gates                         value: Given
+    pipeline/stop/ID/STAGE/JOB     tells workers that it stops, with the cause; see `stops`
     pipeline/ended/ID              how it ended                                   value: Run
     pipeline/forget/MS/ID          when to delete all its data
     pipeline/once/KEY/ID           the pipeline that was started with this key
@@ -52,6 +53,15 @@ class PipelinePlaces:
     def forget(self) -> bytes:
         """The prefix of the times when pipelines are deleted, earliest first."""
         return self.space.pipelines + b"forget/"
+
+    @property
+    def stops(self) -> bytes:
+        """The prefix of the notices that pipelines stop."""
+        return self.space.pipelines + b"stop/"
+
+    def stops_of(self, pipeline: str) -> bytes:
+        """Return the prefix of these notices for one pipeline."""
+        return self.stops + pipeline.encode() + b"/"
 
     def spec(self, pipeline: str) -> bytes:
         """Return the key of one spec."""

@@ -30,8 +30,18 @@ from coord.workers.gates.conditions import (
     time_state,
 )
 from coord.workers.gates.given import Given
-from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED, Run, RunState, StageRun, StageState
+from coord.workers.model.states import State
+from coord.workers.pipelines.run import (
+    RUN_ENDED,
+    STAGE_ENDED,
+    STAGE_ENDED_WELL,
+    Run,
+    RunState,
+    StageRun,
+    StageState,
+)
 from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.pipelines.stops import failure_cause
 from coord.workers.pipelines.tally import Tally
 
 _IN_HAND = frozenset({StageState.OPEN, StageState.RUNNING})
@@ -52,6 +62,11 @@ class Facts:
     signals: Mapping[str, Given]
     cancel: str | None
     now_unix_ms: int
+
+    def size(self, leaf: Size) -> int:
+        """Return the number of jobs that count for a condition."""
+        tally = self.tally(leaf.stage)
+        return tally.done if leaf.well else len(tally.ended)
 
 
 @frozen
@@ -75,13 +90,23 @@ class EndJobs:
     stage: str
 
 
-Work: TypeAlias = Release | Revive | EndJobs
+@frozen
+class Clear:
+    """Delete what a stage has left, before it runs anew."""
+
+    stage: str
+
+
+Work: TypeAlias = Release | Revive | EndJobs | Clear
 
 
 def advance(spec: Pipeline, run: Run, facts: Facts) -> Run:
     """Return the run after all steps that are due and do not change jobs."""
+    if _clearing(run):
+        return run  # no gate may open by results that are being deleted
     while True:
-        further = _settle(spec, _stop(run, facts), facts)
+        failed = _fail(spec, _stop(run, facts), facts)
+        further = _settle(spec, _stop(failed, facts), facts)
         if further == run:
             return run
         run = further
@@ -89,30 +114,46 @@ def advance(spec: Pipeline, run: Run, facts: Facts) -> Run:
 
 def next_work(run: Run, facts: Facts) -> Work | None:
     """Return the next step for a run returned by `advance`; None if it has to wait."""
+    if name := _clearing(run):
+        return None if facts.tally(name).open else Clear(name)
+    stopped = stopped_stages(run, facts)
+    for name in stopped:
+        if facts.tally(name).open:
+            return EndJobs(name)
     for name, stage in run.stages.items():
-        if run.state is RunState.STOPPING:
-            if facts.tally(name).open:
-                return EndJobs(name)
-        elif stage.state is StageState.OPEN:
+        if stage.state is StageState.OPEN and name not in stopped:
             return Revive(name) if stage.reviving else Release(name)
     return None
+
+
+def stopped_stages(run: Run, facts: Facts) -> list[str]:
+    """Return the stages whose jobs must not run; a failure spares those meant to follow one."""
+    if run.state is RunState.RUNNING:
+        return []
+    is_cancelled = facts.cancel is not None or not run.failed
+    return [
+        name
+        for name, stage in run.stages.items()
+        if is_cancelled or stage.when == "success" or stage.state is StageState.FAILED
+    ]
 
 
 def newly_ended(before: Run, after: Run) -> tuple[str, ...]:
     """Return the stages that must have no open jobs for `after` to be true."""
     if after.state in RUN_ENDED:
         return tuple(name for name, stage in after.stages.items() if stage.opened_unix_ms)
-    return tuple(
-        name
-        for name, stage in after.stages.items()
-        if stage.state is StageState.DONE and before.stages[name].state is not StageState.DONE
-    )
+    moved = {
+        name: at.state
+        for name, at in after.stages.items()
+        if at.state is not before.stages[name].state
+    }
+    if after.state is RunState.STOPPING and _IN_HAND.intersection(moved.values()):
+        return tuple(name for name, at in after.stages.items() if at.state in STAGE_ENDED)
+    return tuple(name for name, state in moved.items() if state is StageState.DONE)
 
 
 def next_look(spec: Pipeline, run: Run, now_unix_ms: int) -> int | None:
     """Return when time alone may advance the run; None for never."""
-    if run.state is not RunState.RUNNING:
-        return None
     waiting = [stage.gate for stage in spec.stages if _waits(run, stage) and stage.gate is not None]
     times = [next_time(gate, now_unix_ms) for gate in waiting]
     return min((time for time in times if time is not None), default=None)
@@ -126,18 +167,25 @@ def gate_of(stage: Stage) -> Condition:
 
 def verdict(stage: Stage, run: Run, facts: Facts) -> Verdict:
     """Return whether a stage may open, and what it waits for."""
-    return evaluate(gate_of(stage), lambda leaf: _state(leaf, run, facts))
+    endings = STAGE_ENDED_WELL if stage.when == "success" else STAGE_ENDED
+    found = evaluate(gate_of(stage), lambda leaf: _state(leaf, run, facts, endings))
+    if stage.when == "success":
+        return found
+    awaited = [
+        msgspec.structs.replace(part, condition=f"stage {name} has ended")
+        for name, part in zip(stage.awaits, found.parts, strict=False)
+    ]
+    return msgspec.structs.replace(found, parts=(*awaited, *found.parts[len(awaited) :]))
 
 
-def _state(leaf: Leaf, run: Run, facts: Facts) -> LeafState:
+def _state(leaf: Leaf, run: Run, facts: Facts, endings: frozenset[StageState]) -> LeafState:
     match leaf:
         case Ended(stage):
             found = run.stages[stage]
-            done = found.state is StageState.DONE
-            return LeafState(int(done), 1, found.since_unix_ms if done else 0)
-        case Size(stage, at_least, well):
-            tally = facts.tally(stage)
-            return LeafState(tally.done if well else len(tally.ended), at_least)
+            ended = found.state in endings
+            return LeafState(int(ended), 1, found.since_unix_ms if ended else 0)
+        case Size():
+            return LeafState(facts.size(leaf), leaf.at_least)
         case Signal(name):
             return signal_state(facts.signals.get(name))
         case Time():
@@ -150,13 +198,48 @@ def _waits(run: Run, stage: Stage) -> bool:
     return run.stages[stage.name].state is StageState.WAITING
 
 
+def _clearing(run: Run) -> str:
+    return next((name for name, at in run.stages.items() if at.state is StageState.CLEARING), "")
+
+
+def _fail(spec: Pipeline, run: Run, facts: Facts) -> Run:
+    """Return the run with the stages failed that have a failed job in their last round.
+
+    This comes before all other steps: after a dead job, workers cancel jobs of other stages by
+    themselves, and these stages have neither failed nor ended.
+    """
+    stopped = stopped_stages(run, facts)
+    failing = {
+        stage.name: tally
+        for stage in spec.stages
+        if (tally := facts.tally(stage.name)).failed
+        and stage.name not in stopped
+        and _is_final(stage, run.stages[stage.name])
+    }
+    for name in [name for name, tally in failing.items() if _own_failures(tally)] or failing:
+        run = with_failure(run, name, _failures(failing[name]), facts.now_unix_ms)
+    return run
+
+
+def with_failure(run: Run, stage: str, cause: str, now_unix_ms: int) -> Run:
+    """Return the run with one stage failed."""
+    failed = msgspec.structs.replace(
+        run.stages[stage],
+        state=StageState.FAILED,
+        cause=cause,
+        reviving=False,
+        since_unix_ms=now_unix_ms,
+    )
+    return run.with_stage(stage, failed)
+
+
 def _stop(run: Run, facts: Facts) -> Run:
     """Return the run; it is stopping if it is cancelled or a stage has failed."""
     if run.state is not RunState.RUNNING:
         return run
     for name, stage in run.stages.items():
         if stage.state is StageState.FAILED:
-            cause = f"stage {name} failed: {stage.cause}"
+            cause = failure_cause(name, stage.cause)
             return msgspec.structs.replace(run, state=RunState.STOPPING, cause=cause, failed=True)
     if facts.cancel is not None:
         return msgspec.structs.replace(run, state=RunState.STOPPING, cause=facts.cancel)
@@ -165,12 +248,19 @@ def _stop(run: Run, facts: Facts) -> Run:
 
 def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
     """Return the run with each stage advanced by one step, and ended if all stages have ended."""
-    settle_stage = _run_stage if run.state is RunState.RUNNING else _stop_stage
+    stopped = stopped_stages(run, facts)
     for stage in spec.stages:
         before = run.stages[stage.name]
         if before.state in STAGE_ENDED:
             continue
-        after = settle_stage(stage, before, run, facts)
+        if stage.name in stopped:
+            after = _stop_stage(before, facts.tally(stage.name))
+        elif before.state is not StageState.WAITING:
+            after = _run_stage(stage, before, facts.tally(stage.name))
+        elif any(facts.tally(name).open for name in stopped):
+            continue  # what cleans up after a failure must not overlap with the stopped jobs
+        else:
+            after = _open_stage(stage, before, run, facts)
         if after.state is not before.state:
             after = msgspec.structs.replace(after, since_unix_ms=facts.now_unix_ms)
         if after != before:
@@ -185,7 +275,7 @@ def _end(run: Run, facts: Facts) -> Run:
         for name, stage in run.stages.items()
     ):
         return run
-    if all(stage.state is StageState.DONE for stage in run.stages.values()):
+    if all(stage.state in STAGE_ENDED_WELL for stage in run.stages.values()):
         # If it was cancelled when nothing was left to cancel, it has still succeeded.
         state, cause = RunState.DONE, ""
     elif run.state is RunState.RUNNING:
@@ -196,8 +286,7 @@ def _end(run: Run, facts: Facts) -> Run:
     return msgspec.structs.replace(run, state=state, cause=cause, ended_unix_ms=now_unix_ms)
 
 
-def _stop_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
-    tally = facts.tally(stage.name)
+def _stop_stage(at: StageRun, tally: Tally) -> StageRun:
     if at.state in _IN_HAND and tally.open:
         return at
     whole = at.state is StageState.RUNNING and tally.done >= at.released and not tally.failed
@@ -205,22 +294,26 @@ def _stop_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
     return msgspec.structs.replace(at, state=state)
 
 
-def _run_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
-    tally = facts.tally(stage.name)
-    if at.state is StageState.WAITING:
-        found = verdict(stage, run, facts)
-        if not found.holds:
-            return at
-        return msgspec.structs.replace(
-            at,
-            state=StageState.OPEN,
-            opened_unix_ms=facts.now_unix_ms,
-            opened_by=found.evidence() if found.parts else (),
-        )
+def _open_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
+    awaited = (run.stages[name].state for name in stage.awaits)
+    if stage.when == "failure" and STAGE_ENDED_WELL.issuperset(awaited):
+        return msgspec.structs.replace(at, state=StageState.SKIPPED)
+    found = verdict(stage, run, facts)
+    if not found.holds:
+        return at
+    return msgspec.structs.replace(
+        at,
+        state=StageState.OPEN,
+        opened_unix_ms=facts.now_unix_ms,
+        opened_by=found.evidence() if found.parts else (),
+    )
+
+
+def _run_stage(stage: Stage, at: StageRun, tally: Tally) -> StageRun:
     if at.reviving:
         return at if tally.failed else msgspec.structs.replace(at, reviving=False)
     if tally.failed and _is_final(stage, at):
-        return msgspec.structs.replace(at, state=StageState.FAILED, cause=_failures(tally))
+        return at  # for `_fail`
     if at.state is StageState.OPEN or tally.open or len(tally.ended) < at.released:
         return at
     if tally.failed and stage.on_failure == "retry":
@@ -232,16 +325,15 @@ def _run_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
 
 def _is_final(stage: Stage, at: StageRun) -> bool:
     """Tell whether a failed job now fails the stage."""
-    match stage.on_failure:
-        case "stop":
-            return True
-        case "retry":
-            return at.rounds >= stage.retries
-        case "continue":
-            return False
+    known = msgspec.structs.replace(at, last_round=stage.last_round)  # older runs lack it
+    return at.state in _IN_HAND and known.is_in_last_round
+
+
+def _own_failures(tally: Tally) -> set[str]:
+    return {job for job in tally.failed if tally.ended[job] is not State.CANCELLED}
 
 
 def _failures(tally: Tally) -> str:
-    first = min(tally.failed)
-    others = len(tally.failed) - 1
+    failed = _own_failures(tally) or tally.failed
+    first, others = min(failed), len(failed) - 1
     return f"job {first} is {tally.ended[first].value}" + (f", and {others} more" if others else "")

@@ -167,7 +167,7 @@ class PipelineProgress(_Followed):
             return {}
         return {
             name: roll_up(
-                [(self._tallies.of(name), stage.listed)],
+                [(self._tallies.of(name), stage.expected)],
                 self._report,
                 more=stage.state in (StageState.WAITING, StageState.OPEN) and not stage.listed,
             )
@@ -180,7 +180,7 @@ class PipelineProgress(_Followed):
         run = self.run
         if run is None:
             return Rollup()
-        listed = [(self._tallies.of(name), stage.listed) for name, stage in run.stages.items()]
+        listed = [(self._tallies.of(name), stage.expected) for name, stage in run.stages.items()]
         more = run.state not in RUN_ENDED and any(
             stage.state is StageState.WAITING and not stage.listed for stage in run.stages.values()
         )

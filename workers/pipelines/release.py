@@ -4,20 +4,22 @@ A crash between two batches neither loses nor duplicates jobs, because the curso
 jobs before it are written at the same revision.
 """
 
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Callable, Collection
 
 import msgspec
 from attrs import define, field, frozen
 
 from coord.client import ops
-from coord.errors import ErrorCode, error_from
+from coord.errors import ErrorCode, Misuse, error_from
+from coord.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.interfaces import KeyStore
 from coord.requests import Compare, Put, TxnOp
+from coord.workers.model.job import is_json
 from coord.workers.model.places import Places
 from coord.workers.model.states import State
 from coord.workers.pipelines.codec import Calls, decode_calls
 from coord.workers.pipelines.places import INLINE_PAGE, PipelinePlaces, group_of
-from coord.workers.pipelines.results import endings, result_of, results
+from coord.workers.pipelines.results import endings, failures, result_of, results
 from coord.workers.pipelines.run import Cursor, StageRun, StageState
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Stage
 from coord.workers.steps.enqueue import enqueue
@@ -99,21 +101,44 @@ class StagePages:
             yield f"e{job}", self._told(tuple(each.call.with_arg(each.arg, p) for p in parts))
 
     async def _collect(self, collect: Collect) -> Call:
-        if not collect.arg:
-            return collect.call
+        call = collect.call
+        for arg, read in ((collect.arg, results), (collect.failures_arg, failures)):
+            if arg:
+                call = call.with_arg(arg, await self._all(collect, read))
+        return call
+
+    async def _all(
+        self, collect: Collect, read: Callable[[KeyStore, Places, str, str], AsyncIterator[object]]
+    ) -> list[object]:
+        """Return all results or failures; stop reading as soon as they cannot fit into a job."""
         found: list[object] = []
+        size_bytes = 0
         for stage in collect.stages:
-            async for result in results(self.client, self.places.space, self.pipeline, stage):
-                found.append(result)
-                if len(found) > COLLECTED_MAX:
-                    detail = f"more than {COLLECTED_MAX} results; let the job read them itself"
-                    raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
-        return collect.call.with_arg(collect.arg, found)
+            async for each in read(self.client, self.places.space, self.pipeline, stage):
+                found.append(msgspec.to_builtins(each, builtin_types=(bytes,)))
+                size_bytes += _size_bytes(found[-1])
+                if len(found) > COLLECTED_MAX or size_bytes > VALUE_BYTES_MAX:
+                    raise _too_much_to_collect()
+        return found
 
     def _told(self, calls: Calls) -> Calls:
         if not self.stage.id_arg:
             return calls
         return tuple(call.with_arg(self.stage.id_arg, self.pipeline) for call in calls)
+
+
+def _size_bytes(plain: object) -> int:
+    """Return the size of a value in the encoding that it needs."""
+    return len(msgspec.json.encode(plain) if is_json(plain) else msgspec.msgpack.encode(plain))
+
+
+def _too_much_to_collect() -> Exception:
+    detail = (
+        f"it collects more than the {VALUE_BYTES_MAX} bytes or {COLLECTED_MAX} items that a job "
+        "can take; start it anew with id_arg instead of arg and failures_arg, and let the job read "
+        "app.pipelines.results(id, stage) or .failures(id, stage) page by page"
+    )
+    return error_from(ErrorCode.VALUE_TOO_LARGE, detail)
 
 
 @frozen
@@ -153,7 +178,13 @@ async def next_batch(
     cursor, item = at.cursor, at.cursor.item
     async for name, calls in pages.after(cursor.page):
         for call in calls[item:]:
-            if not filling.add(call, call.queue in limited):
+            try:
+                fits = filling.add(call, call.queue in limited)
+            except Misuse as error:
+                if pages.stage.collect is not None and error.code is ErrorCode.VALUE_TOO_LARGE:
+                    raise _too_much_to_collect() from None
+                raise
+            if not fits:
                 return filling.batch(at, StageState.OPEN, Cursor(cursor.page, item))
             item += 1
         cursor, item = Cursor(name), 0

@@ -1,4 +1,4 @@
-"""Reads the results of a stage's jobs from the data of the pipeline, in pages.
+"""Reads the results and failures of a stage's jobs from the data of the pipeline, in pages.
 
 They exist until the pipeline is deleted, which may be longer than a job's own `result_ttl_ms`.
 """
@@ -9,17 +9,46 @@ import msgspec
 
 from coord.client import ops
 from coord.model import KeyValue
-from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.model.job import Ending, decode_ending
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.paging import read_page
+from coord.workers.model.causes import headline
+from coord.workers.model.job import Ending, JobId, decode_ending, decode_job, encode_ending
 from coord.workers.model.places import Places
 from coord.workers.model.states import State
 from coord.workers.pipelines.places import group_of
+from coord.workers.pipelines.stops import STOPPED
 
 PAGE_ENDINGS = 64
+PAGE_FAILURES = 1000
+
+
+class Failure(msgspec.Struct, frozen=True):
+    """A job of a pipeline that did not succeed.
+
+    Attributes:
+        stage: the name of its stage.
+        job: its id, by which its whole record is found.
+        name: the name of its function.
+        args: its arguments in plain form; empty if the job was purged.
+        state: DEAD, EXPIRED or CANCELLED.
+        cause: the reason in one line, such as the exception.
+    """
+
+    stage: str
+    job: str
+    name: str
+    args: dict[str, object]
+    state: State
+    cause: str
 
 
 async def endings(
-    client: KeyStore, places: Places, pipeline: str, stage: str, after: str = ""
+    client: KeyStore,
+    places: Places,
+    pipeline: str,
+    stage: str,
+    after: str = "",
+    state: State | None = None,
 ) -> AsyncIterator[tuple[str, Ending]]:
     """Yield the id and ending of each ended job of a stage, by queue, priority and arrival.
 
@@ -29,15 +58,19 @@ async def endings(
         pipeline: the id of the pipeline.
         stage: the name of the stage.
         after: the job id to continue after.
+        state: only endings of this state, which the store picks out; None for all.
     """
     prefix = places.group_ended(group_of(pipeline, stage))
     end = ops.prefix_end(prefix)
     start = prefix + after.encode() + (b"\0" if after else b"")
+    limit, wanted = PAGE_ENDINGS, b""
+    if state is not None:
+        limit, wanted = PAGE_FAILURES, encode_ending(Ending(state, "")).partition(b",")[0]
     while True:
-        reply = await client.get(start, range_end=end, limit=PAGE_ENDINGS)
+        reply, limit = await read_page(client, start, end, limit, value_prefix=wanted)
         for kv in reply.kvs:
             ending = decode_ending(kv.value)
-            if ending is not None:
+            if ending is not None and state in (None, ending.state):
                 yield _job_of(kv, prefix), ending
         if not reply.more:
             return
@@ -51,6 +84,23 @@ async def results(
     async for _, ending in endings(client, places, pipeline, stage):
         if ending.state is State.DONE:
             yield result_of(ending)
+
+
+async def failures(
+    client: KeyStore, places: Places, pipeline: str, stage: str
+) -> AsyncIterator[Failure]:
+    """Yield the dead, expired and cancelled jobs of a stage, except those its pipeline stopped."""
+    kept = places.group_kept(group_of(pipeline, stage))
+    for state in (State.DEAD, State.EXPIRED, State.CANCELLED):
+        async for name, ending in endings(client, places, pipeline, stage, state=state):
+            if ending.cause.startswith(STOPPED):
+                continue
+            job_id = JobId.parse(name)
+            dead = places.queue(job_id.queue).dead + job_id.item.encode()
+            kv = only(await client.get(dead if state is State.DEAD else kept + name.encode()))
+            job = None if kv is None else decode_job(kv.value)
+            args = {} if job is None else job.args
+            yield Failure(stage, name, ending.name, args, state, headline(ending.cause))
 
 
 def result_of(ending: Ending) -> object:

@@ -5,6 +5,7 @@ from enum import Enum
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.pipelines.spec import StageWhen
 
 
 class StageState(Enum):
@@ -16,6 +17,8 @@ class StageState(Enum):
     DONE = "done"  #: succeeded, or its failures are ignored
     FAILED = "failed"  #: ended because a job failed
     CANCELLED = "cancelled"  #: ended because the pipeline was stopped
+    SKIPPED = "skipped"  #: it runs only after a failure, and there was none
+    CLEARING = "clearing"  #: it is to run anew, and its earlier results are being deleted
 
 
 class RunState(Enum):
@@ -28,7 +31,8 @@ class RunState(Enum):
     CANCELLED = "cancelled"  #: it was cancelled
 
 
-STAGE_ENDED = frozenset({StageState.DONE, StageState.FAILED, StageState.CANCELLED})
+STAGE_ENDED_WELL = frozenset({StageState.DONE, StageState.SKIPPED})
+STAGE_ENDED = STAGE_ENDED_WELL | {StageState.FAILED, StageState.CANCELLED}
 RUN_ENDED = frozenset({RunState.DONE, RunState.FAILED, RunState.CANCELLED})
 
 
@@ -55,6 +59,7 @@ class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
         opened_by: the conditions that opened its gate, as text.
         cause: why it failed.
         checked: whether the arguments of its jobs were checked against their functions; see `Job`.
+        when, last_round: as in its `Stage`; for workers, which do not read the definition.
     """
 
     state: StageState = StageState.WAITING
@@ -68,6 +73,18 @@ class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
     opened_by: tuple[str, ...] = ()
     cause: str = ""
     checked: bool = False
+    when: StageWhen = "success"
+    last_round: int | None = None
+
+    @property
+    def expected(self) -> int:
+        """The least number of jobs that it will have."""
+        return self.listed if self.when != "failure" or self.opened_unix_ms else 0
+
+    @property
+    def is_in_last_round(self) -> bool:
+        """Whether a job that fails from now on is known to fail the stage."""
+        return self.last_round is not None and self.rounds >= self.last_round and not self.reviving
 
 
 class Run(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -16,6 +16,7 @@ from coord.workers.gates.conditions import Condition, Ended, Size, leaves, signa
 from coord.workers.model.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
 
 KEEP_MS_DEFAULT = 7 * DAY_MS
+StageWhen = Literal["success", "failure", "always"]
 
 
 class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -119,11 +120,14 @@ class Collect(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
         call: the job, to which the list of results is added.
         arg: the name of the argument for the list; "" if the job reads the results itself, see
             `results`.
+        failures_arg: the name of an argument for the jobs of these stages that failed, a list of
+            `Failure`; "" for none.
     """
 
     stages: tuple[str, ...]
     call: Call
     arg: str = ""
+    failures_arg: str = ""
 
 
 class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -142,6 +146,9 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         retries: the number of these rounds.
         feeds: later stages to which jobs of this one may add jobs.
         id_arg: the name of an argument that gives each listed or collecting job the pipeline's id.
+        when: how the stages that it waits for must end. "success": all succeed. "failure": one of
+            them fails or is stopped by a failure; otherwise this stage is skipped. "always": in any
+            way. The last two are not stopped by failures of other stages, only by a cancel.
     """
 
     name: str
@@ -154,10 +161,32 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     retries: int = 0
     feeds: tuple[str, ...] = ()
     id_arg: str = ""
+    when: StageWhen = "success"
+
+    @property
+    def calls(self) -> tuple[Call, ...]:
+        """Its listed jobs, or the template of `for_each` or `collect`."""
+        source = self.for_each or self.collect
+        return self.jobs if source is None else (source.call,)
+
+    @property
+    def added_args(self) -> tuple[str, ...]:
+        """The names of the arguments that the pipeline adds to `calls`."""
+        names = [self.id_arg]
+        if self.for_each is not None:
+            names.append(self.for_each.arg)
+        if self.collect is not None:
+            names += (self.collect.arg, self.collect.failures_arg)
+        return tuple(name for name in names if name)
+
+    @property
+    def last_round(self) -> int | None:
+        """The round, from 0, in which a failed job fails the stage; None if it never does."""
+        return {"stop": 0, "retry": self.retries, "continue": None}[self.on_failure]
 
     @property
     def awaits(self) -> tuple[str, ...]:
-        """All stages that must succeed before this one opens, without those in its gate."""
+        """All stages that must end before this one opens, without those in its gate."""
         named = list(self.after)
         if self.for_each is not None:
             named.append(self.for_each.stage)

@@ -57,7 +57,13 @@ def _waiting(stage: Stage, now_unix_ms: int) -> StageRun:
     # Arguments from results are unchecked. Jobs added by other jobs come from checked calls.
     is_known = stage.collect is None and stage.for_each is None
     checked = is_known and all(isinstance(call, CheckedCall) for call in stage.jobs)
-    return StageRun(since_unix_ms=now_unix_ms, listed=listed, checked=checked)
+    return StageRun(
+        since_unix_ms=now_unix_ms,
+        listed=listed,
+        checked=checked,
+        when=stage.when,
+        last_round=stage.last_round,
+    )
 
 
 async def _start_small(site: Site, places: PipelinePlaces, spec: bytes, run: Run) -> str:

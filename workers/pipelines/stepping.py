@@ -18,8 +18,10 @@ from coord.recipes.parts.interfaces import only
 from coord.requests import Compare, RangeReply, TxnOp
 from coord.workers.model.job import Ending, JobId, decode_job, encode_ending
 from coord.workers.model.states import ENDED, Move, State
+from coord.workers.pipelines.forgetting import clear_stage
 from coord.workers.pipelines.places import PipelinePlaces, group_of
 from coord.workers.pipelines.plan import (
+    Clear,
     EndJobs,
     Facts,
     Release,
@@ -28,10 +30,13 @@ from coord.workers.pipelines.plan import (
     newly_ended,
     next_look,
     next_work,
+    stopped_stages,
+    with_failure,
 )
 from coord.workers.pipelines.release import Batch, StagePages, limit_reads, next_batch
 from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, StageState, decode_run, encode_run
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.pipelines.stops import STOPPED, failed_stages
 from coord.workers.pipelines.view import View, open_jobs
 from coord.workers.steps.cancel import ask_to_end
 from coord.workers.steps.waiting import replay
@@ -50,11 +55,12 @@ log = structlog.get_logger("pipelines")
 
 @frozen
 class _At:
-    """A pipeline as known to the view: its id, key and run."""
+    """A pipeline as known to the view: its id, key, run, and whether a cancel is known."""
 
     id: str
     kv: KeyValue
     run: Run
+    is_cancelled: bool
 
 
 class Stepper:
@@ -84,7 +90,7 @@ class Stepper:
         elif run is None:
             log.error("invalid pipeline in the store", pipeline=pipeline)
         else:
-            await self._step(_At(pipeline, kv, run))
+            await self._step(_At(pipeline, kv, run, self._view.cancel(pipeline) is not None))
 
     def ask_again(self, pipeline: str) -> None:
         """Forget which workers were asked to cancel jobs, because they may have died since."""
@@ -114,6 +120,8 @@ class Stepper:
                 await self._revive(at, stage, failed[:JOBS_A_STEP])
             case EndJobs():
                 await self._end_jobs(at, facts)
+            case Clear(stage):
+                await self._clear(at, spec, facts, stage)
             case None:
                 pass
 
@@ -125,7 +133,7 @@ class Stepper:
             try:
                 batch = await next_batch(pages, after.stages[name], now_unix_ms, self._limited)
             except Misuse as error:
-                await self._fail(at, name, str(error))
+                await self._fail(at, after, name, str(error))
                 return
             if not await self._send(at, after.with_stage(name, batch.stage), batch):
                 return
@@ -142,12 +150,12 @@ class Stepper:
         try:
             await StageJobs(self._term, self._site, at.id, stage).put_back(jobs)
         except JobsGone as error:
-            await self._fail(at, stage, str(error))
+            await self._fail(at, at.run, stage, str(error))
 
     async def _end_jobs(self, at: _At, facts: Facts) -> None:
         asked = self._asked.setdefault(at.id, set())
-        cause = f"its pipeline was stopped: {at.run.cause}"
-        for name in at.run.stages:
+        cause = STOPPED + at.run.cause
+        for name in stopped_stages(at.run, facts):
             jobs = sorted(facts.tally(name).open - asked)
             if jobs:
                 ending = StageJobs(self._term, self._site, at.id, name)
@@ -157,15 +165,17 @@ class Stepper:
         if asked:
             self.looks[at.id] = facts.now_unix_ms + ASK_AGAIN_MS
 
-    async def _fail(self, at: _At, name: str, cause: str) -> None:
-        failed = msgspec.structs.replace(
-            at.run.stages[name],
-            state=StageState.FAILED,
-            cause=cause,
-            reviving=False,
-            since_unix_ms=self._site.timer.now_unix_ms(),
-        )
-        await self._commit(at, at.run.with_stage(name, failed))
+    async def _clear(self, at: _At, spec: Pipeline, facts: Facts, name: str) -> None:
+        """Delete a slice of what a stage has left; once nothing is left, let it wait."""
+        guards = [*self._guards(at), open_jobs(self._places, at.id, name)]
+        if await clear_stage(self._site.client, self._places, at.id, spec.stage(name), guards):
+            self._view.look_again(at.id)
+        elif not facts.tally(name).total:
+            waiting = msgspec.structs.replace(at.run.stages[name], state=StageState.WAITING)
+            await self._commit(at, at.run.with_stage(name, waiting))
+
+    async def _fail(self, at: _At, run: Run, name: str, cause: str) -> None:
+        await self._commit(at, with_failure(run, name, cause, self._site.timer.now_unix_ms()))
 
     async def _give_up(self, at: _At, cause: str) -> None:
         log.error("gave up a pipeline", pipeline=at.id, cause=cause)
@@ -187,15 +197,24 @@ class Stepper:
             The replies to `otherwise` if it has changed; none if all was done.
         """
         ended = [open_jobs(self._places, at.id, name) for name in newly_ended(at.run, after)]
-        known = ops.modified(at.kv.key, "==", at.kv.mod_revision)
+        known = failed_stages(at.id, at.run)
+        stops = [] if after.state in RUN_ENDED else failed_stages(at.id, after)
+        notices = [stop.notice(self._places) for stop in stops if stop not in known]
         reply = await self._site.client.txn(
-            [self._term.guard(), known, *ended, *compare],
-            [*noting(self._places, at.id, after), *steps],
+            [*self._guards(at), *ended, *compare],
+            [*noting(self._places, at.id, after), *notices, *steps],
             otherwise,
         )
         if reply.succeeded:
             return []
         return [found for found in reply.replies if isinstance(found, RangeReply)]
+
+    def _guards(self, at: _At) -> list[Compare]:
+        guards = [self._term.guard(), ops.modified(at.kv.key, "==", at.kv.mod_revision)]
+        if not at.is_cancelled:
+            # Workers may hear of a cancel first; the jobs they drop for it are no failures.
+            guards.append(ops.missing(self._places.cancel(at.id)))
+        return guards
 
     def _forget(self, pipeline: str) -> None:
         self._view.forget(pipeline)
@@ -208,6 +227,7 @@ def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
         return [ops.put(places.run(pipeline), encode_run(after))]
     return [
         ops.delete(places.run(pipeline), prefix=True),
+        ops.delete(places.stops_of(pipeline), prefix=True),
         ops.put(places.end(pipeline), encode_run(after)),
         ops.put(places.forget_at(after.ended_unix_ms + after.keep_ms, pipeline)),
     ]

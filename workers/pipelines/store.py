@@ -8,10 +8,7 @@ has a key.
 
 from collections.abc import AsyncIterator
 
-import msgspec
-
 from coord.client import ops
-from coord.errors import ErrorCode, Refused, error_from
 from coord.model import EventKind, KeyValue
 from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
@@ -34,16 +31,18 @@ from coord.workers.pipelines.codec import decode_pipeline
 from coord.workers.pipelines.explaining import PipelineExplanation
 from coord.workers.pipelines.forgetting import clear, removal
 from coord.workers.pipelines.places import PipelinePlaces
+from coord.workers.pipelines.reruns import later_than as later_than
+from coord.workers.pipelines.reruns import taken_up as taken_up
+from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     Run,
     RunState,
-    StageRun,
-    StageState,
     decode_run,
     encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.pipelines.stops import Stop
 from coord.workers.store.site import TRIES_MAX, Site
 from coord.workers.time_limit import time_limit
 
@@ -156,21 +155,28 @@ class PipelineStore:
             with UntilCompacted():
                 return await self._ended_after(key, reply.revision)
 
-    async def explain(self, pipeline: str) -> PipelineExplanation:
+    async def explain(self, pipeline: str, *, brief: bool = False) -> PipelineExplanation:
         """Return the progress of each stage, and what it waits for.
 
         See `job_explaining` for a single job.
+
+        Args:
+            pipeline: the id of the pipeline.
+            brief: name only the first of a stage's cancelled jobs, and count the others.
 
         Raises:
             UnknownPipeline: there is no such pipeline, or it was deleted.
         """
         run = await self.status(pipeline)
-        return await explaining.explain(self.site, pipeline, await self.spec(pipeline), run)
+        return await explaining.explain(
+            self.site, pipeline, await self.spec(pipeline), run, brief=brief
+        )
 
     async def cancel(self, pipeline: str, reason: str = "") -> None:
         """Request the cancellation of a pipeline.
 
-        Its waiting jobs are cancelled, and its running ones are asked to end.
+        No job of it begins that a worker claims from now on. Workers drop those that they have
+        claimed ahead as soon as their watch reports the cancel, and ask running ones to end.
 
         Raises:
             PipelineEnded: it has already ended.
@@ -178,7 +184,8 @@ class PipelineStore:
         """
         user = await user_of(self.site.client)
         said = (reason or "cancelled") + (f", by {user}" if user else "")
-        await self._tell(pipeline, ops.put(self.places.cancel(pipeline), said))
+        notice = Stop(pipeline, said).notice(self.places)
+        await self._tell(pipeline, ops.put(self.places.cancel(pipeline), said), notice)
 
     async def signal(self, pipeline: str, name: str, message: str = "", by: str = "") -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends.
@@ -199,18 +206,20 @@ class PipelineStore:
         key = self.places.signal(pipeline, check_name("signal", name))
         await self._tell(pipeline, ops.put(key, encode_given(given)))
 
-    async def retry(self, pipeline: str, stage: str = "") -> None:
-        """Retry a pipeline that has failed or was cancelled; successful jobs are not repeated.
+    async def retry(self, pipeline: str, stage: str = "", *, again: bool = False) -> None:
+        """Continue a pipeline that has ended; without `again`, successful jobs are not repeated.
 
         Args:
             pipeline: the id of the pipeline.
             stage: the first stage to retry, which may be a completed one whose failures were
                 ignored; "" for all stages that did not succeed.
+            again: delete the results of `stage` and of all stages that follow from it, and run them
+                anew with all their jobs.
 
         Raises:
             PipelineRuns: it has not ended.
             NothingToRetry: all jobs in question have succeeded.
-            Refused: a failed stage would not be retried; the message names it.
+            Refused: a stage would not be retried, or would lose jobs; the message names it.
             UnknownPipeline: there is no such pipeline, or it was deleted.
             Misuse: there is no such stage.
         """
@@ -222,7 +231,14 @@ class PipelineStore:
             run = None if ended is None else decode_run(ended.value)
             if ended is None or run is None:
                 raise UnknownPipeline(f"no pipeline {pipeline!r}")
-            after = taken_up(spec, run, stage, self.site.timer.now_unix_ms())
+            after = taken_up(spec, run, stage, self.site.timer.now_unix_ms(), again=again)
+            if run.state is RunState.DONE and not again:
+                found = await self.explain(pipeline, brief=True)
+                if not found.stage(stage).failures:
+                    raise NothingToRetry(
+                        f"nothing to retry: no job of stage {stage} has failed; --again "
+                        "(again=True) runs it anew, with all stages that follow from it"
+                    )
             reply = await self.site.client.txn(
                 [ops.modified(ended.key, "==", ended.mod_revision)],
                 [
@@ -259,10 +275,14 @@ class PipelineStore:
         """Iterate over the results of a stage's successful jobs; see `results`."""
         return reading.results(self.site.client, self.site.places, _checked(pipeline), stage)
 
-    async def _tell(self, pipeline: str, step: Put) -> None:
+    def failures(self, pipeline: str, stage: str) -> AsyncIterator[Failure]:
+        """Iterate over a stage's failed jobs, except those cancelled as the pipeline stopped."""
+        return reading.failures(self.site.client, self.site.places, _checked(pipeline), stage)
+
+    async def _tell(self, pipeline: str, *steps: Put) -> None:
         run_key = self.places.run(_checked(pipeline))
         reply = await self.site.client.txn(
-            [ops.exists(run_key)], [step], [ops.get(self.places.end(pipeline))]
+            [ops.exists(run_key)], steps, [ops.get(self.places.end(pipeline))]
         )
         if not reply.succeeded:
             if only(reply.replies[0]) is None:
@@ -286,68 +306,3 @@ class PipelineStore:
 
 def _checked(pipeline: str) -> str:
     return check_name("pipeline id", pipeline)
-
-
-# Retrying a pipeline that has failed or was cancelled; successful jobs are not repeated.
-#
-# Jobs that are dead, cancelled or expired return to their queues unchanged, and stages that never
-# opened wait again. Pure functions: they compute the new run from the ended one.
-def taken_up(spec: Pipeline, run: Run, stage: str, now_unix_ms: int) -> Run:
-    """Return the new run for a pipeline that has ended.
-
-    Args:
-        spec: the definition of the pipeline.
-        run: the ended run.
-        stage: the first stage to retry; "" for all stages that did not succeed.
-        now_unix_ms: the current time.
-
-    Raises:
-        Misuse: there is no such stage.
-        NothingToRetry: all jobs in question have succeeded.
-        Refused: a failed stage would not be retried; the message names it.
-    """
-    if stage and stage not in run.stages:
-        detail = f"stage {stage!r}; there are {', '.join(run.stages)}"
-        raise error_from(ErrorCode.INVALID_OPTION, detail)
-    asked = later_than(spec, stage) if stage else set(run.stages)
-    for name, at in run.stages.items():
-        if at.state is StageState.FAILED and name not in asked:
-            raise Refused(f"stage {name} failed, and it does not come after {stage}: retry that")
-    stages = {
-        name: _again(at, name == stage, now_unix_ms) if name in asked else at
-        for name, at in run.stages.items()
-    }
-    if stages == run.stages:
-        raise NothingToRetry
-    return msgspec.structs.replace(
-        run,
-        stages=stages,
-        state=RunState.RUNNING,
-        cause="",
-        failed=False,
-        ended_unix_ms=0,
-        retries=run.retries + 1,
-    )
-
-
-def later_than(spec: Pipeline, stage: str) -> set[str]:
-    """Return a stage and all stages that wait for it, directly or indirectly."""
-    found = {stage}
-    grown = True
-    while grown:
-        grown = False
-        for other in spec.stages:
-            if other.name not in found and found & set(other.needs):
-                found.add(other.name)
-                grown = True
-    return found
-
-
-def _again(at: StageRun, is_asked_for: bool, now_unix_ms: int) -> StageRun:
-    if at.state is StageState.DONE and not is_asked_for:
-        return at
-    if not at.opened_unix_ms:
-        return StageRun(since_unix_ms=now_unix_ms, listed=at.listed, checked=at.checked)
-    return msgspec.structs.replace(
-        at, state=StageState.OPEN, reviving=True, rounds=0, cause="", since_unix_ms=now_unix_ms
-    )

@@ -81,13 +81,12 @@ class View:
 
     def facts(self, pipeline: str, spec: Pipeline, tallies: Tallies, now_unix_ms: int) -> Facts:
         """Return what is known about a pipeline besides its run."""
-        cancel = self._runs.keys.get(self._places.cancel(pipeline))
-        return Facts(
-            tallies.of,
-            self._signals(pipeline, spec),
-            None if cancel is None else cancel.value.decode(errors="replace"),
-            now_unix_ms,
-        )
+        return Facts(tallies.of, self._signals(pipeline, spec), self.cancel(pipeline), now_unix_ms)
+
+    def cancel(self, pipeline: str) -> str | None:
+        """Return why a pipeline is to be cancelled; None if that was not requested."""
+        kv = self._runs.keys.get(self._places.cancel(pipeline))
+        return None if kv is None else kv.value.decode(errors="replace")
 
     def forget(self, pipeline: str) -> None:
         """Forget a pipeline that has ended."""

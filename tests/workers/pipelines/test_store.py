@@ -238,8 +238,11 @@ async def test_a_pipeline_whose_spec_is_unreadable_fails_and_holds_up_nobody() -
         assert (await world.work(whole)).state is RunState.DONE
 
 
+@pytest.mark.parametrize("size_bytes", [600_000, 524_280])
 @in_loop
-async def test_results_that_do_not_fit_into_a_job_fail_the_stage_that_collects_them() -> None:
+async def test_results_that_do_not_fit_into_a_job_fail_the_stage_that_collects_them(
+    size_bytes: int,
+) -> None:
     world = PipelineWorld()
     spec = Pipeline(
         "p",
@@ -249,7 +252,8 @@ async def test_results_that_do_not_fit_into_a_job_fail_the_stage_that_collects_t
         made = await world.store.start(spec)
         worker = await world.worker()
         for held in await world.take(worker):
-            await worker.complete(held, "y" * 600_000)
+            await worker.complete(held, "y" * size_bytes)
         run = await world.store.wait(made)
         assert run.state is RunState.FAILED
-        assert "1048576 are allowed" in run.cause
+        assert "1048576 bytes" in run.cause
+        assert "app.pipelines.results(id, stage)" in run.cause

@@ -1,0 +1,90 @@
+"""What stops the jobs of a pipeline, for the workers that hold them. Pure functions.
+
+The steward needs seconds to cancel a large stage, so workers decide themselves not to start its
+jobs. After a claim they read whether the pipeline stops. For the time after that read, whoever
+stops a pipeline writes a notice in the same transaction, which all workers watch for: the program
+that cancels it, the worker whose job is dead, or the steward for any other failure.
+"""
+
+from collections.abc import Sequence
+
+from attrs import frozen
+
+from coord.client import ops
+from coord.model import KeyValue
+from coord.recipes.parts.interfaces import only
+from coord.requests import Put, Range, RangeReply
+from coord.workers.pipelines.places import PipelinePlaces
+from coord.workers.pipelines.run import Run, StageRun, StageState, decode_run
+
+STOPPED = "its pipeline was stopped: "  # begins the cause of each job that is cancelled for it
+
+
+@frozen
+class Stop:
+    """A cancel or a failure.
+
+    Attributes:
+        pipeline: the id of the pipeline.
+        cause: the reason, for people.
+        stage: the stage that failed; "" for a cancel.
+    """
+
+    pipeline: str
+    cause: str
+    stage: str = ""
+
+    def applies_to(self, stage: str, at: StageRun) -> bool:
+        """Tell whether it stops the jobs of a stage of its pipeline."""
+        return at.when == "success" or self.stage in ("", stage)
+
+    def notice(self, places: PipelinePlaces, job: str = "") -> Put:
+        """Return the operation that tells the workers; `job` keeps simultaneous failures apart."""
+        return ops.put(places.stops_of(self.pipeline) + f"{self.stage}/{job}".encode(), self.cause)
+
+
+def failure_cause(stage: str, why: str) -> str:
+    """Return why a pipeline stops whose stage has failed."""
+    return f"stage {stage} failed: {why}"
+
+
+def failed_stages(pipeline: str, run: Run) -> list[Stop]:
+    """Return the stops for the failures that a run records."""
+    return [
+        Stop(pipeline, failure_cause(name, at.cause), name)
+        for name, at in run.stages.items()
+        if at.state is StageState.FAILED
+    ]
+
+
+def read_notice(places: PipelinePlaces, kv: KeyValue) -> Stop:
+    """Return the stop in a key under `places.stops`."""
+    pipeline, _, rest = kv.key.removeprefix(places.stops).decode(errors="replace").partition("/")
+    return Stop(pipeline, kv.value.decode(errors="replace"), rest.partition("/")[0])
+
+
+def stop_reads(places: PipelinePlaces, pipeline: str) -> tuple[Range, ...]:
+    """Return the reads for `read_stops`."""
+    notices = ops.get(places.stops_of(pipeline), prefix=True)
+    return ops.get(places.run(pipeline)), ops.get(places.cancel(pipeline)), notices
+
+
+def read_stops(
+    places: PipelinePlaces, pipeline: str, replies: Sequence[RangeReply]
+) -> tuple[dict[str, StageRun], list[Stop]]:
+    """Return the stages of a pipeline and all that stops it; nothing once it has ended."""
+    live, cancel, notices = replies
+    kv = only(live)
+    run = None if kv is None else decode_run(kv.value)
+    if kv is None or run is None:
+        return {}, []
+    # Older versions write no notices, and do not delete those from before a retry.
+    return run.stages, [
+        *(Stop(pipeline, each.value.decode(errors="replace")) for each in cancel.kvs),
+        *failed_stages(pipeline, run),
+        *(
+            read_notice(places, each)
+            for each in notices.kvs
+            if each.mod_revision > kv.create_revision
+        ),
+    ]
