@@ -71,6 +71,7 @@ if TYPE_CHECKING:
     from coord.workers.pipelines.job_explaining import explain_job as explain_job
     from coord.workers.pipelines.progress import GroupProgress as GroupProgress
     from coord.workers.pipelines.progress import PipelineProgress as PipelineProgress
+    from coord.workers.pipelines.results import Failure as Failure
     from coord.workers.pipelines.run import Run as Run
     from coord.workers.pipelines.run import RunState as RunState
     from coord.workers.pipelines.run import StageState as StageState
@@ -134,6 +135,7 @@ else:
             "coord.workers.pipelines.job_explaining": "explain_job",
             "coord.workers.pipelines.progress": "GroupProgress PipelineProgress",
             "coord.workers.pipelines.run": "Run RunState StageState",
+            "coord.workers.pipelines.results": "Failure",
             "coord.workers.pipelines.spec": "Collect ForEach Pipeline Stage",
             "coord.workers.pipelines.store": "PipelineStore",
             "coord.workers.schedules.store": "ScheduleStore",

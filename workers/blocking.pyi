@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from coord.client.blocking import Client
 from coord.recipes.face import Face as Face
 from coord.recipes.parts.timer import Timer
+from coord.workers.app.hooks import Hooks
 from coord.workers.gates.explaining import GateExplanation
 from coord.workers.gates.gate import Gate, GateState, Note
 from coord.workers.limits.reading import LimitView
@@ -16,12 +17,13 @@ from coord.workers.model.places import Places
 from coord.workers.model.states import State
 from coord.workers.pipelines.explaining import PipelineExplanation
 from coord.workers.pipelines.places import PipelinePlaces
+from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.history import Version
 from coord.workers.schedules.places import SchedulePlaces
 from coord.workers.schedules.store import Fired, Listed
-from coord.workers.schedules.values import Schedule
+from coord.workers.schedules.values import Schedule, StartedId
 from coord.workers.store.finding import Found
 from coord.workers.store.listing import Page
 from coord.workers.store.new_job import NewJob, WhenTaken
@@ -122,7 +124,12 @@ class LimitStore:
 class PipelineStore:
     """The pipelines of one space, accessed through one client."""
     def __init__(
-        self, client: Client | Face, /, places: Places | None = ..., timer: Timer | None = ...
+        self,
+        client: Client | Face,
+        /,
+        places: Places | None = ...,
+        timer: Timer | None = ...,
+        hooks: Iterable[Hooks] = ...,
     ) -> None: ...
     @property
     def site(self) -> Site: ...
@@ -140,18 +147,20 @@ class PipelineStore:
         """Return the ids and progress of pipelines, oldest first."""
     def wait(self, pipeline: str, timeout_s: float | None = ...) -> Run:
         """Wait until a pipeline has ended, with a watch, and return its final progress."""
-    def explain(self, pipeline: str) -> PipelineExplanation:
+    def explain(self, pipeline: str, *, brief: bool = ...) -> PipelineExplanation:
         """Return the progress of each stage, and what it waits for."""
     def cancel(self, pipeline: str, reason: str = ...) -> None:
         """Request the cancellation of a pipeline."""
     def signal(self, pipeline: str, name: str, message: str = ..., by: str = ...) -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends."""
-    def retry(self, pipeline: str, stage: str = ...) -> None:
-        """Retry a pipeline that has failed or was cancelled; successful jobs are not repeated."""
+    def retry(self, pipeline: str, stage: str = ..., *, again: bool = ...) -> None:
+        """Continue a pipeline that has ended; without `again`, successful jobs are not repeated."""
     def remove(self, pipeline: str) -> None:
         """Delete an ended pipeline now, with all its results."""
     def results(self, pipeline: str, stage: str) -> Iterator[object]:
         """Iterate over the results of a stage's successful jobs; see `results`."""
+    def failures(self, pipeline: str, stage: str) -> Iterator[Failure]:
+        """Iterate over a stage's failed jobs, except those cancelled as the pipeline stopped."""
 
 class ScheduleStore:
     """The schedules of one space, accessed through one client."""
@@ -181,7 +190,7 @@ class ScheduleStore:
         """Restore the previous version, or version `to`, as a new edit that applies from now on."""
     def forget(self, name: str) -> int:
         """Remove a schedule with its state and history; only its jobs remain."""
-    def run(self, name: str, *, overlap: bool = ...) -> JobId:
+    def run(self, name: str, *, overlap: bool = ...) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change."""
     def backfill(self, name: str, after_unix_ms: int, until_unix_ms: int, *, by: str = ...) -> int:
         """Enqueue a job for each due time of a past period, whether or not it has fired before."""
@@ -197,8 +206,8 @@ class ScheduleStore:
         """Return the last jobs a schedule enqueued, oldest first."""
     def new_firings(self, name: str) -> Iterator[Fired]:
         """Yield each job that a schedule enqueues from now on."""
-    def standing(self, name: str) -> JobId | None:
-        """Return the unfinished job of a schedule; None if there is none or overlap is allowed."""
+    def standing(self, name: str) -> StartedId | None:
+        """Return its unfinished job or pipeline; None if there is none or overlap is allowed."""
     def next(self, name: str, count: int = ...) -> tuple[int, ...]:
         """Return the next due times of a schedule in Unix milliseconds, as if it were not paused."""
     def changes(self) -> Iterator[tuple[str, Schedule | None]]:

@@ -132,8 +132,9 @@ class StillFilling(Refused):
 
 
 class NotEnded(DuplicateJob):
-    """The previous job of a schedule, `job_id`, has not ended; nothing was enqueued."""
+    """The previous job or pipeline of a schedule, `job_id`, has not ended; nothing was enqueued."""
 
     def __init__(self, name: str, job_id: JobId) -> None:
         super().__init__(job_id)
-        self.args = (f"schedule {name!r}: its previous job, {job_id}, has not ended",)
+        kind = "job" if ":" in job_id else "pipeline"
+        self.args = (f"schedule {name!r}: its previous {kind}, {job_id}, has not ended",)

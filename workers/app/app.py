@@ -51,7 +51,9 @@ from coord.workers.errors import UnknownFunction
 from coord.workers.interfaces import JobClient
 from coord.workers.model.job import JobId
 from coord.workers.model.places import SPACE_DEFAULT, Places
-from coord.workers.schedules.values import When, rule_of, schedule_for
+from coord.workers.pipelines.from_app import with_hooks
+from coord.workers.pipelines.spec import Pipeline
+from coord.workers.schedules.values import Schedule, When, rule_of, schedule_for
 from coord.workers.store.jobs import JobStore
 from coord.workers.store.new_job import WhenTaken
 
@@ -253,14 +255,14 @@ class App:
         self,
         name: str,
         when: When,
-        call: Call[Any],
+        call: Call[Any] | Pipeline,
         *,
         zone: str = "UTC",
         by: str = "",
         why: str = "",
         **settings: Any,
     ) -> int:
-        """Enqueue a call whenever it is due.
+        """Enqueue a call, or start a pipeline, whenever it is due.
 
         Programs can call this at every start: an unchanged schedule stays as it is, and a paused
         one stays paused unless `paused` is given.
@@ -269,7 +271,7 @@ class App:
             name: the name of the schedule; an existing one is replaced.
             when: a cron line such as "0 3 * * *", a timedelta for an interval, a datetime for a
                 single time, or a rule.
-            call: the job, with its options. The overlap policy replaces its unique key.
+            call: a pipeline, or a job with its options. The overlap policy replaces its unique key.
             zone: the time zone of a cron line.
             by: who changes the schedule, for the history; by default, the user of the cluster or
                 of this process.
@@ -282,7 +284,11 @@ class App:
         Raises:
             Misuse: the schedule is invalid, or would never be due; nothing was changed.
         """
-        schedule = schedule_for(name, rule_of(when, zone), call.new_job(0), **settings)
+        rule = rule_of(when, zone)
+        if isinstance(call, Pipeline):
+            schedule = Schedule.of_pipeline(name, with_hooks(call, self.hooks), rule, **settings)
+        else:
+            schedule = schedule_for(name, rule, self._hooked(call).new_job(0), **settings)
         store = await self.store()
         schedules = workers.ScheduleStore(store.client, self.places, self.timer)
         found = await schedules.get(name)
@@ -290,7 +296,7 @@ class App:
             schedule = msgspec.structs.replace(schedule, paused=True)
         return await schedules.set(schedule, by=by, why=why)
 
-    def schedule(self, name: str, when: When, call: Call[Any], **settings: Any) -> int:
+    def schedule(self, name: str, when: When, call: Call[Any] | Pipeline, **settings: Any) -> int:
         """Enqueue a call whenever it is due, blocking; see `schedule_async`."""
         return self.wait(self.schedule_async(name, when, call, **settings))
 
@@ -383,7 +389,7 @@ class App:
     @property
     def pipelines(self) -> "blocking.PipelineStore":
         """The pipelines, with blocking versions of all methods of PipelineStore."""
-        return cast("blocking.PipelineStore", self._facing(workers.PipelineStore))
+        return cast("blocking.PipelineStore", self._facing(workers.PipelineStore, self.hooks))
 
     @property
     def gates(self) -> "blocking.GateStore":
@@ -450,14 +456,14 @@ class App:
     def _connect(self) -> AbstractAsyncContextManager[JobClient]:
         return aio.connect(self._endpoints, read_from=self._read_from, **self._access)
 
-    def _facing(self, kind: Callable[[JobClient, Places, Timer], object]) -> Face:
+    def _facing(self, kind: Callable[..., object], *more: object) -> Face:
         """Return a blocking store of the same space; each client has one of each kind."""
 
         async def made() -> object:
             jobs = await self.store()
             stores = self._stores.setdefault(jobs, {})
             if kind not in stores:
-                stores[kind] = kind(jobs.client, self.places, self.timer)
+                stores[kind] = kind(jobs.client, self.places, self.timer, *more)
             return stores[kind]
 
         return self._face(self.wait(made()))

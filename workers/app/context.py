@@ -8,10 +8,10 @@ wait like this, no job ever ends; `coord doctor` reads that message.
 import asyncio
 import contextvars
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import cached_property
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
@@ -19,6 +19,9 @@ from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.call import Call
 from coord.workers.model.job import Job
+
+if TYPE_CHECKING:
+    from coord.workers.app.hooks import Hooks
 
 LOGGER = "job"
 WAITS_FOR = "waits for job "
@@ -93,6 +96,11 @@ class Running(Protocol):
         """Keep a position for the next run."""
         ...
 
+    @property
+    def unhooked(self) -> Job | None:
+        """The job, if `before_enqueue` has yet to see it."""
+        ...
+
     def progress(self, done: int, total: int = 0, message: str = "") -> None:
         """Report the progress of the job."""
         ...
@@ -115,7 +123,8 @@ class Context:
         cancelled: true once the job is asked to end; check it regularly in long loops.
     """
 
-    def __init__(self, running: Running, timer: Timer) -> None:
+    def __init__(self, running: Running, timer: Timer, hooks: "Sequence[Hooks]" = ()) -> None:
+        self._hooks = hooks
         self._running = running
         self._timer = timer
         self._told = (0, 0, "")
@@ -182,7 +191,10 @@ class Context:
             Misuse: the new job has a unique key, this job's stage does not feed the given one, or
                 the jobs exceed one transaction: at most 900 jobs, with 600 KiB in total. Use
                 `enqueue` for jobs with a unique key, as it can report that the key is taken.
+            Exception: whatever a `before_enqueue` hook raises; the job is not spawned.
         """
+        for each in self._hooks:
+            call = each.before_enqueue(call)
         new = call.new_job(self._timer.now_unix_ms())
         if new.job.unique:
             detail = "a job with a unique key is enqueued, not spawned: its key may be taken"

@@ -26,7 +26,12 @@ class Hooks:
         """Return the call to enqueue: this one, or a changed copy (`attrs.evolve`).
 
         Runs in the program that enqueues the job, after its arguments were checked. An exception is
-        raised there, and nothing is enqueued.
+        raised there, and nothing is enqueued. That is also the job that spawns it, and the program
+        that starts its pipeline or sets its schedule.
+
+        Jobs that are made outside the application, as from a template or by a schedule, come here
+        on their worker before each attempt. Then only changed tags apply, and an exception makes
+        the job dead.
         """
         return call
 
@@ -107,3 +112,8 @@ def _blocking(
         yield
     finally:
         run(leave(staying))
+
+
+def seeing_calls(hooks: Iterable[Hooks]) -> list[Hooks]:
+    """Return the hooks that override `before_enqueue`."""
+    return [each for each in hooks if type(each).before_enqueue is not Hooks.before_enqueue]

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from datetime import datetime
-from typing import Literal, TypedDict, get_args
+from typing import Any, Literal, TypedDict, get_args
 
 import attrs
 
@@ -163,6 +163,12 @@ class JobOptions:
                 detail = f"no option {name!r}; there are {', '.join(known)}"
                 raise error_from(ErrorCode.INVALID_OPTION, detail)
         return attrs.evolve(self, **changes)
+
+
+def options_like(job: object, **given: Any) -> JobOptions:
+    """Return the options that a stored job or a job of a pipeline has under the same names."""
+    names = (name for name in attrs.fields_dict(JobOptions) if hasattr(job, name))
+    return JobOptions(**{name: getattr(job, name) for name in names} | given)
 
 
 _TIMES = (

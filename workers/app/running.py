@@ -1,5 +1,6 @@
 """A job function ready to run: with converted arguments, its context, and hooks around it."""
 
+import copy
 import hashlib
 import inspect
 import re
@@ -11,10 +12,14 @@ import msgspec
 from attrs import frozen
 
 from coord.recipes.parts.timer import Timer
+from coord.workers.app.call import Call
 from coord.workers.app.context import Context, Running, part_of
-from coord.workers.app.hooks import Hooks
+from coord.workers.app.control import NoRetry
+from coord.workers.app.hooks import Hooks, seeing_calls
+from coord.workers.app.options import options_like
 from coord.workers.app.signature import Signature
 from coord.workers.model.functions import Parameters
+from coord.workers.model.job import Job, JobId
 
 _HASH_CHARS = 8
 _ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+")
@@ -49,9 +54,12 @@ class Runnable:
 
         Raises:
             BadArguments: the arguments do not match; the function was not called.
+            NoRetry: a hook has refused the job; the function was not called.
         """
         positional, named = self._signature.unpack(args)
-        context = Context(running, self._timer)
+        context = Context(running, self._timer, self._hooks)
+        if self._hooks and (job := running.unhooked) is not None:
+            _before_enqueue(self._hooks, context, job)
         if self._signature.takes_context:
             positional.insert(0, context)
         if self.is_async:
@@ -95,6 +103,28 @@ class Runnable:
             raise
         _after_end(self._hooks, context, None)
         return result
+
+
+def _before_enqueue(hooks: Iterable[Hooks], context: Context, job: Job) -> None:
+    """Show hooks a job made outside the application, which they can still refuse or tag."""
+    hooks = seeing_calls(hooks)
+    if not hooks:
+        return
+    options = options_like(
+        job,
+        queue=context.queue,
+        priority=JobId.parse(context.id).priority,
+        unique=None,
+        group="" if job.is_staged else job.group,
+    )
+    # A copy, because the function's arguments may have passed the hooks in a template.
+    call: Call[object] = Call(job.name, copy.deepcopy(job.args), options, checked=True)
+    try:
+        for each in hooks:
+            call = each.before_enqueue(call)
+    except Exception as error:
+        raise NoRetry(f"refused by before_enqueue: {error!r}") from error
+    context.tags = tuple(dict.fromkeys(call.options.tags))
 
 
 def _all_around(hooks: Iterable[Hooks], context: Context) -> ExitStack:

@@ -45,9 +45,10 @@ def main(
 ) -> None:
     """Test the job framework while its processes and the leaders of the cluster are killed.
 
+    Meanwhile workers are replaced as in a rolling deploy, and jobs and pipelines are cancelled.
     Every revision is checked as it is made. At the end, every acknowledged job must have ended
-    exactly once and with the expected result. No job may start before its time, and no limit may be
-    exceeded. The exit code is 1 if anything is wrong.
+    exactly once and with the expected result. No job may start before its time or in spite of a
+    stop, and no limit may be exceeded. The exit code is 1 if anything is wrong.
     """
     plan = Plan(seed, seconds, rate, workers, ttl_s=ttl, hit_every_s=hit_every)
 

@@ -18,6 +18,7 @@ from coord.workers.chaos.fleet import Fleet
 from coord.workers.chaos.judging import Enqueued, judge, read_effects
 from coord.workers.chaos.nemesis import Hit, Nemesis
 from coord.workers.chaos.plan import FEW, PACED, Plan, draw_kind, make_call
+from coord.workers.chaos.stopping import start_and_stop
 from coord.workers.chaos.watching import Witness, check_pace
 from coord.workers.limits.rule import QUEUE
 from coord.workers.limits.store import LimitStore
@@ -94,7 +95,10 @@ class Campaign:
             await self._set_up(client)
             until_s = time.monotonic() + self._plan.seconds
             enqueuers = (self._enqueue(client, until_s, each) for each in range(ENQUEUERS))
-            await asyncio.gather(nemesis.run(), self._beside(), *enqueuers)
+            stopping = start_and_stop(client, self._witness.stops, self._plan.seed, until_s)
+            await asyncio.gather(
+                nemesis.run(), nemesis.deploy(until_s), stopping, self._beside(), *enqueuers
+            )
             await self._repeatedly(lambda: ScheduleStore(client).remove("tick"))
             settled_s = await self._settle(background)
             revision = (await client.get(self._places.space)).revision
@@ -168,7 +172,8 @@ class Campaign:
     def _is_over(self) -> bool:
         found = self._witness.rules.jobs
         over = (entry.state in ENDED or entry.state is Gone.GONE for entry in found.values())
-        return all(job.job_id in found for job in self._enqueued) and all(over)
+        are_known = all(job.job_id in found for job in self._enqueued)
+        return are_known and all(over) and not self._witness.stops.live
 
     async def _repeatedly(self, do: Callable[[], object]) -> None:
         """Repeat a call until it succeeds, because the cluster may still be recovering."""
@@ -183,14 +188,17 @@ class Campaign:
 
     def _report(self, nemesis: Nemesis, settled_s: float, broken: list[str]) -> Report:
         witness = self._witness
-        counts, wrong = judge(self._enqueued, witness.rules.jobs, read_effects(self._fleet.effects))
+        effects = read_effects(self._fleet.effects)
+        counts, wrong = judge(self._enqueued, witness.rules.jobs, effects)
+        stops, unstopped = witness.stops.judge(witness.rules.jobs, effects, nemesis.killed_s)
+        counts.update(stops)
         kinds = Counter(job.kind.value for job in self._enqueued)
         kinds["unknown"], kinds["refused"] = self._unknown, self._refused
         counts["ticks fired"] = len(self._fired)
         counts["jobs on record"] = len(witness.rules.jobs)
         counts["revisions judged"] = witness.rules.revision
         found = [*broken, *witness.violations, *check_pace(PACED, witness.paced)]
-        wrong = [*found, *_check_firings(self._fired), *wrong]
+        wrong = [*found, *_check_firings(self._fired), *wrong, *unstopped]
         leftovers = witness.rules.leftovers()
         if leftovers:
             wrong.append(f"{len(leftovers)} entries were left behind, as {leftovers[0]!r}")

@@ -49,6 +49,7 @@ class Fleet:
         self._plan = plan
         self._endpoints = endpoints
         self._started = 0
+        self._retired: list[Member] = []
 
     def start(self) -> Member:
         """Start a worker, of the release that has fewer of them."""
@@ -77,6 +78,13 @@ class Fleet:
         self.members.remove(member)
         self.start()
 
+    def replace(self, member: Member) -> None:
+        """Tell a worker to stop with SIGTERM, as a deploy does, and start another one."""
+        member.process.terminate()
+        self.members.remove(member)
+        self._retired.append(member)
+        self.start()
+
     def stop(self, member: Member) -> None:
         """Stop a worker with SIGSTOP."""
         member.process.send_signal(signal.SIGSTOP)
@@ -100,7 +108,7 @@ class Fleet:
         for member in self.members:
             member.process.send_signal(signal.SIGCONT)
             member.process.terminate()
-        for member in self.members:
+        for member in (*self.members, *self._retired):
             try:
                 member.process.wait(15)
             except subprocess.TimeoutExpired:

@@ -20,6 +20,7 @@ EFFECTS = "COORD_CHAOS_EFFECTS"
 QUEUE = "chaos"
 PACED_QUEUE = "paced"
 LIMIT = "few"
+NO_NUMBER = -1  # of jobs that the enqueuers do not count
 QUICKLY = Backoff(base_ms=50, factor=1.5, max_ms=500)
 
 app = App()
@@ -56,8 +57,8 @@ def crashing(ctx: Context, number: int) -> int:
 @app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY, result_ttl_ms=600_000)
 def tick(ctx: Context) -> None:
     """The job of the schedule."""
-    _note("begin", -1, ctx)
-    _note("end", -1, ctx)
+    _note("begin", NO_NUMBER, ctx)
+    _note("end", NO_NUMBER, ctx)
 
 
 @app.job

@@ -6,10 +6,12 @@ from pathlib import Path
 
 from attrs import field, frozen
 
+from coord.workers.chaos.jobs import NO_NUMBER
 from coord.workers.chaos.plan import Kind
 from coord.workers.model.job import JobId
 from coord.workers.model.states import State
 from coord.workers.testing.job_rules import Entry
+from coord.workers.worker.held_job import INTERRUPTED, LOST
 
 
 @frozen
@@ -82,7 +84,10 @@ def _of_one(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str])
     counts["jobs begun more than once"] += len(begun) > 1
     counts["jobs that came to their end more than once"] += len(ended) > 1
     counts["completions refused or never told"] += sum(each != ending.attempt for each in ended)
-    counts["claims lost with a worker"] += max(0, ending.attempt - 1 - len(ending.history))
+    causes = Counter(each.cause for each in ending.history)
+    failed = len(ending.history) - causes[LOST] - causes[INTERRUPTED]
+    counts["claims lost with a worker"] += max(0, ending.attempt - 1 - failed)
+    counts["attempts interrupted by a deploy"] += causes[INTERRUPTED]
     if expected is State.DONE and ending.attempt not in ended:
         wrong.append(f"job {name}: attempt {ending.attempt} is on record; it ended: {ended}")
     if begun and min(at for _, at in begun) < job.due_unix_ms:
@@ -91,4 +96,4 @@ def _of_one(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str])
 
 
 def _was_ours(entry: Entry) -> bool:
-    return entry.job.name != "tick"
+    return entry.job.args.get("number", NO_NUMBER) != NO_NUMBER

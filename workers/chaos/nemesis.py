@@ -31,6 +31,7 @@ class Hit(Enum):
     STOP_STEWARD = "stewards stopped past their lease"
     KILL_LEADER = "leader nodes killed"
     STOP_LEADER = "leader nodes stopped"
+    DEPLOY = "workers replaced by a deploy"
 
 
 _WEIGHTS = {
@@ -78,6 +79,15 @@ class Nemesis:
             await asyncio.sleep(max(0.0, next_s - time.monotonic()))
             await self._hit(order[number % len(order)])
         await asyncio.gather(*self._continuing)
+
+    async def deploy(self, until_s: float) -> None:
+        """Replace the oldest worker again and again, until a time of the monotonic clock."""
+        while time.monotonic() + self._plan.deploy_every_s < until_s:
+            await asyncio.sleep(self._plan.deploy_every_s)
+            if len(able := self._able()) > 2:
+                self._fleet.replace(able[0])
+                self.hits[Hit.DEPLOY] += 1
+                self._say(f"{Hit.DEPLOY.value}: {able[0].name}")
 
     async def _hit(self, hit: Hit) -> None:
         name = None

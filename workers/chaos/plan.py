@@ -12,6 +12,7 @@ from coord.workers.chaos import jobs
 from coord.workers.limits.rule import Rule
 
 DELAY_MS_MAX = 3_000
+LONG_MS = 3_000  # beyond the grace time of a worker, so that deploys interrupt jobs
 FEW = Rule(concurrency=3)
 PACED = Rule(rate=40, period_ms=1_000, burst=4)
 
@@ -29,6 +30,7 @@ class Plan:
         ttl_s: time to live of the workers' sessions.
         hit_every_s: interval at which a process is killed or stopped.
         settle_s: maximum time until all jobs have ended after that.
+        deploy_every_s: pause between the replacements of two workers in the rolling deploy.
     """
 
     seed: int = 1
@@ -39,6 +41,7 @@ class Plan:
     ttl_s: float = 2.0
     hit_every_s: float = 2.0
     settle_s: float = 120.0
+    deploy_every_s: float = 4.7
 
 
 class Kind(Enum):
@@ -89,6 +92,8 @@ def make_call(kind: Kind, number: int, luck: Random) -> Call[Any]:
             if luck.random() < 0.5:
                 return _of_release(luck, "added", number=number)
             return _of_release(luck, "grown", number=number, more=1)
+        case _ if luck.random() < 0.003:
+            return jobs.work.call(number, sleep_ms=LONG_MS)
         case _:
             return jobs.work.call(number, sleep_ms=luck.choice((0, 0, 0, 0, 5, 5, 50, 200)))
 

@@ -7,6 +7,7 @@ from itertools import groupby
 from coord import aio
 from coord.model import Cause, Event, EventKind
 from coord.testing.violation import Violation
+from coord.workers.chaos.stopping import StopLog
 from coord.workers.limits.bucket import decode_bucket
 from coord.workers.limits.rule import Rule
 from coord.workers.model.job import JobId
@@ -20,6 +21,7 @@ class Witness:
 
     def __init__(self, places: Places, paced_limit: str) -> None:
         self.rules = JobRules(places)
+        self.stops = StopLog(places)
         self.violations: list[str] = []
         self.returns_s: list[float] = []
         """For each job of a killed or stopped worker, the time until it was back in the queue."""
@@ -61,6 +63,7 @@ class Witness:
         for event in events:
             self._note_worker(event)
             spot = spot_of(self._places, event.kv.key)
+            self.stops.take(event, spot, time.time_ns() // 1_000_000)
             if spot is not None:
                 self._time_hand_over(event, spot, killed_s)
         self._note_pace(events)

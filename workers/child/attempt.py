@@ -4,6 +4,7 @@ The job's function gets a context, by which it reports progress, learns that it 
 requests jobs to be enqueued when it is done.
 """
 
+import math
 import os
 import sys
 import threading
@@ -16,7 +17,6 @@ from attrs import define, field
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
-from coord.limits import VALUE_BYTES_MAX
 from coord.workers.app.app import App
 from coord.workers.app.control import NoRetry, Retry, Snooze
 from coord.workers.app.plain import to_plain
@@ -50,7 +50,7 @@ from coord.workers.child_protocol import (
 from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
 from coord.workers.model.checks import TIME_MS_MAX
 from coord.workers.model.functions import Parameters
-from coord.workers.model.job import Job, decode_job, encode_job, is_json
+from coord.workers.model.job import RESULT_BYTES_MAX, Job, decode_job, encode_job, is_json
 from coord.workers.pipelines.spawning import joined
 
 CAUSE_CHARS_MAX = 8000
@@ -140,6 +140,11 @@ class JobContext:
             raise error_from(ErrorCode.INVALID_OPTION, detail)
         self.position = encoded.decode()
         self._send(Checkpoint(self._run, self.position))
+
+    @property
+    def unhooked(self) -> Job | None:
+        """See Running."""
+        return self._job if self._job.needs_hooks else None
 
     def progress(self, done: int, total: int = 0, message: str = "") -> None:
         """Report the progress of the job. This is cheap; the report is lost if the worker is.
@@ -536,7 +541,10 @@ def encode_result(result: object) -> tuple[bytes, bytes]:
     except Exception as error:  # noqa: BLE001 - from the result's own code, such as a property
         said = f"{kind_of(error)}: {message_of(error)}"
         raise BadResult(f"the result cannot be kept: {said}") from None
-    size_bytes = max(map(len, encoded))
-    if size_bytes > VALUE_BYTES_MAX:
-        raise BadResult(f"the result takes {size_bytes} bytes; {VALUE_BYTES_MAX} are allowed")
+    size_bytes = 4 * math.ceil(len(encoded[1]) / 3) if encoded[1] else len(encoded[0])  # base64
+    if size_bytes > RESULT_BYTES_MAX:
+        raise BadResult(
+            f"the result takes {size_bytes} bytes; {RESULT_BYTES_MAX} are allowed: "
+            "store it elsewhere, and return where"
+        )
     return encoded

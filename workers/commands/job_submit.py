@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 import click
+import msgspec
 
 from coord.cli.arguments import SECONDS
 from coord.cli.output import Format, print_json, print_table, write_out
@@ -128,7 +129,8 @@ async def submit(
     call = typed_call(name, app, arguments, given, option_changes(said))
     new = call.new_job(store.site.timer.now_unix_ms())
     await tell_if_nobody_runs(store.client, store.places, new.queue, new.job)
-    job_id = await store.enqueue(new.queue, new.job, new.priority, new.when_taken)
+    job = msgspec.structs.replace(new.job, needs_hooks=True)
+    job_id = await store.enqueue(new.queue, job, new.priority, new.when_taken)
     if form is Format.JSON:
         print_json({"id": str(job_id), "queue": job_id.queue, "name": name})
     elif form is Format.TABLE:

@@ -51,7 +51,7 @@ async def resume(store: ScheduleStore, form: Format, name: str, by: str, why: st
 @write_out()
 @with_schedules
 async def run(store: ScheduleStore, form: Format, name: str, overlap: bool) -> None:
-    """Enqueue the job of a schedule now, paused or not, and print its id.
+    """Start the job or pipeline of a schedule now, paused or not, and print its id.
 
     The exit code is 1 if the previous job has not ended, unless --overlap is given. Due times do
     not change.

@@ -9,6 +9,7 @@ from attrs import frozen
 
 from coord.cli.arguments import SECONDS
 from coord.workers.commands.job_options import guess, json_object, split_pairs, typed_call
+from coord.workers.commands.pipeline_source import find_pipeline
 from coord.workers.model.job import Job
 from coord.workers.schedules.values import (
     CatchUp,
@@ -44,6 +45,7 @@ _JOB_FIELDS = (
     "limits",
     "tags",
 )
+_TIME_FIELDS = ("overlap", "catch_up", "catch_up_ms", "jitter_ms", "paused")
 _OWN_FIELDS = (
     "queue", "priority", "overlap", "catch_up", "catch_up_ms", "jitter_ms", "expires_ms",
 )  # fmt: skip
@@ -67,6 +69,11 @@ _OPTIONS = (
     _option("--anchor", metavar="TIME", help="With --every: the first due time, as for --at."),
     _option("--at", metavar="TIME", help="Due once: 2026-12-31T23:00, in --zone, or with +01:00."),
     _option("--job", metavar="NAME", help="Name of the job to enqueue."),
+    _option(
+        "--pipeline",
+        metavar="SOURCE",
+        help="Start a pipeline instead: a file, - or module:attribute.",
+    ),
     _option("--json", "given", metavar="OBJECT", help="Arguments as a JSON object or @FILE."),
     _option(
         "--queue", metavar="NAME", help="Queue of the job. Default: the declared one, or 'default'."
@@ -141,11 +148,25 @@ class Said:
             Misuse: the schedule is invalid.
         """
         rule = self._rule(None if old is None else old.rule)
-        made = self._from_app(rule, old) if self.app else self._made(rule, old)
+        keeps_pipeline = old is not None and old.pipeline is not None and not self.options["job"]
+        if self.options.get("pipeline") or keeps_pipeline:
+            made = self._of_pipeline(rule, old)
+        else:
+            made = self._from_app(rule, old) if self.app else self._made(rule, old)
+            made = msgspec.structs.replace(made, pipeline=None)
         changes = {
             field: self.options[field] for field in _OWN_FIELDS if self.options[field] is not None
         }
         return msgspec.structs.replace(made, **changes)
+
+    def _of_pipeline(self, rule: Rule, old: Schedule | None) -> Schedule:
+        if self.options["job"] or self.options["given"] or self.arguments or self._job_changes():
+            raise click.UsageError("a pipeline has its jobs, arguments and options in its source")
+        if not (source := self.options.get("pipeline")):
+            assert old is not None
+            return msgspec.structs.replace(old, rule=rule)
+        kept = {field: getattr(old, field) for field in _TIME_FIELDS} if old else {}
+        return Schedule.of_pipeline(self.name, find_pipeline(source), rule, **kept)
 
     def _made(self, rule: Rule, old: Schedule | None) -> Schedule:
         job = self._job(None if old is None else old.job)

@@ -57,6 +57,7 @@ async def set_(
         coord schedule set report --cron '0 7 * * MON-FRI' --zone Europe/Berlin --job send to=ann
         coord schedule set report --zone America/New_York --why "moved office"
         coord schedule set sweep --every 30 --job sweep --overlap skip --jitter 5
+        coord schedule set nightly --cron '0 3 * * *' --pipeline nightly.yaml
     """
     found = await store.get(name)
     schedule = Said(name, app, arguments, options).schedule(found.schedule if found else None)
@@ -64,9 +65,10 @@ async def set_(
         check_schedule(schedule)
         _print_dry(as_meant(schedule), form)
         return
-    await tell_if_nobody_runs(
-        store.client, store.places.space, schedule.queue, schedule.job, only_known=only_known
-    )
+    for queue, job in schedule.kinds_of_jobs:
+        await tell_if_nobody_runs(
+            store.client, store.places.space, queue, job, only_known=only_known
+        )
     await store.set(schedule, by=by, why=why, revision=found.revision if found else 0)
     listed = await store.get(name)
     assert listed is not None

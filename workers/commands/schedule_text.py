@@ -1,12 +1,15 @@
 """Formats schedules: as one line, as a page of text, or as JSON."""
 
 import json
+import zlib
 from collections.abc import Iterator, Sequence
 from typing import Any
 
 from coord.cli.arguments import seconds_text
 from coord.workers.commands.plain import plain
 from coord.workers.model.job import JobId
+from coord.workers.pipelines.codec import encode
+from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.history import Version
 from coord.workers.schedules.store import Fired, Listed
 from coord.workers.schedules.values import Cron, Every, Once, Rule, Schedule
@@ -55,7 +58,7 @@ def row(listed: Listed) -> tuple[object, ...]:
     """Return a table row for a schedule."""
     schedule, state = listed.schedule, listed.state
     return (
-        schedule.name, schedule.job.name, rule_text(schedule.rule), next_text(listed),
+        schedule.name, schedule.runs, rule_text(schedule.rule), next_text(listed),
         state.firings, state.skipped, state.missed, schedule.note[:NOTE_CHARS],
     )  # fmt: skip
 
@@ -64,7 +67,7 @@ def line(listed: Listed) -> str:
     """Return a schedule in one line: name, job, rule, when next."""
     schedule = listed.schedule
     rule = rule_text(schedule.rule)
-    return f"{schedule.name}  {schedule.job.name}  {rule}  next {next_text(listed)}"
+    return f"{schedule.name}  {schedule.runs}  {rule}  next {next_text(listed)}"
 
 
 def as_json(
@@ -86,8 +89,11 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
     schedule, state = listed.schedule, listed.state
     job, zone = schedule.job, zone_of(schedule.rule)
     yield f"schedule  {schedule.name}"
-    yield f"job       {job.name} {json.dumps(plain(job.args), ensure_ascii=False)}"
-    yield f"queue     {schedule.queue}, priority {schedule.priority}"
+    if schedule.pipeline is None:
+        yield f"job       {job.name} {json.dumps(plain(job.args), ensure_ascii=False)}"
+        yield f"queue     {schedule.queue}, priority {schedule.priority}"
+    else:
+        yield f"pipeline  {_pipeline_text(schedule.pipeline)}"
     yield f"rule      {rule_text(schedule.rule)}"
     yield f"next      {next_text(listed)}"
     yield f"overlap   {schedule.overlap.value}"
@@ -134,10 +140,18 @@ def changes(before: Schedule | None, after: Schedule | None) -> Iterator[str]:
 
 def _fields(schedule: Schedule) -> dict[str, object]:
     fields = {**plain(schedule), "rule": rule_text(schedule.rule)}
+    if schedule.pipeline is not None:
+        fields["pipeline"] = _pipeline_text(schedule.pipeline)
     job = fields.pop("job")
     for field in ("note", "edited_by", "edited_unix_ms", "edited_user"):
         del fields[field]
     return {**fields, **{f"job.{field}": value for field, value in job.items()}}
+
+
+def _pipeline_text(pipeline: Pipeline) -> str:
+    """Return a pipeline in one line; the checksum shows that its jobs were changed."""
+    stages = " ".join(stage.name for stage in pipeline.stages)
+    return f"{pipeline.name} (stages {stages}; checksum {zlib.crc32(encode(pipeline)):08x})"
 
 
 def _edit_lines(schedule: Schedule) -> Iterator[str]:

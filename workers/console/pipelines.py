@@ -27,9 +27,10 @@ class CancelBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RetryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The first stage to run again; "" for all stages that were not successful."""
+    """What to run again; see `PipelineStore.retry`."""
 
     stage: str = ""
+    again: bool = False
 
 
 async def list_pipelines(request: Request) -> dict[str, Any]:
@@ -44,7 +45,8 @@ async def list_pipelines(request: Request) -> dict[str, Any]:
 async def show_pipeline(request: Request) -> dict[str, Any]:
     """Return one pipeline: its stages, their dependencies, and what they wait for."""
     pipelines, pipeline_id = console_of(request).pipelines, request.path_params["id"]
-    shown = explanation_json(await pipelines.explain(pipeline_id))
+    brief = "brief" in request.query_params
+    shown = explanation_json(await pipelines.explain(pipeline_id, brief=brief))
     spec = await pipelines.spec(pipeline_id)
     needs = {stage.name: list(stage.needs) for stage in spec.stages}
     for stage in shown["stages"]:
@@ -71,7 +73,8 @@ async def cancel(request: Request) -> dict[str, Any]:
 async def retry(request: Request) -> dict[str, Any]:
     """Run a pipeline again; successful stages before the first one are not repeated."""
     console, pipeline_id = console_of(request), request.path_params["id"]
-    await console.pipelines.retry(pipeline_id, (await read_body(request, RetryBody)).stage)
+    body = await read_body(request, RetryBody)
+    await console.pipelines.retry(pipeline_id, body.stage, again=body.again)
     return {"id": pipeline_id}
 
 

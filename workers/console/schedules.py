@@ -196,7 +196,8 @@ def _edit(method: str) -> Callable[[Request], Awaitable[dict[str, Any]]]:
 def _json(listed: Listed, *more: Any) -> dict[str, Any]:
     shown = as_json(listed, *more)
     shown["job"]["args"] = redacted(shown["job"]["args"], full=True)
-    return {**shown, "rule_text": rule_text(listed.schedule.rule)}
+    shown["pipeline"] = redacted(shown["pipeline"], full=True)
+    return {**shown, "runs": listed.schedule.runs, "rule_text": rule_text(listed.schedule.rule)}
 
 
 def _next(console: Console, schedule: Schedule) -> list[dict[str, Any]]:

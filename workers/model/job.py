@@ -28,6 +28,7 @@ PRIORITY_DEFAULT = 4
 _ITEM = re.compile(r"[0-9][0-7][0-9a-f]{19}")  # revisions have 63 bits
 HISTORY_MAX = 10  # attempts stored in full; older ones are only counted
 ARGS_KEPT_BYTES_MAX = 16 * 1024  # in an ending, which stays in the memory of every member
+RESULT_BYTES_MAX = VALUE_BYTES_MAX - 1024  # the rest is for the names and times in its ending
 DAY_MS = 86_400_000
 GROUP_TTL_MS = DAY_MS  # how long a job without a stored ending remains counted in its group
 
@@ -135,6 +136,8 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
         total_limit_ms: so long after its first start, it is dead; 0 for never.
         started_unix_ms: its first start, once that run is over; else 0.
         position: its last checkpoint as JSON; "" for none.
+        needs_hooks: whether it was made outside the application, such as by the steward, so that
+            its worker must show it to `before_enqueue`.
     """
 
     name: str
@@ -160,6 +163,7 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
     total_limit_ms: int = 0
     started_unix_ms: int = 0
     position: str = ""
+    needs_hooks: bool = False
 
     @property
     def was_started(self) -> bool:

@@ -194,7 +194,7 @@ def _schedule_rows(overview: Overview, now_unix_ms: int) -> Iterator[tuple[str, 
     for next_unix_ms, schedule in sorted(soon, key=lambda each: (each[0], each[1].name)):
         left_ms = next_unix_ms - now_unix_ms
         told = span_text(left_ms) if left_ms >= 0 else f"{span_text(-left_ms)} ago"
-        yield (schedule.name, schedule.job.name, schedule.queue, told)
+        yield (schedule.name, schedule.runs, "" if schedule.pipeline else schedule.queue, told)
 
 
 def _rate(rate: float | None) -> str:

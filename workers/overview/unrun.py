@@ -78,8 +78,10 @@ async def _left(store: JobStore, queue: str, living: Sequence[Knowing]) -> list[
 def _scheduled(schedules: Iterable[Listed], living: Sequence[Knowing]) -> Iterator[Unrun]:
     for listed in schedules:
         schedule = listed.schedule
-        serving = [each for each in living if schedule.queue in each.worker.queues]
-        wanted = wanted_by(schedule.job)
-        if serving and not schedule.paused and nobody_runs(serving, schedule.queue, wanted):
-            why = serving[0].fault(schedule.queue, wanted)
-            yield Unrun(f"schedule {schedule.name}", wanted.name, why)
+        for queue, job in () if schedule.paused else schedule.kinds_of_jobs:
+            serving = [each for each in living if queue in each.worker.queues]
+            wanted = wanted_by(job)
+            if serving and nobody_runs(serving, queue, wanted):
+                yield Unrun(
+                    f"schedule {schedule.name}", wanted.name, serving[0].fault(queue, wanted)
+                )

@@ -91,6 +91,8 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
         )
         if self.run.user:
             yield f"started by user {self.run.user}"
+        if self.run.schedule:
+            yield f"started by schedule {self.run.schedule}"
         if self.run.cause:
             yield f"because {self.run.cause}"
         for stage in self.stages:

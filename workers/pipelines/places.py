@@ -15,6 +15,8 @@
 Its jobs are in the groups "pipeline.ID.STAGE", see `coord.workers.model.places`.
 """
 
+import re
+
 from attrs import frozen
 
 from coord.workers.model.names import PIPELINE_GROUPS
@@ -107,6 +109,11 @@ class PipelinePlaces:
 def group_of(pipeline: str, stage: str) -> str:
     """Return the group of a stage's jobs."""
     return f"{PIPELINE_GROUPS}{pipeline}.{stage}"
+
+
+def is_pipeline_id(text: str) -> bool:
+    """Tell whether a text has the form of a pipeline's id, which no job's id has."""
+    return re.fullmatch(r"[0-9a-f]{20}", text) is not None
 
 
 def stage_of(group: str) -> tuple[str, str] | None:

@@ -159,7 +159,11 @@ class Batch:
 
 
 async def next_batch(
-    pages: StagePages, at: StageRun, now_unix_ms: int, limited: Collection[str]
+    pages: StagePages,
+    at: StageRun,
+    now_unix_ms: int,
+    limited: Collection[str],
+    tags: tuple[str, ...] = (),
 ) -> Batch:
     """Return the next jobs of an open stage.
 
@@ -168,13 +172,14 @@ async def next_batch(
         at: the progress of the stage.
         now_unix_ms: the current time.
         limited: queues known to be under a limit as a whole.
+        tags: further tags for each job.
 
     Raises:
         Misuse: a job cannot be enqueued; the message says why.
     """
     group = group_of(pages.pipeline, pages.stage.name)
     space, feeds = pages.places.space, pages.stage.feeds
-    filling = _Filling(space, group, feeds, now_unix_ms, checked=at.checked)
+    filling = _Filling(space, group, feeds, now_unix_ms, at, tags)
     cursor, item = at.cursor, at.cursor.item
     async for name, calls in pages.after(cursor.page):
         for call in calls[item:]:
@@ -185,10 +190,10 @@ async def next_batch(
                     raise _too_much_to_collect() from None
                 raise
             if not fits:
-                return filling.batch(at, StageState.OPEN, Cursor(cursor.page, item))
+                return filling.batch(StageState.OPEN, Cursor(cursor.page, item))
             item += 1
         cursor, item = Cursor(name), 0
-    return filling.batch(at, StageState.RUNNING, cursor)
+    return filling.batch(StageState.RUNNING, cursor)
 
 
 @define
@@ -199,7 +204,8 @@ class _Filling:
     group: str
     feeds: tuple[str, ...]
     now_unix_ms: int
-    checked: bool = False
+    at: StageRun
+    tags: tuple[str, ...]
     jobs: int = 0
     values_bytes: int = 0
     steps: list[TxnOp] = field(factory=list)
@@ -210,7 +216,13 @@ class _Filling:
         """Add a job; return False if it does not fit."""
         job = call.job(self.group, self.now_unix_ms, self.feeds)
         limits = limits_of(job, call.queue, queue_limited=queue_limited)
-        job = msgspec.structs.replace(job, limits=limits, checked=self.checked)
+        job = msgspec.structs.replace(
+            job,
+            limits=limits,
+            tags=job.tags + self.tags,
+            checked=self.at.checked,
+            needs_hooks=not self.at.hooked,
+        )
         move = enqueue(self.places, call.queue, call.priority, job, self.now_unix_ms)
         size_bytes = sum(len(op.value) for op in move.ops if type(op) is Put)
         if self.jobs and (
@@ -226,8 +238,9 @@ class _Filling:
             self.queues[call.queue] = None
         return True
 
-    def batch(self, at: StageRun, state: StageState, cursor: Cursor) -> Batch:
+    def batch(self, state: StageState, cursor: Cursor) -> Batch:
         """Return the added jobs as a batch."""
+        at = self.at
         since = at.since_unix_ms if state is at.state else self.now_unix_ms
         stage = msgspec.structs.replace(
             at, state=state, cursor=cursor, released=at.released + self.jobs, since_unix_ms=since

@@ -60,6 +60,7 @@ class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
         cause: why it failed.
         checked: whether the arguments of its jobs were checked against their functions; see `Job`.
         when, last_round: as in its `Stage`; for workers, which do not read the definition.
+        hooked: whether `before_enqueue` has seen its jobs with all their arguments.
     """
 
     state: StageState = StageState.WAITING
@@ -75,6 +76,7 @@ class StageRun(msgspec.Struct, frozen=True, omit_defaults=True):
     checked: bool = False
     when: StageWhen = "success"
     last_round: int | None = None
+    hooked: bool = False
 
     @property
     def expected(self) -> int:
@@ -102,6 +104,8 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
         once: the key with which it was started.
         keep_ms: how long it is stored after its end.
         user: the user who started it; "" if unknown.
+        schedule: the schedule that started it; "" for none.
+        tags: added to the tags of each job that a stage enqueues.
     """
 
     name: str
@@ -115,6 +119,8 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
     once: str = ""
     keep_ms: int = 0
     user: str = ""
+    schedule: str = ""
+    tags: tuple[str, ...] = ()
 
     def with_stage(self, name: str, stage: StageRun) -> "Run":
         """Return the run with one stage replaced."""

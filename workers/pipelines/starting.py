@@ -30,21 +30,14 @@ PAGES_MAX = 1000  # one transaction detaches all of them from the lease
 _ROOM_BYTES = 64 * 1024  # for the rest of the transaction
 
 
-async def start(site: Site, pipeline: Pipeline, once: str = "") -> str:
+async def start(site: Site, pipeline: Pipeline, once: str = "", *, hooked: bool = False) -> str:
     """Start a pipeline; see `PipelineStore.start`."""
     check(pipeline)
     if once:
         check_name("once", once)
     places = PipelinePlaces(site.places)
-    now_unix_ms = site.timer.now_unix_ms()
-    run = Run(
-        name=pipeline.name,
-        stages={stage.name: _waiting(stage, now_unix_ms) for stage in pipeline.stages},
-        started_unix_ms=now_unix_ms,
-        once=once,
-        keep_ms=pipeline.keep_ms,
-        user=await user_of(site.client),
-    )
+    run = first_run(pipeline, site.timer.now_unix_ms(), hooked=hooked)
+    run = msgspec.structs.replace(run, once=once, user=await user_of(site.client))
     encoded = encode(pipeline)
     if len(encoded) <= SPEC_BYTES_MAX:
         return await _start_small(site, places, encoded, run)
@@ -52,7 +45,21 @@ async def start(site: Site, pipeline: Pipeline, once: str = "") -> str:
         return await _start_large(site, places, pipeline, run, session)
 
 
-def _waiting(stage: Stage, now_unix_ms: int) -> StageRun:
+def first_run(pipeline: Pipeline, now_unix_ms: int, *, hooked: bool = False) -> Run:
+    """Return the run of a pipeline that starts now; `hooked` if hooks have seen its listed jobs."""
+    stages = {stage.name: _waiting(stage, now_unix_ms, hooked) for stage in pipeline.stages}
+    return Run(pipeline.name, stages, now_unix_ms, keep_ms=pipeline.keep_ms)
+
+
+def start_steps(places: PipelinePlaces, spec: bytes, run: Run) -> list[TxnOp]:
+    """Return the operations that start a small pipeline; the key of the first ends with its id."""
+    return [
+        ops.put(places.specs, spec, sequence=True),
+        ops.put(places.live, encode_run(run), same_sequence=True),
+    ]
+
+
+def _waiting(stage: Stage, now_unix_ms: int, hooked: bool) -> StageRun:
     listed = 1 if stage.collect is not None else len(stage.jobs)
     # Arguments from results are unchecked. Jobs added by other jobs come from checked calls.
     is_known = stage.collect is None and stage.for_each is None
@@ -63,14 +70,12 @@ def _waiting(stage: Stage, now_unix_ms: int) -> StageRun:
         checked=checked,
         when=stage.when,
         last_round=stage.last_round,
+        hooked=not stage.calls or (hooked and not stage.added_args),
     )
 
 
 async def _start_small(site: Site, places: PipelinePlaces, spec: bytes, run: Run) -> str:
-    steps: list[TxnOp] = [
-        ops.put(places.specs, spec, sequence=True),
-        ops.put(places.live, encode_run(run), same_sequence=True),
-    ]
+    steps = start_steps(places, spec, run)
     if run.once:
         steps.append(ops.put(places.once(run.once), same_sequence=True))
     reply = await site.client.txn(_untaken(places, run), steps, _taken(places, run))

@@ -38,6 +38,7 @@ from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, StageState, de
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stops import STOPPED, failed_stages
 from coord.workers.pipelines.view import View, open_jobs
+from coord.workers.schedules.places import SchedulePlaces
 from coord.workers.steps.cancel import ask_to_end
 from coord.workers.steps.waiting import replay
 from coord.workers.steward.chore import Term
@@ -131,7 +132,9 @@ class Stepper:
         while True:
             now_unix_ms = self._site.timer.now_unix_ms()
             try:
-                batch = await next_batch(pages, after.stages[name], now_unix_ms, self._limited)
+                batch = await next_batch(
+                    pages, after.stages[name], now_unix_ms, self._limited, after.tags
+                )
             except Misuse as error:
                 await self._fail(at, after, name, str(error))
                 return
@@ -225,7 +228,9 @@ def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
     """Return the operations that store the progress of a pipeline, or its end."""
     if after.state not in RUN_ENDED:
         return [ops.put(places.run(pipeline), encode_run(after))]
+    standing = SchedulePlaces(places.space).standing(after.schedule) + pipeline.encode()
     return [
+        *([ops.delete(standing)] if after.schedule else []),
         ops.delete(places.run(pipeline), prefix=True),
         ops.delete(places.stops_of(pipeline), prefix=True),
         ops.put(places.end(pipeline), encode_run(after)),

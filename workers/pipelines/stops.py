@@ -43,6 +43,11 @@ class Stop:
         return ops.put(places.stops_of(self.pipeline) + f"{self.stage}/{job}".encode(), self.cause)
 
 
+def cancel_steps(places: PipelinePlaces, pipeline: str, reason: str) -> tuple[Put, ...]:
+    """Return the operations that cancel a pipeline; they need the condition that it lives."""
+    return ops.put(places.cancel(pipeline), reason), Stop(pipeline, reason).notice(places)
+
+
 def failure_cause(stage: str, why: str) -> str:
     """Return why a pipeline stops whose stage has failed."""
     return f"stage {stage} failed: {why}"

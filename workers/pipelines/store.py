@@ -6,7 +6,7 @@ MaybeDone. Repeating it does no harm, except for `start`, which starts a second 
 has a key.
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 
 from coord.client import ops
 from coord.model import EventKind, KeyValue
@@ -15,6 +15,7 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.requests import Put
+from coord.workers.app.hooks import Hooks
 from coord.workers.errors import (
     NothingToRetry,
     PipelineEnded,
@@ -30,6 +31,7 @@ from coord.workers.pipelines import results as reading
 from coord.workers.pipelines.codec import decode_pipeline
 from coord.workers.pipelines.explaining import PipelineExplanation
 from coord.workers.pipelines.forgetting import clear, removal
+from coord.workers.pipelines.from_app import with_hooks
 from coord.workers.pipelines.places import PipelinePlaces
 from coord.workers.pipelines.reruns import later_than as later_than
 from coord.workers.pipelines.reruns import taken_up as taken_up
@@ -42,7 +44,7 @@ from coord.workers.pipelines.run import (
     encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.pipelines.stops import Stop
+from coord.workers.pipelines.stops import cancel_steps
 from coord.workers.store.site import TRIES_MAX, Site
 from coord.workers.time_limit import time_limit
 
@@ -53,8 +55,14 @@ class PipelineStore:
     """The pipelines of one space, accessed through one client."""
 
     def __init__(
-        self, client: JobClient, places: Places | None = None, timer: Timer | None = None
+        self,
+        client: JobClient,
+        places: Places | None = None,
+        timer: Timer | None = None,
+        hooks: Iterable[Hooks] = (),
     ) -> None:
+        """Prepare; `hooks` are those of an application, for the jobs of pipelines started here."""
+        self._hooks = tuple(hooks)
         timer = timer or WallTimer()
         self.site: Site = Site(client, places or Places(), timer, ExpiryLeases(client, timer))
         self.places: PipelinePlaces = PipelinePlaces(self.site.places)
@@ -73,8 +81,10 @@ class PipelineStore:
         Raises:
             Misuse: it cannot run; the message says what is wrong. Nothing was started or stored.
             MaybeDone: it may have been started; with `once`, call again.
+            Exception: whatever a hook raises; nothing was started.
         """
-        return await starting.start(self.site, pipeline, once)
+        pipeline = with_hooks(pipeline, self._hooks)
+        return await starting.start(self.site, pipeline, once, hooked=bool(self._hooks))
 
     async def status(self, pipeline: str) -> Run:
         """Return the progress of a pipeline, or how it ended.
@@ -184,8 +194,7 @@ class PipelineStore:
         """
         user = await user_of(self.site.client)
         said = (reason or "cancelled") + (f", by {user}" if user else "")
-        notice = Stop(pipeline, said).notice(self.places)
-        await self._tell(pipeline, ops.put(self.places.cancel(pipeline), said), notice)
+        await self._tell(pipeline, *cancel_steps(self.places, pipeline, said))
 
     async def signal(self, pipeline: str, name: str, message: str = "", by: str = "") -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends.

@@ -28,6 +28,11 @@ class Tally:
         """Number of all jobs."""
         return len(self.open) + len(self.ended)
 
+    def forget_ending(self, job: str) -> None:
+        """Count a job no longer as ended."""
+        self.ended.pop(job, None)
+        self.failed.discard(job)
+
 
 EMPTY = Tally()
 
@@ -56,7 +61,8 @@ class Tallies:
         tally = self._tallies.setdefault(name, Tally())
         if kind == "open":
             tally.open.add(job)
-        elif kind == "ended":
+            tally.forget_ending(job)
+        elif kind == "ended" and job not in tally.open:  # a large ending is written ahead
             ending = decode_ending(kv.value)
             state = State.DEAD if ending is None else ending.state
             tally.ended[job] = state
@@ -71,8 +77,7 @@ class Tallies:
         if kind == "open":
             tally.open.discard(job)
         elif kind == "ended":
-            tally.ended.pop(job, None)
-            tally.failed.discard(job)
+            tally.forget_ending(job)
 
     def _parse(self, key: bytes) -> tuple[str, str, str]:
         name, _, rest = key.removeprefix(self._prefix).decode(errors="replace").partition("/")

@@ -14,7 +14,6 @@ from coord.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.waiting import first_of
-from coord.workers.model.job import JobId
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.firing import Known
 from coord.workers.schedules.places import SchedulePlaces
@@ -46,7 +45,7 @@ class ScheduleCache:
         self._queues: dict[str, str] = {}
         self._waiting: set[str] = set()
         self._known: dict[str, Known] = {}
-        self._standing: dict[str, JobId] = {}
+        self._standing: dict[str, str] = {}
 
     async def follow(self) -> None:
         """Read all schedules and follow their changes, until cancelled.

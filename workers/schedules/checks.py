@@ -6,6 +6,11 @@ from coord.errors import CoordError, ErrorCode, error_from
 from coord.workers.model.checks import UNIX_MS_MAX, YEAR_MS, check_job, check_types
 from coord.workers.model.job import encode_job, rank
 from coord.workers.model.names import check_name
+from coord.workers.pipelines.checks import check as check_pipeline
+from coord.workers.pipelines.codec import encode as encode_pipeline
+from coord.workers.pipelines.run import encode_run
+from coord.workers.pipelines.spec import Pipeline
+from coord.workers.pipelines.starting import first_run
 from coord.workers.schedules.codec import decode
 from coord.workers.schedules.due import check_line
 from coord.workers.schedules.values import Cron, Every, Once, Rule, Schedule
@@ -34,7 +39,10 @@ def check_schedule(schedule: Schedule) -> None:
     _within("expires_ms", schedule.expires_ms, 0, 10 * YEAR_MS)
     for field in ("note", "edited_by"):
         _within(f"characters of {field}", len(getattr(schedule, field)), 0, NOTE_CHARS_MAX)
-    _check_job(schedule)
+    if schedule.pipeline is None:
+        _check_job(schedule)
+    else:
+        _check_pipeline(schedule, schedule.pipeline)
 
 
 def check_rule(rule: Rule) -> None:
@@ -85,6 +93,22 @@ def _check_job(schedule: Schedule) -> None:
     size_bytes = len(encode_job(job))
     if size_bytes > JOB_BYTES_MAX:
         detail = f"job.args of a schedule: {size_bytes} bytes; {JOB_BYTES_MAX} are allowed"
+        raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
+
+
+def _check_pipeline(schedule: Schedule, pipeline: Pipeline) -> None:
+    check_pipeline(pipeline)
+    bare = Schedule.of_pipeline(schedule.name, pipeline, schedule.rule)
+    for field in ("job", "queue", "priority", "expires_ms"):
+        if getattr(schedule, field) != getattr(bare, field):
+            detail = f"{field} of a schedule for a pipeline: give it to the pipeline's jobs"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
+    size_bytes = len(encode_pipeline(pipeline)) + len(encode_run(first_run(pipeline, UNIX_MS_MAX)))
+    if size_bytes > JOB_BYTES_MAX:
+        detail = (
+            f"pipeline of a schedule: {size_bytes} bytes; {JOB_BYTES_MAX} are allowed: "
+            "let a first job return the list, for a for_each stage"
+        )
         raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
 
 

@@ -18,6 +18,7 @@ import msgspec
 import structlog
 from attrs import evolve
 
+from coord.client import ops
 from coord.errors import Misuse, Refused
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
@@ -25,6 +26,8 @@ from coord.recipes.parts.waiting import first_of
 from coord.workers.model.job import JobId
 from coord.workers.model.states import Move
 from coord.workers.model.states import State as JobState
+from coord.workers.pipelines.places import PipelinePlaces, is_pipeline_id
+from coord.workers.pipelines.stops import cancel_steps
 from coord.workers.schedules.cache import ScheduleCache
 from coord.workers.schedules.codec import encode
 from coord.workers.schedules.firing import Known, take
@@ -125,7 +128,8 @@ class _Desk:
         """Carry out one step of each schedule that has one, and record when to check it next."""
         taken: list[Known] = []
         moves: list[Move] = []
-        for known in await self._knowing(names):
+        for each in await self._knowing(names):
+            known = await self._without_ended_pipeline(each)
             step = await self._step(known)
             if step is None:
                 assert known.state is not None
@@ -149,6 +153,16 @@ class _Desk:
             read = await read_schedules(self._term.client, self._places, queues)
             known += read.values()
         return known
+
+    async def _without_ended_pipeline(self, known: Known) -> Known:
+        """Free the unique key of a pipeline that has ended under a steward of an older version."""
+        standing = known.standing
+        if standing is None or not is_pipeline_id(standing):
+            return known
+        ended = ops.missing(PipelinePlaces(self._term.places).run(standing))
+        key = self._places.standing(known.schedule.name) + standing.encode()
+        (is_free,) = await self._make([Move((ended,), (ops.delete(key),))])
+        return evolve(known, standing=None) if is_free else known
 
     async def _step(self, known: Known) -> tuple[Known, Move] | None:
         """Return the next step of a schedule and its data afterwards; None if there is no step."""
@@ -206,12 +220,16 @@ class _Desk:
 
 
 async def cancel_standing(
-    term: Term, timer: Timer, leases: ExpiryLeases, job_id: JobId, move: Move
+    term: Term, timer: Timer, leases: ExpiryLeases, job_id: str, move: Move
 ) -> Move:
-    """Return `move` with the cancellation of the previous job added: a request to it if it runs.
+    """Return `move` with the cancellation of the previous job or pipeline added.
 
     A job that is missing or unreadable is left alone, and the next one waits for it.
     """
+    if not isinstance(job_id, JobId):
+        places = PipelinePlaces(term.places)
+        lives = ops.exists(places.run(job_id))
+        return Move((*move.compare, lives), (*move.ops, *cancel_steps(places, job_id, WHY)))
     site = Site(term.client, term.places, timer, leases)
     found = await find(site, job_id)
     if found is None or found.job is None:

@@ -52,6 +52,10 @@ def decode(value: bytes, kind: type[T]) -> T | None:
     return found
 
 
-def _args(kept: Kept) -> dict[str, object]:
+def _args(kept: Kept) -> object:
     schedule = kept.schedule if isinstance(kept, Edit) else kept
-    return schedule.job.args if isinstance(schedule, Schedule) else {}
+    if not isinstance(schedule, Schedule):
+        return None
+    if schedule.pipeline is None:
+        return schedule.job.args
+    return [call.args for stage in schedule.pipeline.stages for call in stage.calls]

@@ -11,8 +11,11 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.requests import Compare, TxnOp
-from coord.workers.model.job import Job, JobId
+from coord.workers.model.job import Job
 from coord.workers.model.states import Move
+from coord.workers.pipelines.codec import encode as encode_pipeline
+from coord.workers.pipelines.places import PipelinePlaces
+from coord.workers.pipelines.starting import first_run, start_steps
 from coord.workers.schedules.codec import encode
 from coord.workers.schedules.places import FIRINGS_KEPT, SchedulePlaces, unique_of
 from coord.workers.schedules.plan import Fire, Plan
@@ -31,7 +34,7 @@ class Known:
         state: its state; None if it has none.
         state_value: the state as stored. Every decision settles a time or counts a job, so no two
             states have the same value. An equal value thus means that there was no decision since.
-        standing: its job that has not ended; None if there is none.
+        standing: its job or pipeline that has not ended; None if there is none.
         backfill: the past due times to fire again.
         backfill_revision: the revision of the last change of `backfill`; 0 if there is none.
         queue_limited: whether its whole queue is under a limit.
@@ -41,7 +44,7 @@ class Known:
     revision: int
     state: State | None
     state_value: bytes | None
-    standing: JobId | None = None
+    standing: str | None = None
     backfill: Backfill | None = None
     backfill_revision: int = 0
     queue_limited: bool = False
@@ -79,7 +82,7 @@ def take(places: SchedulePlaces, known: Known, plan: Plan, now_unix_ms: int) -> 
 def run_now(places: SchedulePlaces, known: Known, now_unix_ms: int, *, overlap: bool) -> Move:
     """Return the transaction that enqueues the job now, regardless of the rule.
 
-    Its first operation is the put of the job.
+    Its first operation is the put of the job, or of the pipeline.
 
     Args:
         places: the keys of schedules.
@@ -117,11 +120,32 @@ def job_of(known: Known, fire: Fire, now_unix_ms: int, *, overlap: bool) -> Job:
         limits = (*limits, whole)
     return msgspec.structs.replace(
         job,
-        tags=(*job.tags, f"schedule:{schedule.name}", f"due:{iso(fire.due_unix_ms)}"),
+        tags=(*job.tags, *_tags(schedule, fire)),
         created_unix_ms=now_unix_ms,
         expires_unix_ms=now_unix_ms + schedule.expires_ms if schedule.expires_ms else 0,
         unique="" if overlap else unique_of(schedule.name),
         limits=limits,
+        needs_hooks=True,
+    )
+
+
+def _tags(schedule: Schedule, fire: Fire) -> tuple[str, ...]:
+    return f"schedule:{schedule.name}", f"due:{iso(fire.due_unix_ms)}"
+
+
+def _start(
+    places: SchedulePlaces, schedule: Schedule, fire: Fire, now_unix_ms: int, *, overlap: bool
+) -> Move:
+    """Return the move that starts a schedule's pipeline, which holds the unique key like a job."""
+    assert schedule.pipeline is not None
+    run = first_run(schedule.pipeline, now_unix_ms)
+    run = msgspec.structs.replace(run, schedule=schedule.name, tags=_tags(schedule, fire))
+    steps = start_steps(PipelinePlaces(places.space), encode_pipeline(schedule.pipeline), run)
+    if overlap:
+        return Move((), tuple(steps))
+    standing = places.standing(schedule.name)
+    return Move(
+        (ops.missing(standing, prefix=True),), (*steps, ops.put(standing, same_sequence=True))
     )
 
 
@@ -137,10 +161,13 @@ def _fire(
     """Return the move for one due time, and the state afterwards."""
     schedule = known.schedule
     overlap = overlap or schedule.overlap is Overlap.ALLOW or fire.cause is Cause.BACKFILL
-    job = job_of(known, fire, now_unix_ms, overlap=overlap)
-    enqueued = enqueue(places.space, schedule.queue, schedule.priority, job, now_unix_ms)
+    if schedule.pipeline is None:
+        job = job_of(known, fire, now_unix_ms, overlap=overlap)
+        enqueued = enqueue(places.space, schedule.queue, schedule.priority, job, now_unix_ms)
+        stem = f"{schedule.queue}:{9 - schedule.priority}".encode()
+    else:
+        enqueued, stem = _start(places, schedule, fire, now_unix_ms, overlap=overlap), b""
     number = state.firings + 1
-    stem = f"{schedule.queue}:{9 - schedule.priority}".encode()
     record = ops.put(
         places.firing(schedule.name, number) + stem,
         encode(Firing(fire.due_unix_ms, fire.cause, now_unix_ms)),
@@ -153,5 +180,5 @@ def _fire(
     return Move(enqueued.compare, tuple(steps)), msgspec.structs.replace(state, firings=number)
 
 
-def _stands(places: SchedulePlaces, schedule: Schedule, job_id: JobId) -> Compare:
-    return ops.exists(places.standing(schedule.name) + str(job_id).encode())
+def _stands(places: SchedulePlaces, schedule: Schedule, started: str) -> Compare:
+    return ops.exists(places.standing(schedule.name) + started.encode())

@@ -17,7 +17,7 @@ from coord.workers.schedules.due import dues
 from coord.workers.schedules.editing import TRIES_MAX, Desk
 from coord.workers.schedules.firing import Known, run_now
 from coord.workers.schedules.reading import read_schedule, standing_job
-from coord.workers.schedules.values import Backfill, Rule, State
+from coord.workers.schedules.values import Backfill, Rule, StartedId, State
 
 BACKFILL_MAX = 10_000  # due times per request
 
@@ -37,7 +37,7 @@ async def known_schedule(desk: Desk, name: str) -> Known:
     return known
 
 
-async def run(desk: Desk, name: str, *, overlap: bool) -> JobId:
+async def run(desk: Desk, name: str, *, overlap: bool) -> StartedId:
     """Enqueue the job of a schedule; see `ScheduleStore.run`."""
     prefix = desk.places.standing(name)
     for _ in range(TRIES_MAX):
@@ -47,7 +47,8 @@ async def run(desk: Desk, name: str, *, overlap: bool) -> JobId:
         reply = await desk.client.txn(move.compare, move.ops, [look])
         answer = reply.replies[0]
         if isinstance(answer, PutReply):
-            return JobId(known.schedule.queue, answer.key.rpartition(b"/")[2].decode())
+            made = answer.key.rpartition(b"/")[2].decode()
+            return JobId(known.schedule.queue, made) if known.schedule.pipeline is None else made
         assert isinstance(answer, RangeReply)
         standing = only(answer)
         job_id = None if standing is None else standing_job(desk.places, name, standing)

@@ -7,7 +7,8 @@ schedule/fired/NAME/N/ID     its last jobs, N is their number            value: 
 schedule/backfill/NAME       past due times to fire again                value: Backfill
 unique/schedule.NAME/ID      its job that has not ended, unless it allows overlap
 
-SEQ and ID are assigned by the store. State and history remain when a schedule is removed.
+SEQ and ID are assigned by the store; ID is that of a job or of a pipeline. State and history remain
+when a schedule is removed.
 """
 
 from attrs import frozen

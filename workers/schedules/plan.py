@@ -9,7 +9,6 @@ from itertools import islice
 import msgspec
 from attrs import frozen
 
-from coord.workers.model.job import JobId
 from coord.workers.schedules.due import count_dues, dues, fire_unix_ms, next_due
 from coord.workers.schedules.values import Backfill, CatchUp, Cause, Overlap, Schedule, State
 
@@ -46,7 +45,7 @@ class Plan:
 def plan(
     schedule: Schedule,
     state: State,
-    standing: JobId | None,
+    standing: str | None,
     backfill: Backfill | None,
     now_unix_ms: int,
 ) -> Plan | None:
@@ -138,7 +137,7 @@ def _put_right(state: State, now_unix_ms: int) -> State:
     return msgspec.structs.replace(state, settled_unix_ms=now_unix_ms)
 
 
-def _decide(schedule: Schedule, state: State, standing: JobId | None, now_unix_ms: int) -> "Plan":
+def _decide(schedule: Schedule, state: State, standing: str | None, now_unix_ms: int) -> "Plan":
     """Decide the due times up to now, or the first ones of them."""
     # First, so that a long outage with thousands of due times costs a single step.
     state = _miss_what_is_long_past(schedule, state, now_unix_ms)

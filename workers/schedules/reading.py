@@ -11,11 +11,12 @@ from coord.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.requests import RangeReply, TxnOp
 from coord.workers.model.job import JobId
+from coord.workers.pipelines.places import is_pipeline_id
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.codec import decode
 from coord.workers.schedules.firing import Known
 from coord.workers.schedules.places import SchedulePlaces
-from coord.workers.schedules.values import Backfill, State
+from coord.workers.schedules.values import Backfill, StartedId, State
 
 SCHEDULES_MAX = 200  # per read; each needs five operations, and a transaction has at most 1024
 
@@ -68,10 +69,19 @@ async def read_schedule(client: KeyStore, places: SchedulePlaces, name: str) -> 
         # It was removed or has another queue by now.
 
 
-def standing_job(places: SchedulePlaces, name: str, kv: KeyValue) -> JobId | None:
-    """Return the job in a key under `places.standing(name)`."""
+def started_id(text: str) -> StartedId:
+    """Return the id of what a schedule has started.
+
+    Raises:
+        Misuse: the text is the id of neither a job nor a pipeline.
+    """
+    return text if is_pipeline_id(text) else JobId.parse(text)
+
+
+def standing_job(places: SchedulePlaces, name: str, kv: KeyValue) -> StartedId | None:
+    """Return the job or pipeline in a key under `places.standing(name)`."""
     try:
-        return JobId.parse(kv.key.removeprefix(places.standing(name)).decode())
+        return started_id(kv.key.removeprefix(places.standing(name)).decode())
     except (CoordError, UnicodeDecodeError):
         return None
 

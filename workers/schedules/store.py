@@ -19,7 +19,6 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.requests import RangeReply
 from coord.workers.errors import UnknownSchedule
-from coord.workers.model.job import JobId
 from coord.workers.model.names import check_name
 from coord.workers.model.places import Places
 from coord.workers.schedules import manual_runs
@@ -31,8 +30,8 @@ from coord.workers.schedules.history import Version, read_history
 from coord.workers.schedules.pitfalls import as_meant
 from coord.workers.schedules.places import SchedulePlaces
 from coord.workers.schedules.plan import wake_unix_ms
-from coord.workers.schedules.reading import read_schedule, standing_job
-from coord.workers.schedules.values import Firing, Schedule, State
+from coord.workers.schedules.reading import read_schedule, standing_job, started_id
+from coord.workers.schedules.values import Firing, Schedule, StartedId, State
 
 
 @frozen
@@ -55,10 +54,10 @@ class Listed:
 
 @frozen
 class Fired:
-    """A job enqueued by a schedule: its number, its id, and the due time."""
+    """A job or pipeline started by a schedule: its number, its id, and the due time."""
 
     number: int
-    job_id: JobId
+    job_id: StartedId
     firing: Firing
 
 
@@ -190,13 +189,16 @@ class ScheduleStore:
         assert isinstance(edits, RangeReply)
         return edits.count
 
-    async def run(self, name: str, *, overlap: bool = False) -> JobId:
+    async def run(self, name: str, *, overlap: bool = False) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change.
 
         Args:
             name: the name of the schedule.
             overlap: enqueue the job even if the previous one has not ended, whatever the overlap
                 policy is.
+
+        Returns:
+            The id of the job, or of the pipeline if the schedule starts one.
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
@@ -282,8 +284,8 @@ class ScheduleStore:
                     if fired is not None:
                         yield fired
 
-    async def standing(self, name: str) -> JobId | None:
-        """Return the unfinished job of a schedule; None if there is none or overlap is allowed."""
+    async def standing(self, name: str) -> StartedId | None:
+        """Return its unfinished job or pipeline; None if there is none or overlap is allowed."""
         at = self._desk.places
         kv = only(await self._desk.client.get(at.standing(name), prefix=True, limit=1))
         return None if kv is None else standing_job(at, name, kv)
@@ -325,4 +327,4 @@ class ScheduleStore:
 def _fired(prefix: bytes, kv: KeyValue) -> Fired | None:
     number, _, job_id = kv.key.removeprefix(prefix).decode().partition("/")
     firing = decode(kv.value, Firing)
-    return None if firing is None else Fired(int(number, 16), JobId.parse(job_id), firing)
+    return None if firing is None else Fired(int(number, 16), started_id(job_id), firing)

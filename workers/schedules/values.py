@@ -1,4 +1,4 @@
-"""A schedule: a job, its due times, and what happens if these overlap or are missed.
+"""A schedule: a job or pipeline, its due times, and what happens if these overlap or are missed.
 
 `schedule_for` creates one from a job with its options, and `rule_of` a rule from a simple value.
 
@@ -7,15 +7,19 @@ A schedule is stored as the value of one key. `checks.check_schedule` validates 
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import Any, TypeAlias
+from typing import Any, Self, TypeAlias
 
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.model.job import PRIORITY_DEFAULT, Job
+from coord.workers.model.job import PRIORITY_DEFAULT, Job, JobId
+from coord.workers.pipelines.spec import Pipeline
 from coord.workers.store.new_job import NewJob
 
 CATCH_UP_MS = 3_600_000
+NO_JOB = Job("")  # of a schedule for a pipeline; older versions take it for invalid and ignore it
+StartedId: TypeAlias = JobId | Any
+"""A JobId, or the id of a pipeline as a str. With Any, callers that know need no check."""
 
 
 class Cron(msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):
@@ -94,6 +98,7 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
         edited_by: who made the last edit.
         edited_unix_ms: the time of the last edit, by the clock of the program that made it.
         edited_user: the user who made the last edit; "" if unknown.
+        pipeline: the pipeline to start instead of a job; see `of_pipeline`.
     """
 
     name: str
@@ -111,6 +116,36 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
     edited_by: str = ""
     edited_unix_ms: int = 0
     edited_user: str = ""
+    pipeline: Pipeline | None = None
+
+    @classmethod
+    def of_pipeline(cls, name: str, pipeline: Pipeline, rule: Rule, **settings: Any) -> Self:
+        """Return a schedule that starts a pipeline; `settings` are further fields, by name.
+
+        The overlap policy applies to the whole pipeline.
+
+        Raises:
+            Misuse: there is no such field.
+        """
+        _check_fields(name, settings)
+        return cls(name, NO_JOB, rule, pipeline=pipeline, **settings)
+
+    @property
+    def runs(self) -> str:
+        """What it starts, for people: the name of the function, or "pipeline NAME"."""
+        return self.job.name if self.pipeline is None else f"pipeline {self.pipeline.name}"
+
+    @property
+    def kinds_of_jobs(self) -> list[tuple[str, Job]]:
+        """A queue and a job for each function that it needs, to ask whether a worker can run it."""
+        if self.pipeline is None:
+            return [(self.queue, self.job)]
+        kinds = {
+            (call.queue, call.name): Job(call.name, call.args | dict.fromkeys(stage.added_args))
+            for stage in self.pipeline.stages
+            for call in stage.calls
+        }
+        return [(queue, job) for (queue, _), job in kinds.items()]
 
     def says_the_same(self, other: "Schedule") -> bool:
         """Tell whether two schedules are equal apart from their last edit."""
@@ -237,11 +272,7 @@ def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedul
     Raises:
         Misuse: there is no such field.
     """
-    for each in settings:
-        if each not in Schedule.__struct_fields__:
-            known = ", ".join(Schedule.__struct_fields__)
-            detail = f"schedule {name}: no field {each!r}; there are {known}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    _check_fields(name, settings)
     job = new.job
     expires_ms = job.expires_unix_ms - job.created_unix_ms if job.expires_unix_ms else 0
     plain = msgspec.structs.replace(
@@ -253,3 +284,11 @@ def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedul
         rule,
         **{"queue": new.queue, "priority": new.priority, "expires_ms": expires_ms, **settings},
     )
+
+
+def _check_fields(name: str, settings: dict[str, Any]) -> None:
+    for each in settings:
+        if each not in Schedule.__struct_fields__:
+            known = ", ".join(Schedule.__struct_fields__)
+            detail = f"schedule {name}: no field {each!r}; there are {known}"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)

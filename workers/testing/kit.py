@@ -17,6 +17,7 @@ Only the child processes are replaced: jobs run in the test process.
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from coord.recipes.face import Face
@@ -167,7 +168,9 @@ class Kit(_Common):
     @property
     def pipelines(self) -> "blocking.PipelineStore":
         """A blocking PipelineStore."""
-        return cast("blocking.PipelineStore", self._face(PipelineStore))
+        return cast(
+            "blocking.PipelineStore", self._face(partial(PipelineStore, hooks=self._app.hooks))
+        )
 
     @property
     def limits(self) -> "blocking.LimitStore":
@@ -256,7 +259,7 @@ class AsyncKit(_Common):
     @property
     def pipelines(self) -> PipelineStore:
         """The pipelines."""
-        return _made(PipelineStore, self._world)
+        return _made(partial(PipelineStore, hooks=self._app.hooks), self._world)
 
     @property
     def limits(self) -> LimitStore:

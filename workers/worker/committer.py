@@ -7,13 +7,14 @@ is sent again until the session ends.
 """
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Coroutine, Iterable, Iterator
 from functools import partial
 from typing import Any, Protocol
 
 import msgspec
 import structlog
-from attrs import define
+from attrs import define, evolve
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
@@ -29,6 +30,7 @@ from coord.workers.model.functions import Wanted
 from coord.workers.model.job import Job, decode_ending, decode_job
 from coord.workers.model.places import Places
 from coord.workers.model.states import Move, State
+from coord.workers.pipelines.places import PipelinePlaces
 from coord.workers.pipelines.spawning import adding
 from coord.workers.steps.enqueue import enqueue, queue_limit
 from coord.workers.steps.held import end_held, leave, put_back, retry, snooze, tell
@@ -46,6 +48,7 @@ from coord.workers.worker.held_job import (
     cancelled,
 )
 from coord.workers.worker.joining import join
+from coord.workers.worker.pipeline_stops import stop_by
 
 # The second transaction travels while the first is answered, which hides a round trip. More would
 # only split the same verdicts into smaller transactions.
@@ -54,6 +57,7 @@ SETTLEMENTS_MAX = 128  # in one transaction
 BATCH_BYTES_MAX = 512 * 1024
 RETRY_S = 0.2
 SETTLEMENT_BYTES_MAX = REQUEST_BYTES_MAX - 128 * 1024  # the rest is for keys and a claim
+TWICE_BYTES_MAX = 512 * 1024  # of an ending whose copy for its group is in the same transaction
 _KEYS_BYTES = 2_000
 
 log = structlog.get_logger("workers")
@@ -231,6 +235,10 @@ class Committer:
                 self._entries[:0] = batch.entries[at:]
                 del batch.entries[at:]
                 break
+            if size > TWICE_BYTES_MAX:
+                ahead, step = _split(self._places, entry.held, step)
+                if ahead:
+                    await self._client.txn(step.compare, ahead)
             steps.append(step)
         # The order matters: the replies are read below in this order. Those to the later operations
         # are not needed.
@@ -359,6 +367,8 @@ def _storable(
         return _fitting(places, worker, held, verdict, lease, now_unix_ms)
     except Misuse as error:
         if isinstance(verdict, End) and verdict.attempt is None:
+            with contextlib.suppress(Misuse):  # the first error tells the cause
+                return _fitting(places, worker, held, _only_result(verdict), lease, now_unix_ms)
             cause = f"the result cannot be kept: {error}"
             verdict = bury(held, cause, worker, now_unix_ms)
     forgetful = msgspec.structs.replace(held.job, history=())
@@ -402,10 +412,28 @@ def _fitting(
     places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
 ) -> tuple[Verdict, Txn]:
     found = _transaction(places, worker, held, verdict, lease, now_unix_ms)
-    if size_bytes(found) > SETTLEMENT_BYTES_MAX:
+    if (
+        size_bytes(found) > SETTLEMENT_BYTES_MAX
+        and size_bytes(_split(places, held, found)[1]) > SETTLEMENT_BYTES_MAX
+    ):
         detail = f"{size_bytes(found)} bytes; {SETTLEMENT_BYTES_MAX} are allowed"
         raise Misuse(detail, ErrorCode.REQUEST_TOO_LARGE)
     return verdict, found
+
+
+def _split(places: Places, held: HeldJob, settlement: Txn) -> tuple[list[Put], Txn]:
+    """Return what must be written ahead of a verdict, under the same conditions, and the rest.
+
+    A group has a copy of each ending, and a request has no room for a large result twice. The copy
+    does not count while the job is open in its group, and any later ending replaces it.
+    """
+    key = places.group_ended(held.job.group) + str(held.id).encode()
+    steps = list(settlement.success)
+    for at, step in enumerate(steps):
+        if isinstance(step, Put) and step.key == key and len(step.value) > TWICE_BYTES_MAX:
+            steps[at] = ops.put(key, lease=step.lease, ignore_value=True)
+            return [step], Txn(settlement.compare, tuple(steps), settlement.failure)
+    return [], settlement
 
 
 def _transaction(
@@ -447,6 +475,8 @@ def _waiting(
 def _ending(places: Places, worker: str, held: HeldJob, verdict: End, lease: int) -> Move:
     job = held.job if verdict.attempt is None else held.job.with_attempt(verdict.attempt)
     move = end_held(places, held.id, job, worker, verdict.ending, lease)
+    if held.stage is not None and (stop := stop_by(held, verdict)) is not None:
+        return Move(move.compare, (*move.ops, stop.notice(PipelinePlaces(places), held.id)))
     if not verdict.spawned:
         return move
     now_unix_ms, group = verdict.ending.ended_unix_ms, held.job.group
@@ -476,6 +506,12 @@ def _is_ours(value: bytes, held: HeldJob) -> bool:
         return ending.token == held.token
     job = decode_job(value)
     return job is not None and (job.tries, job.snoozes) != (held.job.tries, held.job.snoozes)
+
+
+def _only_result(verdict: End) -> End:
+    return evolve(
+        verdict, ending=msgspec.structs.replace(verdict.ending, log="", history=(), tags=())
+    )
 
 
 def _without_logs(job: Job) -> Job:

@@ -16,6 +16,7 @@ from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff, Spaw
 from coord.workers.model.functions import Wanted
 from coord.workers.model.job import Attempt, Backoff, Ending, Job, JobId
 from coord.workers.model.states import State
+from coord.workers.pipelines.run import StageRun
 
 Claim = tuple[bytes, int]
 """A claimed key and the token of the claim; a worker may claim the same job again."""
@@ -51,6 +52,7 @@ class HeldJob:
         is_interrupted: whether it was interrupted because the worker stops.
         is_overdue: whether it was interrupted at its total limit.
         position: its last checkpoint under this claim, as JSON; "" if there is none.
+        stage: the stage of its pipeline, once the worker has read whether that stops.
     """
 
     id: JobId
@@ -66,6 +68,7 @@ class HeldJob:
     is_interrupted: bool = False
     is_overdue: bool = False
     position: str = ""
+    stage: StageRun | None = None
 
     def keep_progress(self) -> None:
         """Put its first start and last checkpoint into a job that may run again."""

@@ -23,7 +23,7 @@ FROM_START = -1
 log = structlog.get_logger("workers")
 
 
-class _Requests:
+class Requests:
     """All requests of one kind. Enter it as a context manager before calling its methods."""
 
     def __init__(self, client: JobClient, prefix: bytes) -> None:
@@ -46,7 +46,7 @@ class _Requests:
                 await asyncio.sleep(RETRY_S)
 
 
-class Cancels(_Requests):
+class Cancels(Requests):
     """Requests to cancel jobs, as written by any program, for the worker that holds the jobs."""
 
     def __init__(self, client: JobClient, places: Places) -> None:
@@ -73,7 +73,7 @@ class Cancels(_Requests):
 # puts it under the follower's lease where the follower watches, and only then asks again. Output
 # thus never accumulates, everything is deleted with the follower, and a log that nobody follows
 # costs nothing.
-class LogFeeds(_Requests):
+class LogFeeds(Requests):
     """The followed logs of one worker."""
 
     def __init__(

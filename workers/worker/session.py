@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 from collections import deque
 from collections.abc import Collection, Sequence
+from itertools import takewhile
 
 import structlog
 
@@ -51,6 +52,7 @@ from coord.workers.worker.held_job import (
 )
 from coord.workers.worker.job_requests import Cancels, LogFeeds
 from coord.workers.worker.joining import join
+from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
@@ -99,6 +101,7 @@ class WorkerSession:
         self._committer = Committer(client, session, places, settings.name, timer, self)
         self._reporter = Reporter(client, session, places.progress, by=settings.name)
         self._cancels = Cancels(client, places)
+        self._stops = PipelineStops(client, places, self._held.values(), self._checked, self._end)
         self._log_feeds = LogFeeds(client, places, settings.name, self._tell_log)
         self._unrunnable = UnrunnableJobs(client, places, settings.name, timer)
         self._fetcher = Fetcher(
@@ -132,7 +135,7 @@ class WorkerSession:
             SessionLost: the session ended; all jobs it held are back in the queue.
         """
         try:
-            async with self._reporter, self._cancels, self._log_feeds:
+            async with self._reporter, self._cancels, self._stops, self._log_feeds:
                 await self._run(shutdown, registration)
         finally:
             self._committer.close()
@@ -148,6 +151,7 @@ class WorkerSession:
                 self._group, self._registration = group, registration
                 self._pool.owner = self
                 following = group.create_task(self._cancels.follow(self._cancel))
+                stops = group.create_task(self._stops.follow())
                 feeding = group.create_task(self._log_feeds.follow())
                 lost = group.create_task(self._fail_when_lost())
                 steward = group.create_task(self._stand_for_steward())
@@ -157,7 +161,7 @@ class WorkerSession:
                 self._committer.open(group)
                 await shutdown.at_least(Urgency.DRAIN)
                 await self._wind_up(shutdown)
-                for task in (following, feeding, lost, steward, orders, saying):
+                for task in (following, stops, feeding, lost, steward, orders, saying):
                     task.cancel()
         except BaseExceptionGroup as failures:
             if failures.subgroup(SessionLost) is not None:
@@ -225,7 +229,15 @@ class WorkerSession:
             held.cancel_reason = fetched.cancels.get(str(job_id))
         if self._cancels.requests.keys and (wish := self._cancels.reason(job_id)) is not None:
             held.cancel_reason = wish
-        self._queue(held)
+        if job.group and job.is_staged and self._claiming:
+            self._stops.check(held)
+        else:
+            self._queue(held)
+
+    def _checked(self, jobs: Sequence[HeldJob]) -> None:
+        for held in jobs:
+            self._queue(held)
+        self._give()
 
     def _note_taken(self, held: HeldJob, fetched: Fetched) -> None:
         if fetched.taken is not None and held.taken is None:
@@ -336,6 +348,8 @@ class WorkerSession:
         """Send a verdict; the slot of the job is free from now on."""
         self._settling += 1
         self._committer.settle(held, verdict)
+        if held.stage is not None:
+            self._stops.note(held, verdict)
 
     def _give_soon(self) -> None:
         """Give waiting jobs to children at the end of this loop iteration, after all answers."""
@@ -347,6 +361,9 @@ class WorkerSession:
         """Give waiting jobs to the children that have room."""
         self._giving = False
         if self._backlog and self._pool.owner is self:
+            if self._stops.has_checked:
+                # After a pause of this process, their pipelines may have stopped unheard.
+                self._return([held for held in self._waiting_too_long() if held.stage is not None])
             for _ in range(self._pool.give(iter(self._backlog))):
                 given = self._backlog.popleft()
                 if self._log_feeds.requests.keys:
@@ -368,8 +385,11 @@ class WorkerSession:
         # Only the newest claim counts: the verdicts on earlier claims of the same job are already
         # on their way.
         found = [held for held in self._held.values() if str(held.id) == job]
-        held = found[-1] if found else None
-        if held is None or held.cancel_reason is not None:
+        if found:
+            self._end(found[-1], reason)
+
+    def _end(self, held: HeldJob, reason: str) -> None:
+        if held.cancel_reason is not None:
             return
         held.cancel_reason = reason
         if held in self._backlog:
@@ -390,20 +410,26 @@ class WorkerSession:
         self._pool.take_back()
         self._pool.watch_loops()
         self._give()
-        long_ago_s = asyncio.get_running_loop().time() - KEEP_S
-        while self._backlog and self._backlog[0].held_s < long_ago_s:
-            held = self._backlog.popleft()
-            # A job that few workers can run is left to those again.
-            back = PutBack() if held.taken is None else Leave(held.taken[0])
-            self._settle(held, back)
+        self._return(self._waiting_too_long())
         if self._backlog or self._pool.assigned:
             self._look_later()
+
+    def _waiting_too_long(self) -> list[HeldJob]:
+        long_ago_s = asyncio.get_running_loop().time() - KEEP_S
+        return list(takewhile(lambda held: held.held_s < long_ago_s, self._backlog))
+
+    def _return(self, jobs: Sequence[HeldJob]) -> None:
+        for held in jobs:
+            self._backlog.remove(held)
+            # A job that few workers can run is left to those again.
+            self._settle(held, PutBack() if held.taken is None else Leave(held.taken[0]))
 
     # --- ending ---
 
     async def _wind_up(self, shutdown: Shutdown) -> None:
         """Stop claiming, let running jobs finish as the shutdown allows, and return the rest."""
         self._claiming = False
+        self._checked(self._stops.take_unchecked())  # which now returns them to the queue
         await self._fetcher.stop()
         while self._backlog:
             self._settle(self._backlog.popleft(), PutBack())

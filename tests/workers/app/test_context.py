@@ -24,6 +24,9 @@ class _Running:
     def progress(self, done: int, total: int = 0, message: str = "") -> None:
         self.said.append((done, total, message))
 
+    @property
+    def unhooked(self) -> None: ...
+
     def enqueue_when_done(self, *args: object) -> None: ...
 
 

@@ -156,7 +156,7 @@ async def test_a_result_there_is_no_room_for_is_the_cause_of_the_jobs_death(
     store: JobStore,
 ) -> None:
     held = await claimed(store, Job("f", group="g"))
-    result = b'"' + b"x" * (VALUE_BYTES_MAX - 10_000) + b'"'
+    result = b'"' + b"x" * (VALUE_BYTES_MAX - 10) + b'"'
     assert await carried_out(store, held, done(held, result)) is Settled.DONE
     ending = await ending_of(store, held.id)
     assert ending.state is State.DEAD

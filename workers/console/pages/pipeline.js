@@ -11,7 +11,7 @@ const FAILED_SHOWN = 10;
 
 export const topic = "all"; // the progress of a stage is that of its jobs
 export const title = ({ name }) => `Pipeline ${name}`;
-export const load = ({ name }) => get(`/api/pipelines/${name}`);
+export const load = ({ name }) => get(`/api/pipelines/${name}?brief=1`);
 
 export function view(data, route, { refresh }) {
   const at = `/api/pipelines/${data.id}`;
@@ -22,23 +22,28 @@ export function view(data, route, { refresh }) {
       data.stages.flatMap((stage) => stage.signals.map((signal) => actionButton(`Approve ${signal}`, `${at}/signal`, { signal }, { style: "strong", ...then }))),
       data.state === "failed" || data.state === "cancelled" ? actionButton("Retry", `${at}/retry`, {}, { style: "strong", ...then }) : null,
       runs ? actionButton("Cancel", `${at}/cancel`, {}, { question: `Cancel ${data.name}? Waiting jobs are cancelled, and running ones are asked to end.`, ...then }) : null),
-    h("p", { class: "quiet" }, data.id, ", started ", relativeTime(data.started_unix_ms)),
+    h("p", { class: "quiet" }, data.id, ", started ", relativeTime(data.started_unix_ms),
+      data.schedule ? [" by schedule ", link(`/schedules/${data.schedule}`, data.schedule)] : null),
     data.cause ? h("p", { class: "bad" }, data.cause) : null,
     diagram(data.stages),
     section("Stages", data.stages.map((stage) => h("section", { class: "stage", "data-key": stage.name, id: `stage-${stage.name}` },
       h("h3", null, stage.name, " ", badge(stage.state), " ", h("small", null, elapsedTime(stage.since_unix_ms))),
       h("p", null, progress(stage)),
+      stage.when === "success" ? null : h("p", { class: "quiet" }, `It runs ${stage.when === "failure" ? "only" : "also"} after a failure.`),
       stage.cause ? h("p", { class: "bad" }, stage.cause) : null,
       stage.unrun.map((text) => h("p", { class: "bad" }, text)),
       stage.waits_for ? ["It opens when", conditions(stage.waits_for)] : null,
       Object.entries(stage.failed).slice(0, FAILED_SHOWN).map(([job, state]) => h("p", null, link(`/jobs/${job}`, job), " ", badge(state))),
-      !runs && ["failed", "cancelled", "done"].includes(stage.state) && data.state !== "done"
-        ? actionButton(`Retry from ${stage.name}`, `${at}/retry`, { stage: stage.name }, then) : null))),
+      !runs && ["failed", "cancelled", "done"].includes(stage.state) && (data.state !== "done" || stage.failures)
+        ? actionButton(`Retry from ${stage.name}`, `${at}/retry`, { stage: stage.name }, then) : null,
+      !runs && stage.state === "done"
+        ? actionButton(`Run ${stage.name} anew`, `${at}/retry`, { stage: stage.name, again: true },
+          { question: `Run ${stage.name} and the stages after it anew? Their results are deleted, and successful jobs are repeated.`, ...then }) : null))),
   ];
 }
 
 function progress(stage) {
-  const failed = Object.keys(stage.failed).length;
+  const failed = stage.failures;
   const all = Math.max(stage.listed, stage.open + stage.done + failed);
   if (!all) return "no jobs yet";
   return [`${stage.done} of ${plural(all, "job")} done`, stage.open ? `, ${stage.open} open` : "", failed ? `, ${failed} failed` : ""].join("");
@@ -69,5 +74,5 @@ function diagram(stages) {
       stages.map((stage) => h("g", { class: "box", "data-state": stage.state, transform: `translate(${at[stage.name].x},${at[stage.name].y})` },
         h("rect", { width: WIDE, height: HIGH, rx: 8 }),
         h("text", { x: 12, y: 24, class: "name" }, short(stage.name)),
-        h("text", { x: 12, y: 44 }, stage.signals.length ? `waits for ${short(stage.signals[0])}` : `${stage.state} · ${stage.done}/${Math.max(stage.listed, stage.open + stage.done + Object.keys(stage.failed).length)}`)))));
+        h("text", { x: 12, y: 44 }, stage.signals.length ? `waits for ${short(stage.signals[0])}` : `${stage.state} · ${stage.done}/${Math.max(stage.listed, stage.open + stage.done + stage.failures)}`)))));
 }

@@ -15,6 +15,8 @@ let preview = { next: [], error: "" }; // the due times of the edited rule
 let previews = 0; // number of requested previews
 let edits = null; // unsaved values of the form, if any
 
+const pageOf = (id) => (id.includes(":") ? `/jobs/${id}` : `/pipelines/${id}`);
+
 export const topic = "schedules";
 export const title = ({ name }) => (name === NEW ? "New schedule" : `Schedule ${name}`);
 export const enter = () => { preview = { next: [], error: "" }; edits = null; };
@@ -28,6 +30,7 @@ export async function load({ name }) {
 export function view(data, route, tools) {
   const { refresh, go } = tools;
   const at = `/api/schedules/${data.name}`;
+  const kind = data.pipeline ? "pipeline" : "job";
   if (data.removed) {
     return [
       pageHeader(data.name, actionButton("Restore", `${at}/undo`, {}, { style: "strong", then: refresh })),
@@ -36,15 +39,15 @@ export function view(data, route, tools) {
   }
   return [
     data.isNew ? pageHeader("New schedule") : pageHeader([data.name, " ", data.paused ? badge("paused") : null],
-      actionButton("Run now", `${at}/run`, {}, { style: "strong", then: ({ job }) => go(`/jobs/${job}`) }),
+      actionButton("Run now", `${at}/run`, {}, { style: "strong", then: ({ job }) => go(pageOf(job)) }),
       data.paused ? actionButton("Resume", `${at}/resume`, {}, { then: refresh }) : actionButton("Pause", `${at}/pause`, {}, { then: refresh }),
       data.history.length > 1 ? actionButton("Undo the last edit", `${at}/undo`, {}, { then: () => { edits = null; return refresh(); } }) : null,
       actionButton("Remove", `${at}/remove`, {}, { question: `Remove schedule ${data.name}? It can be restored.`, then: refresh })),
     data.isNew ? null : h("p", null, ruleText(data.rule), data.next_unix_ms ? [". Next: ", absoluteTime(data.next_unix_ms), " ", h("small", null, relativeTime(data.next_unix_ms))] : null,
-      data.unended ? [". ", link(`/jobs/${data.unended}`, "Its last job"), " is still running or waiting"] : null),
+      data.unended ? [". ", link(pageOf(data.unended), `Its last ${kind}`), " is still running or waiting"] : null),
     h("div", { class: "beside" }, form(data, tools), due(data)),
-    data.fired?.length ? section("Last jobs", table("Newest first", [
-      ["job", (each) => link(`/jobs/${each.job}`, `#${each.number}`)],
+    data.fired?.length ? section(`Last ${kind}s`, table("Newest first", [
+      [kind, (each) => link(pageOf(each.job), `#${each.number}`)],
       ["due", (each) => absoluteTime(each.due_unix_ms)],
       ["started because", (each) => ({ due: "it was due", run: "a user ran it", backfill: "of a backfill", buffered: "the previous job had ended" }[each.cause])],
     ], [...data.fired].reverse().slice(0, 10), (each) => each.job)) : null,
@@ -91,9 +94,11 @@ function form(data, { draw, refresh, go }) {
     ] : null,
     type === "every" ? field("Interval in seconds", "seconds", (rule.interval_ms ?? 3_600_000) / 1000, { type: "number", min: "0.001", step: "any", required: true }) : null,
     type === "once" ? field(`Time, in ${browserZone}`, "at", rule.at_unix_ms ? dateTimeField(rule.at_unix_ms) : "", { type: "datetime-local", step: 1, required: true }) : null,
-    field("Job function", "job", data.job?.name ?? "", { required: true }),
-    h("label", { "data-key": "args" }, "Arguments, as JSON", h("textarea", { name: "args", rows: 4, class: "code", "data-own": true, oninput: change, spellcheck: "false" }, JSON.stringify(data.job?.args ?? {}, null, 2))),
-    field("Queue", "queue", data.queue ?? "default", { required: true }),
+    data.pipeline ? h("p", null, `It starts ${data.runs}, with the stages ${data.pipeline.stages.map((stage) => stage.name).join(", ")}.`) : [
+      field("Job function", "job", data.job?.name ?? "", { required: true }),
+      h("label", { "data-key": "args" }, "Arguments, as JSON", h("textarea", { name: "args", rows: 4, class: "code", "data-own": true, oninput: change, spellcheck: "false" }, JSON.stringify(data.job?.args ?? {}, null, 2))),
+      field("Queue", "queue", data.queue ?? "default", { required: true }),
+    ],
     choice("If the previous job has not ended", "overlap", data.overlap ?? "skip", OVERLAP),
     field("Reason, for the history", "why", ""),
     edits && data.revision && edits.revision !== data.revision

@@ -19,12 +19,12 @@ export function view({ schedules, calendar }, route, { refresh }) {
     pageHeader("Schedules", isAllowed("/api/schedules/set") ? h("a", { class: "button strong", href: "/schedules/new" }, "New schedule") : null),
     soon.length ? table("By next due time", [
       ["schedule", (each) => link(`/schedules/${each.name}`, each.name)],
-      ["runs", (each) => each.job.name],
+      ["runs", (each) => each.runs],
       ["rule", (each) => ruleText(each.rule)],
       ["next", (each) => each.paused ? badge("paused") : each.next_unix_ms ? [absoluteTime(each.next_unix_ms), " ", h("small", null, relativeTime(each.next_unix_ms))] : "never"],
       ["missed", (each) => each.state.missed || "", "number"],
       ["", (each) => [
-        actionButton("Run now", `/api/schedules/${each.name}/run`, {}, { then: refresh, done: `The job of ${each.name} is enqueued` }),
+        actionButton("Run now", `/api/schedules/${each.name}/run`, {}, { then: refresh, done: each.pipeline ? `The pipeline of ${each.name} is started` : `The job of ${each.name} is enqueued` }),
         each.paused
           ? actionButton("Resume", `/api/schedules/${each.name}/resume`, {}, { then: refresh })
           : actionButton("Pause", `/api/schedules/${each.name}/pause`, {}, { then: refresh }),
