@@ -71,7 +71,12 @@ class JobStore:
     def places(self) -> Places:
         """The keys of the space."""
     def enqueue(
-        self, queue: str, job: Job, priority: int = ..., when_taken: WhenTaken = ...
+        self,
+        queue: str,
+        job: Job,
+        priority: int = ...,
+        when_taken: WhenTaken = ...,
+        wait_max_ms: int = ...,
     ) -> JobId:
         """Enqueue one job, in one transaction, or two if its queue is under a limit."""
     def enqueue_many(self, news: Iterable[NewJob]) -> builtins.list[JobId]:

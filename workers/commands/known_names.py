@@ -5,7 +5,9 @@ exists.
 """
 
 import difflib
+import re
 from collections.abc import Callable, Collection
+from fnmatch import fnmatchcase
 from typing import Any
 
 import click
@@ -56,11 +58,19 @@ async def known_queues(store: JobStore) -> set[str]:
 
 
 async def known_limits(store: JobStore, name: str) -> set[str]:
-    """Return the limits that have a rule or jobs, and those of known queues."""
+    """Return the limits that have a rule or jobs, or are declared, and those of known queues.
+
+    Templates are returned as patterns. `name` is included if it fits one, or is one that any fits.
+    """
     limits = LimitStore(store.client, store.places, store.site.timer)
     known = {view.name for view in await limits.list()}
     if queue_of(name):
         known |= {f"queue.{queue}" for queue in await known_queues(store)}
+    for living in await knowing_workers(store.client, store.places):
+        for function in living.known.functions.values() if living.known else ():
+            known.update(re.sub(r"\{[^}]*\}+", "*", each) for each in function.limits)
+    if any(fnmatchcase(name, each) or fnmatchcase(each, name) for each in known):
+        known.add(name)
     return known
 
 

@@ -9,12 +9,12 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.commands.job_store import JOB_ID, with_job_store
 from coord.workers.commands.known_names import known_limits, known_option, tell_unknown
 from coord.workers.limits.reading import LimitView
-from coord.workers.limits.rule import NUMBER_MAX, Rule
+from coord.workers.limits.rule import NUMBER_MAX, Rule, check_rule_name
 from coord.workers.limits.store import LimitStore, Standing
 from coord.workers.model.job import JobId
 from coord.workers.store.jobs import JobStore
 
-COLUMNS = ("limit", "at once", "rate", "per s", "burst", "admitted", "waiting")
+COLUMNS = ("limit", "at once", "rate", "per s", "burst", "admitted", "waiting", "rule of")
 NUMBER = click.IntRange(1, NUMBER_MAX)
 
 
@@ -71,13 +71,18 @@ async def set_(
     "queue.Q" applies to the whole queue Q, including jobs that are already ready. Running jobs
     continue, so a lower limit is reached only as jobs end.
 
+    A pattern such as 'tenant.*' gives this rule to each limit that begins with "tenant." and has no
+    rule of its own.
+
     \b
     Example:
+        coord limit set 'tenant.*' --concurrency 2
         coord limit set queue.mail --concurrency 10
         coord limit set provider --rate 100 --per 60 --burst 20
     """
     rule = Rule(concurrency or 0, rate or 0, period_ms, burst or 0)
     limits = _limits(store)
+    check_rule_name(name)
     tell_unknown("limit", name, await known_limits(store, name), only_known=only_known)
     await limits.set(name, rule)
     if form is Format.SIMPLE:
@@ -99,7 +104,9 @@ async def remove(store: JobStore, name: str) -> None:
         coord limit remove queue.mail
     """
     if not await _limits(store).remove(name):
-        raise click.ClickException(f"limit {name} is not set")
+        pattern = (await _limits(store).show(name)).pattern
+        origin = f"; it has the rule of {pattern}" if pattern else ""
+        raise click.ClickException(f"limit {name} is not set{origin}")
     click.echo(f"limit {name} is removed")
 
 
@@ -158,14 +165,21 @@ def _print(views: Sequence[LimitView], form: Format) -> None:
         for view in views:
             counts = f"{view.admitted} admitted, {view.waiting_count} waiting"
             user = f", set by user {view.set_user}" if view.set_user else ""
-            click.echo(f"{view.name}: {view.rule or 'no rule'}{user}; {counts}")
+            click.echo(f"{view.name}: {view.rule_text}{user}; {counts}")
 
 
 def _row(view: LimitView) -> tuple[object, ...]:
     rule = view.rule or Rule()
     per = rule.period_ms / 1000
     rate = (rule.rate, f"{per:g}", rule.burst_max) if rule.rate else ("", "", "")
-    return (view.name, rule.concurrency or "", *rate, view.admitted, view.waiting_count)
+    return (
+        view.name,
+        rule.concurrency or "",
+        *rate,
+        view.admitted,
+        view.waiting_count,
+        view.pattern,
+    )
 
 
 def _view_json(view: LimitView) -> dict[str, object]:
@@ -179,6 +193,7 @@ def _view_json(view: LimitView) -> dict[str, object]:
         "admitted": view.admitted,
         "waiting": view.waiting_count,
         "set_user": view.set_user,
+        "pattern": view.pattern,
     }
 
 
@@ -196,5 +211,5 @@ def _standing_json(standing: Standing) -> dict[str, object]:
 def _sentence(standing: Standing) -> str:
     view = standing.limit
     state = "full" if standing.is_full else "has free slots"
-    rule = view.rule or "no rule"
-    return f"{view.name} ({rule}): {state}, {view.admitted} admitted, {standing.ahead} ahead"
+    counts = f"{view.admitted} admitted, {standing.ahead} ahead"
+    return f"{view.name} ({view.rule_text}): {state}, {counts}"

@@ -49,7 +49,12 @@ def taken(rule: Rule, bucket: Bucket, count: int) -> Bucket:
 
 def next_token_unix_ms(rule: Rule, bucket: Bucket) -> int:
     """Return when an empty bucket will have its next token, in Unix milliseconds."""
-    lacking = rule.period_ms - bucket.drops
+    return tokens_unix_ms(rule, bucket, 1)
+
+
+def tokens_unix_ms(rule: Rule, bucket: Bucket, count: int) -> int:
+    """Return when a bucket with fewer tokens will have `count`, in Unix milliseconds."""
+    lacking = count * rule.period_ms - bucket.drops
     return bucket.at_unix_ms + -(-lacking // rule.rate)
 
 

@@ -1,4 +1,4 @@
-"""Decides which waiting jobs are admitted, given the room of their limits. Pure functions.
+"""Admission strictly by arrival, kept for programs that import it; the steward uses `lanes`.
 
 Jobs are considered by priority, then by time of arrival. A job is admitted when each of its limits
 has room. A job that is not admitted does not block the jobs behind it, with one exception;

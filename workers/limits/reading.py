@@ -12,12 +12,14 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.model import KeyValue
 from coord.recipes.parts.interfaces import only
-from coord.requests import RangeReply, TxnOp
+from coord.requests import RangeReply, TxnOp, TxnReply
 from coord.workers.interfaces import JobClient
-from coord.workers.limits.bucket import Bucket, decode_bucket, filled, full, tokens
+from coord.workers.limits.bucket import Bucket, decode_bucket
 from coord.workers.limits.deciding import Line, order
-from coord.workers.limits.rule import Limit, decode_rule, queue_of, user_of_rule
+from coord.workers.limits.rule import Limit, StoredRule, queue_of, rule_for, rule_names, stored_rule
+from coord.workers.limits.usage import bucket_of, room_of
 from coord.workers.model.job import JobId
+from coord.workers.model.names import DEBOUNCE_LIMITS
 from coord.workers.model.places import Places
 
 LIMITS_MAX = 200  # per read
@@ -37,6 +39,7 @@ class LimitView:
         waiting_count: number of jobs that wait for it.
         waiting: the entries of the first of these, in order.
         set_user: the user who set its rule; "" if unknown.
+        pattern: the pattern from which it has its rule, such as "tenant.*"; "" if from none.
     """
 
     name: str
@@ -47,19 +50,17 @@ class LimitView:
     waiting_count: int
     waiting: tuple[tuple[JobId, KeyValue], ...] = ()
     set_user: str = ""
+    pattern: str = ""
 
     @property
     def room(self) -> int | None:
         """How many more jobs it admits now; None for any number."""
-        rule = self.rule
-        if rule is None:
-            return None
-        rooms = []
-        if rule.concurrency:
-            rooms.append(max(0, rule.concurrency - self.admitted))
-        if self.bucket is not None:
-            rooms.append(tokens(rule, self.bucket))
-        return min(rooms)
+        return room_of(self.rule, self.admitted, self.bucket)
+
+    @property
+    def rule_text(self) -> str:
+        """Its rule in words, with the pattern that it comes from."""
+        return f"{self.rule or 'no rule'}" + (f", from {self.pattern}" if self.pattern else "")
 
     @property
     def line(self) -> Line:
@@ -85,7 +86,7 @@ async def read_limits(
         reads: list[TxnOp] = []
         for name in some:
             reads += [
-                ops.get(places.rule(name)),
+                ops.txn(success=[ops.get(places.rule(each)) for each in rule_names(name)]),
                 ops.get(places.bucket(name)),
                 ops.get(places.admitted(name), prefix=True, count_only=True),
                 ops.get(places.waiting(name), prefix=True, limit=windows[name]),
@@ -93,7 +94,8 @@ async def read_limits(
         reply = await client.txn(success=reads)
         answers = iter(reply.replies)
         for name in some:
-            rule, bucket, admitted, waiting = (_read(next(answers)) for _ in range(4))
+            rule = _rule(name, next(answers))
+            bucket, admitted, waiting = (_read(next(answers)) for _ in range(3))
             kvs = list(waiting.kvs)
             if waiting.more and queue_of(name) is None:
                 waiting_at = places.waiting(name)
@@ -103,7 +105,10 @@ async def read_limits(
 
 
 async def limit_names(client: JobClient, places: Places) -> list[str]:
-    """Return the names of all limits that have a rule or jobs, in order."""
+    """Return the names of all limits that have a rule or jobs, in order.
+
+    Those of debounce keys are left out: there is one for each job.
+    """
     prefix = places.limits
     start, end = prefix, ops.prefix_end(prefix)
     names: dict[str, None] = {}
@@ -111,8 +116,10 @@ async def limit_names(client: JobClient, places: Places) -> list[str]:
         reply = await client.get(start, range_end=end, limit=LIMITS_MAX)
         names.update(dict.fromkeys(name_of(places, kv.key) for kv in reply.kvs))
         if not reply.more:
-            return list(names)
-        start = ops.prefix_end(places.limit(list(names)[-1]))
+            return [name for name in names if not name.startswith(DEBOUNCE_LIMITS)]
+        last = next(reversed(names))
+        is_debounce = last.startswith(DEBOUNCE_LIMITS)
+        start = ops.prefix_end(places.debounce_limits if is_debounce else places.limit(last))
 
 
 def name_of(places: Places, key: bytes) -> str:
@@ -136,31 +143,34 @@ async def _of_other_queues(
     return found
 
 
+def _rule(limit: str, answer: object) -> StoredRule:
+    assert isinstance(answer, TxnReply), answer
+    found = zip(rule_names(limit), map(only, answer.replies), strict=True)
+    return rule_for(limit, {name: stored_rule(name, kv) for name, kv in found if kv})
+
+
 def _view(
     places: Places,
     name: str,
-    answers: tuple[RangeReply, RangeReply, RangeReply, RangeReply],
+    answers: tuple[StoredRule, RangeReply, RangeReply, RangeReply],
     kvs: list[KeyValue],
     now_unix_ms: int,
 ) -> LimitView:
-    rule_reply, bucket_reply, admitted, waiting = answers
-    rule_kv, bucket_kv = only(rule_reply), only(bucket_reply)
-    rule = decode_rule(rule_kv.value) if rule_kv else None
-    bucket = None
-    if rule is not None and rule.rate:
-        kept = decode_bucket(bucket_kv.value) if bucket_kv else None
-        bucket = filled(rule, kept, now_unix_ms) if kept else full(rule, now_unix_ms)
+    stored, bucket_reply, admitted, waiting = answers
+    kept = only(bucket_reply)
+    counted = (decode_bucket(kept.value), kept.mod_revision) if kept else (None, 0)
     entries = [entry for kv in kvs if (entry := _entry(places.waiting(name), kv))]
     entries.sort(key=lambda entry: order(entry[0]))
     return LimitView(
         name,
-        rule,
-        rule_kv.mod_revision if rule_kv else 0,
-        bucket,
+        stored.rule,
+        stored.revision,
+        bucket_of(stored, *counted, now_unix_ms),
         admitted.count,
         waiting.count,
         tuple(entries),
-        user_of_rule(rule_kv.value) if rule_kv else "",
+        stored.user,
+        "" if stored.name == name else stored.name,
     )
 
 

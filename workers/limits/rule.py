@@ -2,17 +2,26 @@
 
 A limit is a name given to jobs. Its rule can be set and changed at any time, and without a rule it
 admits every job. The limit of a whole queue Q is named "queue.Q".
+
+The rule of a pattern such as "tenant.*" applies to each limit whose name begins with "tenant.",
+unless that has a rule of its own, or fits a longer pattern.
 """
 
+from collections.abc import Mapping
+
 import msgspec
+from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse, error_from
+from coord.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.model.checks import check_whole
+from coord.workers.model.names import DEBOUNCE_LIMITS, check_name
 
 NUMBER_MAX = 1_000_000_000
 BURST_MS = 50  # default burst: what the rate allows in this time, the interval of the steward
 QUEUE = "queue."
+PATTERN_DOTS_MAX = 8  # each pattern that a limit could fit is a condition of its admissions
 
 
 class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -64,6 +73,40 @@ def check_rule(rule: Limit) -> Limit:
     return rule
 
 
+def is_pattern(name: str) -> bool:
+    """Tell whether a name stands for all limits that begin like it."""
+    return name.endswith(".*")
+
+
+def check_rule_name(name: object) -> str:
+    """Return `name` if it is that of a limit, or a pattern.
+
+    Raises:
+        Misuse: it is neither; the message says what is allowed.
+    """
+    if not isinstance(name, str) or "*" not in name:
+        return check_name("limit", name)
+    fault = ""
+    if not is_pattern(name) or name.count("*") > 1:
+        fault = "a pattern has one *, at its end after a dot, as in 'tenant.*'"
+    elif name.count(".") > PATTERN_DOTS_MAX:
+        fault = f"a pattern has at most {PATTERN_DOTS_MAX} dots"
+    elif name.startswith(QUEUE):
+        fault = "patterns do not apply to queues; set the limit of each by its name"
+    if fault:
+        raise error_from(ErrorCode.INVALID_OPTION, f"limit {name!r:.200}: {fault}")
+    check_name("limit", name[:-1])
+    return name
+
+
+def rule_names(limit: str) -> list[str]:
+    """Return the names whose rules can apply to a limit; the first that is set does."""
+    if limit.startswith((QUEUE, DEBOUNCE_LIMITS)):
+        return [limit]
+    parts = limit.removesuffix(".*").split(".", PATTERN_DOTS_MAX)
+    return [limit, *(".".join([*parts[:count], "*"]) for count in range(len(parts) - 1, 0, -1))]
+
+
 def queue_of(limit: str) -> str | None:
     """Return the queue to which a limit applies as a whole; None if it is not such a limit."""
     return limit.removeprefix(QUEUE) if limit.startswith(QUEUE) else None
@@ -99,3 +142,36 @@ def user_of_rule(value: bytes) -> str:
         return _kept_decoder.decode(value).set_user
     except UNREADABLE:
         return ""
+
+
+@frozen
+class StoredRule:
+    """A rule with its origin.
+
+    Attributes:
+        name: the limit or pattern for which it was set.
+        rule: the rule; None if there is none, or it is unreadable.
+        revision: when it was set.
+        user: who set it; "" if unknown.
+    """
+
+    name: str = ""
+    rule: Limit | None = None
+    revision: int = 0
+    user: str = ""
+
+
+_NO_RULE = StoredRule()
+_ONE_AT_ONCE = StoredRule(rule=Limit(concurrency=1))
+
+
+def stored_rule(name: str, kv: KeyValue) -> StoredRule:
+    """Return the rule in a key."""
+    return StoredRule(name, decode_rule(kv.value), kv.mod_revision, user_of_rule(kv.value))
+
+
+def rule_for(limit: str, rules: Mapping[str, StoredRule]) -> StoredRule:
+    """Return the rule that applies to a limit, given those that are set, by name."""
+    if limit.startswith(DEBOUNCE_LIMITS):
+        return _ONE_AT_ONCE
+    return next((rules[name] for name in rule_names(limit) if name in rules), _NO_RULE)

@@ -11,7 +11,7 @@ from coord.recipes.parts.timer import Timer, WallTimer
 from coord.requests import RangeReply, TxnOp
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.limits.reading import LimitView, limit_names, read_limits
-from coord.workers.limits.rule import Limit, check_rule, encode_rule, queue_of
+from coord.workers.limits.rule import Limit, check_rule, check_rule_name, encode_rule, queue_of
 from coord.workers.model.job import JobId, decode_job
 from coord.workers.model.names import check_name
 from coord.workers.model.places import Places
@@ -23,7 +23,8 @@ class Standing:
 
     Attributes:
         limit: its current state.
-        ahead: number of jobs of the same queue that wait before this one.
+        ahead: number of jobs of the same queue that wait for it and are older or more urgent.
+            Those with other limits take turns with this one, so it may start before them.
     """
 
     limit: LimitView
@@ -53,13 +54,14 @@ class LimitStore:
         and the new number is reached as they end. A rate starts with a full burst.
 
         Args:
-            name: the name of the limit.
+            name: the name of the limit, or a pattern such as "tenant.*". Each limit that fits a
+                pattern and has no rule of its own then has this rule, and counts its own jobs.
             rule: the rule.
 
         Raises:
             Misuse: the name or the rule is invalid.
         """
-        check_name("limit", name)
+        check_rule_name(name)
         user = await user_of(self._client)
         steps: list[TxnOp] = [
             ops.put(self._places.rule(name), encode_rule(check_rule(rule), user)),
@@ -72,10 +74,12 @@ class LimitStore:
     async def remove(self, name: str) -> bool:
         """Remove the rule of a limit; its waiting jobs are admitted if their other limits allow it.
 
+        If it fits a pattern, the rule of that applies from now on.
+
         Returns:
-            Whether it had a rule.
+            Whether it had a rule of its own.
         """
-        check_name("limit", name)
+        check_rule_name(name)
         rule = self._places.rule(name)
         steps: list[TxnOp] = [ops.delete(rule), ops.delete(self._places.bucket(name))]
         if queue := self._queue(name):
@@ -89,7 +93,7 @@ class LimitStore:
 
     async def show(self, name: str) -> LimitView:
         """Return one limit, which may have no rule."""
-        return (await self._views([check_name("limit", name)]))[name]
+        return (await self._views([check_rule_name(name)]))[name]
 
     async def explain(self, job_id: JobId) -> Sequence[Standing]:
         """Return each limit that a parked job is under, with the jobs ahead of it.

@@ -25,12 +25,14 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         optional: names of other arguments.
         extra: whether it accepts any other name.
         types: a hash of the types of its arguments.
+        limits: the limits it is declared with, as names or templates of arguments.
     """
 
     required: tuple[str, ...] = ()
     optional: tuple[str, ...] = ()
     extra: bool = False
     types: str = ""
+    limits: tuple[str, ...] = ()
 
     def fault(self, args: Collection[str]) -> str:
         """Return why it cannot be called with arguments of these names; "" if it can."""

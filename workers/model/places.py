@@ -22,10 +22,11 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     due/MS/KIND/ID             what to do with a job at a Unix time (in ms, 16 hex digits)
     cancel/ID                  a request to cancel a running job
     unique/HASH/ID             the job that has a unique key
-    limit/NAME/rule            the allowed number at once and per time
+    limit/NAME/rule            the allowed number at once and per time; NAME may be a pattern
     limit/NAME/bucket          what is left of the rate, as last counted by the steward
     limit/NAME/waiting/ID      parked behind the limit, in this order
     limit/NAME/admitted/ID     counted by the limit: ready or held
+    admission                  rewritten to make admissions fail whose outcome is unknown
     group/GROUP/open/ID        a job of the group that has not ended
     group/GROUP/ended/ID       a job of the group that has ended          value: Ending
     group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job
@@ -44,6 +45,7 @@ from typing import Any
 from attrs import Factory, field, frozen
 
 from coord.workers.model.job import JobId
+from coord.workers.model.names import DEBOUNCE_LIMITS
 
 SPACE_DEFAULT = b"coord/"
 
@@ -170,6 +172,16 @@ class Places:
     def limits(self) -> bytes:
         """The prefix of all limits."""
         return self.space + b"limit/"
+
+    @property
+    def debounce_limits(self) -> bytes:
+        """The prefix of the limits of all debounce keys."""
+        return self.limits + DEBOUNCE_LIMITS.encode()
+
+    @property
+    def admission(self) -> bytes:
+        """The key that fences the steward's admissions within one term."""
+        return self.space + b"admission"
 
     def rule(self, limit: str) -> bytes:
         """Return the key of a limit's rule."""

@@ -157,12 +157,12 @@ async def _unmoved(
         for queue in queues
         if queue.oldest is not None and not queue.view.shut and free_slots(overview, queue)
     }
+    explain = LimitStore(store.client, store.places, store.site.timer).explain
     for limit in limits:
-        if limit.waiting_count and limit.room != 0:
-            prefix = store.places.waiting(limit.name)
-            reply = await store.client.get(prefix, prefix=True, limit=1)
-            for kv in reply.kvs:
-                suspects[prefix] = (f"limit {limit.name}", kv.key)
+        if limit.waiting and limit.room != 0:
+            job_id, kv = min(limit.waiting, key=lambda entry: entry[1].key)
+            if not any(standing.is_full for standing in await explain(job_id)):
+                suspects[store.places.waiting(limit.name)] = (f"limit {limit.name}", kv.key)
     if not suspects:
         return frozenset()
     timer = store.site.timer

@@ -1,6 +1,6 @@
 """Steps of waiting jobs: they fall due, are admitted by their limits, or are replayed."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
@@ -57,7 +57,7 @@ def fall_due(places: Places, due: Due, kv: KeyValue, job: Job, *, queue_limited:
     return Move(
         (
             ops.modified(kv.key, "==", kv.mod_revision),
-            *_still_unlimited(places, due.job.queue, queue_limited=queue_limited),
+            *still_unlimited(places, due.job.queue, queue_limited=queue_limited),
         ),
         (ops.delete(kv.key), ops.delete(due.key), *steps),
     )
@@ -74,11 +74,18 @@ def admit(places: Places, job_id: JobId, kv: KeyValue, job: Job, rules: Mapping[
         rules: for each limit, the revision of the rule that admits the job, 0 if there is no rule.
             The step fails if a rule was changed since.
     """
+    unchanged = [ops.modified(places.rule(limit), "==", rules[limit]) for limit in job.limits]
+    return admit_if(places, job_id, kv, job, unchanged)
+
+
+def admit_if(
+    places: Places, job_id: JobId, kv: KeyValue, job: Job, unchanged: Iterable[Compare]
+) -> Move:
+    """Return the step of `admit`, given the conditions on which the decision is based."""
     at, name = places.queue(job_id.queue), str(job_id).encode()
     steps: list[TxnOp] = [ops.delete(kv.key), ops.put(at.ready + job_id.item.encode(), kv.value)]
     for limit in job.limits:
         steps += [ops.delete(places.waiting(limit) + name), ops.put(places.admitted(limit) + name)]
-    unchanged = [ops.modified(places.rule(limit), "==", rules[limit]) for limit in job.limits]
     return Move((ops.modified(kv.key, "==", kv.mod_revision), *unchanged), tuple(steps))
 
 
@@ -124,11 +131,12 @@ def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limit
     return Move(
         (
             ops.modified(kv.key, "==", kv.mod_revision),
-            *_still_unlimited(places, job_id.queue, queue_limited=queue_limited),
+            *still_unlimited(places, job_id.queue, queue_limited=queue_limited),
         ),
         (ops.delete(kv.key), ops.delete(at.done + item), *steps),
     )
 
 
-def _still_unlimited(places: Places, queue: str, *, queue_limited: bool) -> tuple[Compare, ...]:
+def still_unlimited(places: Places, queue: str, *, queue_limited: bool) -> tuple[Compare, ...]:
+    """Return the condition that a queue without a limit has not come under one."""
     return () if queue_limited else (ops.missing(places.queue(queue).limit),)

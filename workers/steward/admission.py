@@ -1,43 +1,48 @@
-"""The chore for limits: admits parked jobs in order, as soon as their limits allow it.
+"""The chore for limits: admits parked jobs as soon as their limits allow it.
 
-It checks a limit when a job has arrived, ended or is waiting for a retry, when the rule was
-changed, and when its rate allows the next job. Each decision uses data just read from the store,
-and is written on the condition that the rules are unchanged. Only this chore admits jobs, so a
-count may have become smaller since it was read, but never larger. A limit is therefore never
-exceeded at any revision.
+It decides from its copy of the limits (`limit_mirror`), in the order of `limits.lanes`. A round
+chooses jobs, reads them, and admits each on the condition that it and its rules are unchanged. Only
+this chore admits jobs, so a limit is never exceeded at any revision.
 
 Jobs that are ready when their queue comes under a limit are parked. Jobs that are running then are
 not counted.
 """
 
 import asyncio
+import heapq
+import itertools
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
+from functools import cache
 
 import structlog
 
 from coord.client import ops
-from coord.model import Event, EventKind, KeyValue
-from coord.recipes.parts.interfaces import UntilCompacted, next_batch
+from coord.model import KeyValue
+from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of, until_told
-from coord.requests import TxnOp
-from coord.workers.limits.bucket import encode_bucket, next_token_unix_ms, taken
-from coord.workers.limits.deciding import Candidate, decide
-from coord.workers.limits.reading import LimitView, limit_names, name_of, read_limits
+from coord.requests import Compare
+from coord.workers.limits.bucket import encode_bucket
 from coord.workers.limits.rule import queue_of
+from coord.workers.limits.tickets import Ticket, job_of
 from coord.workers.model.job import Job, JobId, decode_job
 from coord.workers.model.states import Move
+from coord.workers.steps.debounce import is_debounced, release_key
 from coord.workers.steps.enqueue import queue_limit
-from coord.workers.steps.waiting import admit, park
+from coord.workers.steps.waiting import admit_if, park
 from coord.workers.steward.chore import Term
-from coord.workers.steward.moving import make_moves
+from coord.workers.steward.limit_mirror import LimitMirror
+from coord.workers.steward.moving import make_moves, make_moves_after
 from coord.workers.steward.reading import read_keys
 
-LIMITS_AT_ONCE = 64  # limits checked at once
-WINDOW_MIN = 16  # jobs read per limit
-WINDOW_MAX = 1024  # likewise, if the first ones were admitted or wait for other limits
+LIMITS_AT_ONCE = 1024  # refilled limits per round
+ROUND_JOBS = 500
+WINDOW_MIN = 256  # keys per read before the first round
+WINDOW_MAX = 2048  # keys per read between rounds
+STALE_PAUSE_MS = 100  # longest wait for the change that has made an admission fail
 PAGE_JOBS = 256
+_LANES = ""  # in place of a limit's name: there is something to decide
 
 log = structlog.get_logger("steward")
 
@@ -49,63 +54,65 @@ class AdmissionChore:
 
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
+        self._last_term: Term | None = None
 
     async def run(self, term: Term) -> None:
         """Admit jobs until cancelled."""
-        await _Desk(term, self._timer).run()
+        while True:
+            is_restart, self._last_term = term is self._last_term, term
+            fence, revision = await _fence(term, is_restart=is_restart)
+            mirror = LimitMirror(term.client, term.places, revision)
+            with UntilCompacted():
+                await _Admission(term, self._timer, mirror, fence).run()
 
 
-class _Desk:
-    """The state of the chore during one term."""
+async def _fence(term: Term, *, is_restart: bool) -> tuple[Compare, int]:
+    """Return a condition for all admissions, and a revision after which there are no others.
 
-    def __init__(self, term: Term, timer: Timer) -> None:
+    The guard of the term does not stop steps that were on their way when the chore failed. If they
+    took effect after the counts were read again, a limit would be exceeded.
+    """
+    key, is_fenced = term.places.admission, not is_restart
+    while True:
+        reply = await term.client.get(key)
+        kv = only(reply)
+        fence = ops.modified(key, "<", (kv.mod_revision if kv else 0) + 1)
+        if is_fenced:
+            return fence, reply.revision
+        (is_fenced,) = await make_moves(term, [Move((fence,), (ops.put(key),))])
+
+
+class _Admission:
+    """The chore, for as long as its copy of the limits can be kept up to date."""
+
+    def __init__(self, term: Term, timer: Timer, mirror: LimitMirror, fence: Compare) -> None:
         self._term = term
         self._timer = timer
-        self._lines = Attention(timer)
+        self._mirror = mirror
+        self._fence = fence
+        self._limits = Attention(timer)
         self._queues = Attention(timer)
-        self._windows: dict[str, int] = {}
+        self._changed = asyncio.Event()
 
     async def run(self) -> None:
-        # Read first, so that the watch covers everything that changes while the names are read.
-        revision = (await self._term.client.get(self._term.places.limits)).revision
-        await self._call_all()
-        await first_of(self._follow(revision), self._admit(), self._park())
+        self._attend(await self._mirror.read_heads(WINDOW_MIN))
+        await first_of(self._follow(), self._admit(), self._park())
 
-    async def _call_all(self) -> None:
-        names = await limit_names(self._term.client, self._term.places)
-        self._lines.call(names)
-        self._queues.call(queue for name in names if (queue := queue_of(name)))
+    def _attend(self, names: list[str]) -> None:
+        """Schedule a round if one is needed, and a look at limits with a new rule or bucket."""
+        if names:
+            self._limits.call(names)
+            self._queues.call(queue for name in names if (queue := queue_of(name)))
+        if not (self._mirror.lanes.is_settled and self._mirror.is_complete):
+            self._limits.call([_LANES])
 
-    async def _follow(self, revision: int) -> None:
-        while True:
-            with UntilCompacted():
-                async with self._term.client.watch(
-                    self._term.places.limits, prefix=True, start_revision=revision + 1
-                ) as watch:
-                    while True:
-                        self._see((await next_batch(watch)).events)
-            revision = (await self._term.client.get(self._term.places.limits)).revision
-            await self._call_all()
-
-    def _see(self, events: Sequence[Event]) -> None:
-        """Schedule a check of each limit whose jobs or room changed, other than by this chore."""
-        places, start = self._term.places, len(self._term.places.limits)
-        parted = [(event, event.kv.key[start:].split(b"/", 2)) for event in events]
-        admitted = {
-            (event.kv.mod_revision, parts[0], parts[2])
-            for event, parts in parted
-            if event.kind is EventKind.PUT and parts[1:2] == [b"admitted"]
-        }
-        for event, parts in parted:
-            is_put, part = event.kind is EventKind.PUT, parts[1]
-            if part == b"bucket" or (part == b"admitted" and is_put):
-                continue
-            if part == b"waiting" and (event.kv.mod_revision, parts[0], parts[2]) in admitted:
-                continue
-            name = name_of(places, event.kv.key)
-            self._lines.call([name])
-            if part == b"rule" and is_put and (queue := queue_of(name)):
-                self._queues.call([queue])
+    async def _follow(self) -> None:
+        async with self._term.client.watch(
+            self._term.places.limits, prefix=True, start_revision=self._mirror.revision + 1
+        ) as watch:
+            while True:
+                self._attend(self._mirror.see((await next_batch(watch)).events))
+                self._changed.set()
 
     async def _park(self) -> None:
         while True:
@@ -114,94 +121,132 @@ class _Desk:
 
     async def _admit(self) -> None:
         while True:
-            names = await self._lines.next(LIMITS_AT_ONCE)
-            await self._look_at(names)
+            names = await self._limits.next(LIMITS_AT_ONCE)
+            self._changed.clear()
+            round_ = _Round(self._term, self._mirror, self._fence, self._timer.now_unix_ms())
+            if not await round_.run(names):
+                until_unix_ms = self._timer.now_unix_ms() + STALE_PAUSE_MS
+                await until_told(self._changed, self._timer, until_unix_ms)
+            self._limits.call_at(round_.refills())
+            if not self._mirror.is_complete:
+                await self._mirror.read_more(WINDOW_MAX)
+            self._attend([])
+            await asyncio.sleep(0)  # a round that admits nothing has not let other tasks run
 
-    async def _look_at(self, names: list[str]) -> None:
-        """Admit the jobs that some limits allow, and schedule the next checks."""
-        views = await self._read({name: self._windows.get(name, WINDOW_MIN) for name in names})
-        jobs, orphans = await self._jobs(views)
-        others = {limit for _, job in jobs.values() for limit in job.limits} - views.keys()
-        all_views = views | await self._read(dict.fromkeys(sorted(others), 1))
-        admitted = decide(
-            (Candidate(job_id, job.limits) for job_id, (_, job) in jobs.items()),
-            {name: view.line for name, view in all_views.items()},
-        )
-        rules = {name: view.rule_revision for name, view in all_views.items()}
-        moves = [admit(self._term.places, job_id, *jobs[job_id], rules) for job_id in admitted]
-        passed = [limit for job_id in admitted for limit in jobs[job_id][1].limits]
-        counts = Counter(passed)
-        await make_moves(self._term, [*moves, *orphans], *self._notes(all_views, counts))
-        self._look_further(views, counts)
-        self._lines.call(other for other in sorted(others) if counts[other])
-        self._wait_for_tokens(all_views, counts)
 
-    async def _read(self, windows: dict[str, int]) -> dict[str, LimitView]:
-        now_unix_ms = self._timer.now_unix_ms()
-        return await read_limits(self._term.client, self._term.places, windows, now_unix_ms)
+class _Round:
+    """One decision, at one time, and the steps that carry it out."""
 
-    async def _jobs(
-        self, views: dict[str, LimitView]
-    ) -> tuple[dict[JobId, tuple[KeyValue, Job]], list[Move]]:
-        """Return the parked jobs of limits with room, and moves to delete entries without a job."""
-        entries = {
-            job_id: entry
-            for view in views.values()
-            if view.room != 0
-            for job_id, entry in view.waiting
+    def __init__(self, term: Term, mirror: LimitMirror, fence: Compare, now_unix_ms: int) -> None:
+        self._term = term
+        self._lanes, self._usage, self._revision = mirror.lanes, mirror.usage, mirror.revision
+        self._fence = fence
+        self._now_unix_ms = now_unix_ms
+        self._looked_at: dict[str, None] = {}
+        self._rooms: dict[str, int | None] = {}
+        self._used: Counter[str] = Counter()
+
+    async def run(self, refilled: list[str]) -> bool:
+        """Admit the next jobs; return False if the copy has turned out to be stale."""
+        for name in refilled:
+            self._looked_at[name] = None
+            self._lanes.wake(name)
+        chosen = self._lanes.choose(self._room, ROUND_JOBS)
+        jobs, orphans = await self._read(chosen)
+        self._rooms.clear()  # rules may have changed during the read
+        places, unchanged = self._term.places, cache(self._unchanged)
+        moves = {
+            ticket: admit_if(places, job_id, kv, job, unchanged(job.limits))
+            for ticket, (job_id, kv, job) in jobs.items()
+            if self._occupy(ticket, chosen[ticket], job.limits)
         }
-        places = self._term.places
-        keys = [places.queue(job.queue).parked + job.item.encode() for job in entries]
+        # Tokens are stored first, so that no crash lets the next steward spend them again.
+        first = [*self._buckets(refilled), *orphans]
+        done = await make_moves_after(self._term, first, list(moves.values()))
+        refused = [ticket for ticket, is_done in zip(moves, done, strict=True) if not is_done]
+        released = []
+        for ticket in refused:
+            job_id, _, job = jobs[ticket]
+            self._undo(ticket, job.limits)
+            if is_debounced(job):  # calls that keep joining it must not keep it from starting
+                released.append(release_key(places, job_id, job))
+        done = await make_moves(self._term, released)
+        planned = Counter(itertools.chain.from_iterable(chosen.values()))
+        for name in planned - self._used:
+            self._lanes.wake(name)
+        return sum(done) == len(refused)
+
+    def refills(self) -> dict[str, int]:
+        """Return when to look at the limits of this round again, in Unix milliseconds."""
+        return {
+            name: unix_ms
+            for name in self._looked_at
+            if (unix_ms := self._usage.refill_unix_ms(name, self._now_unix_ms)) is not None
+        }
+
+    def _room(self, name: str) -> int | None:
+        """Return the room that a limit had before this round."""
+        if name not in self._rooms:
+            self._looked_at[name] = None
+            self._rooms[name] = self._usage.room(name, self._now_unix_ms)
+        return self._rooms[name]
+
+    async def _read(
+        self, chosen: Mapping[Ticket, tuple[str, ...]]
+    ) -> tuple[dict[Ticket, tuple[JobId, KeyValue, Job]], list[Move]]:
+        """Return the jobs that are still parked, and moves that delete entries without a job."""
+        places, ids = self._term.places, [job_of(ticket) for ticket in chosen]
+        keys = [places.queue(each.queue).parked + each.item.encode() for each in ids]
         found = await read_keys(self._term.client, keys)
-        jobs: dict[JobId, tuple[KeyValue, Job]] = {}
+        jobs: dict[Ticket, tuple[JobId, KeyValue, Job]] = {}
         orphans: list[Move] = []
-        for (job_id, entry), key, kv in zip(entries.items(), keys, found, strict=True):
+        for ticket, job_id, key, kv in zip(chosen, ids, keys, found, strict=True):
             job = decode_job(kv.value) if kv else None
             if kv is not None and job is not None:
-                jobs[job_id] = (kv, job)
+                if kv.create_revision <= self._revision:  # otherwise the watch brings it again
+                    jobs[ticket] = (job_id, kv, job)
                 continue
             if kv is not None:
                 log.error("unreadable job; it stays where it is", job=str(job_id), key=key)
             unchanged = ops.modified(key, "==", kv.mod_revision if kv else 0)
-            same = ops.modified(entry.key, "==", entry.mod_revision)
-            orphans.append(Move((unchanged, same), (ops.delete(entry.key),)))
+            entries = (places.waiting(name) + job_id.encode() for name in chosen[ticket])
+            orphans.append(Move((unchanged,), tuple(map(ops.delete, entries))))
         return jobs, orphans
 
-    def _notes(self, views: dict[str, LimitView], counts: Counter[str]) -> list[TxnOp]:
-        """Return operations that record used tokens, on condition that the rule is unchanged."""
-        notes: list[TxnOp] = []
-        for name in sorted(counts):
-            view = views[name]
-            if view.rule is not None and view.bucket is not None:
-                places, left = self._term.places, taken(view.rule, view.bucket, counts[name])
-                same = ops.modified(places.rule(name), "==", view.rule_revision)
-                notes.append(ops.txn([same], [ops.put(places.bucket(name), encode_bucket(left))]))
-        return notes
+    def _occupy(self, ticket: Ticket, chosen_for: tuple[str, ...], limits: tuple[str, ...]) -> bool:
+        """Count a job at all its limits, or return it to its lane if one does not admit it."""
+        for name in limits:
+            overtakes = name not in chosen_for and self._lanes.needs(name)
+            if overtakes or self._room(name) == self._used[name]:
+                self._lanes.add(ticket, limits)
+                return False
+        for name in dict.fromkeys(limits):
+            self._usage.occupy(name, ticket)
+            self._used[name] += 1
+        return True
 
-    def _look_further(self, views: dict[str, LimitView], counts: Counter[str]) -> None:
-        """Schedule a check of more jobs for each limit that has room left and jobs not yet read."""
-        for name, view in views.items():
-            seen, room = len(view.waiting), view.room
-            window = self._windows.pop(name, WINDOW_MIN)
-            if seen >= view.waiting_count or (room is not None and room <= counts[name]):
-                continue
-            if window < WINDOW_MAX:
-                self._windows[name] = min(4 * window, WINDOW_MAX)
-                self._lines.call([name])
-            elif counts[name]:
-                self._windows[name] = window
-                self._lines.call([name])
+    def _undo(self, ticket: Ticket, limits: tuple[str, ...]) -> None:
+        self._lanes.add(ticket, limits)
+        for name in limits:
+            self._usage.release(name, ticket)
+            self._usage.refund(name)
+            self._lanes.wake(name)
 
-    def _wait_for_tokens(self, views: dict[str, LimitView], counts: Counter[str]) -> None:
-        """Schedule a check for the time when the rate of a limit allows its next waiting job."""
-        times = {}
-        for name, view in views.items():
-            if view.rule is None or view.bucket is None or view.waiting_count <= counts[name]:
-                continue
-            left = taken(view.rule, view.bucket, counts[name])
-            if left.drops < view.rule.period_ms:
-                times[name] = next_token_unix_ms(view.rule, left)
-        self._lines.call_at(times)
+    def _unchanged(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
+        """Return the conditions that the copy has the rules and counts of these limits right."""
+        rules = (each for limit in limits for each in self._usage.revisions(limit).items())
+        key = self._term.places.rule
+        return (self._fence, *(ops.modified(key(name), "==", revision) for name, revision in rules))
+
+    def _buckets(self, refilled: list[str]) -> list[Move]:
+        """Spend the tokens of this round; return moves that store buckets or delete full ones."""
+        key, moves = self._term.places.bucket, []
+        for name, count in self._used.items():
+            if left := self._usage.spend(name, count, self._now_unix_ms):
+                put = ops.put(key(name), encode_bucket(left))
+                moves.append(Move(self._unchanged((name,)), (put,)))
+        full = [name for name in refilled if self._usage.drop_bucket(name, self._now_unix_ms)]
+        return moves + [Move((self._fence,), (ops.delete(key(name)),)) for name in full]
 
 
 async def park_ready(term: Term, queue: str) -> None:
@@ -237,6 +282,7 @@ class Attention:
         self._timer = timer
         self._names: dict[str, None] = {}
         self._times: dict[str, int] = {}
+        self._soonest: list[tuple[int, str]] = []  # a heap; may contain times no longer wanted
         self._told = asyncio.Event()
 
     def call(self, names: Iterable[str]) -> None:
@@ -247,6 +293,10 @@ class Attention:
     def call_at(self, times: Mapping[str, int]) -> None:
         """Add names to handle at the given times, in Unix milliseconds."""
         self._times.update(times)
+        for name, unix_ms in times.items():
+            heapq.heappush(self._soonest, (unix_ms, name))
+        if len(self._soonest) > 2 * len(self._times):
+            self._soonest = sorted((unix_ms, name) for name, unix_ms in self._times.items())
         self._told.set()
 
     async def next(self, count: int) -> list[str]:
@@ -254,7 +304,7 @@ class Attention:
         while True:
             self._take_times()
             if self._names:
-                names = list(self._names)[:count]
+                names = list(itertools.islice(self._names, count))
                 for name in names:
                     del self._names[name]
                     self._times.pop(name, None)
@@ -263,12 +313,16 @@ class Attention:
             await self._wait()
 
     async def _wait(self) -> None:
-        soonest = min(self._times.values(), default=None)
+        soonest = self._soonest[0][0] if self._soonest else None
         await until_told(self._told, self._timer, soonest)
 
     def _take_times(self) -> None:
         now_unix_ms = self._timer.now_unix_ms()
-        come = [name for name, unix_ms in self._times.items() if unix_ms <= now_unix_ms]
-        self._names.update(dict.fromkeys(come))
-        for name in come:
-            del self._times[name]
+        while self._soonest:
+            unix_ms, name = self._soonest[0]
+            if self._times.get(name) == unix_ms:
+                if unix_ms > now_unix_ms:
+                    return
+                del self._times[name]
+                self._names[name] = None
+            heapq.heappop(self._soonest)

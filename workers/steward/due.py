@@ -22,6 +22,7 @@ from coord.workers.model.job import Ending, Job, JobId, decode_job
 from coord.workers.model.places import Places
 from coord.workers.model.states import Move, State
 from coord.workers.steps.cancel import end_waiting
+from coord.workers.steps.debounce import is_debounced
 from coord.workers.steps.due import Due, DueKind, drop_due, due_unix_ms, forget_unique, read_due
 from coord.workers.steps.waiting import fall_due
 from coord.workers.steward.chore import Term
@@ -82,6 +83,9 @@ class DueSteps:
         job = decode_job(kv.value)
         if job is None:
             log.error("unreadable job; it stays where it is", job=str(due.job), key=kv.key)
+            return drop_due(places, due, stale=True)
+        wanted_unix_ms = job.due_unix_ms if due.kind is DueKind.RUN else job.expires_unix_ms
+        if is_debounced(job) and wanted_unix_ms != due.unix_ms:  # moved since the entry was read
             return drop_due(places, due, stale=True)
         if due.kind is DueKind.EXPIRE:
             if kv.claims or job.was_started:

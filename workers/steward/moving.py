@@ -14,8 +14,9 @@ from coord.workers.model.states import Move
 from coord.workers.steward.chore import Term
 
 MOVES_MAX = 32  # per transaction, whose cost grows faster than their number
-MOVES_BYTES = 256 * 1024  # of values per transaction; one more step always fits
+MOVES_BYTES = 256 * 1024  # per transaction; one more step always fits
 ON_THEIR_WAY = 16
+_KEY_BYTES = 150  # assumed for each condition and operation
 
 
 async def make_moves(term: Term, moves: Sequence[Move], *beside: TxnOp) -> list[bool]:
@@ -50,6 +51,15 @@ async def make_moves(term: Term, moves: Sequence[Move], *beside: TxnOp) -> list[
     return taken
 
 
+async def make_moves_after(term: Term, first: Sequence[Move], moves: Sequence[Move]) -> list[bool]:
+    """Carry out `moves` like `make_moves`, but none of them before all of `first`."""
+    together = [*first, *moves]
+    if first and len(next(_parts(together))) < len(together):
+        await make_moves(term, first)
+        return await make_moves(term, moves)
+    return (await make_moves(term, together))[len(first) :]
+
+
 async def _send(term: Term, part: Sequence[Move], beside: tuple[TxnOp, ...]) -> list[bool]:
     nested = [move.nested() for move in part]
     reply = await term.client.txn([term.guard()], [*nested, *beside])
@@ -66,6 +76,7 @@ def _parts(moves: Sequence[Move]) -> Iterator[Sequence[Move]]:
     first, size_bytes = 0, 0
     for at, move in enumerate(moves):
         size_bytes += sum(len(op.value) for op in move.ops if type(op) is Put)
+        size_bytes += _KEY_BYTES * (len(move.compare) + len(move.ops))
         if at + 1 - first >= MOVES_MAX or size_bytes > MOVES_BYTES:
             yield moves[first : at + 1]
             first, size_bytes = at + 1, 0

@@ -5,8 +5,9 @@ which of the two is the case, so that the next attempt can take it into account.
 """
 
 import asyncio
-import itertools
+from collections import deque
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from functools import lru_cache
 
 import msgspec
@@ -25,13 +26,14 @@ from coord.workers.model.job import JobId
 from coord.workers.model.names import check_name
 from coord.workers.model.places import QueuePlaces
 from coord.workers.model.states import Move, State
+from coord.workers.steps.debounce import can_join, debounced, is_debounced, join
 from coord.workers.steps.due import DueKind, due_delete
 from coord.workers.steps.enqueue import assign, queue_limit
 from coord.workers.steps.enqueue import enqueue as enqueue_step
 from coord.workers.steps.waiting import replay as replay_step
 from coord.workers.store.cancelling import WAITING, cancelled
-from coord.workers.store.finding import find, find_surely, range_replies
-from coord.workers.store.new_job import NewJob, WhenTaken
+from coord.workers.store.finding import Found, find, find_surely, range_replies
+from coord.workers.store.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.store.site import TRIES_MAX, Site
 
 CHUNK_BYTES = 1_000_000  # per transaction; REQUEST_BYTES_MAX leaves room for the rest
@@ -46,13 +48,13 @@ async def enqueue(site: Site, new: NewJob) -> JobId:
         if reply.succeeded:
             return made_id(new, reply.replies[0])
         limit, *unique = range_replies(reply)
+        if limit.kvs:
+            new = limited(new)
         taken = only(unique[0]) if unique else None
         if taken is not None:
             job_id = await _in_place_of(site, new, taken)
             if job_id is not None:
                 return job_id
-        elif limit.kvs:
-            new = limited(new)
     raise Contended
 
 
@@ -108,8 +110,11 @@ def enqueuing(site: Site, new: NewJob) -> Move:
     if new.when_taken not in tuple(WhenTaken):
         detail = f"when_taken {new.when_taken!r:.100}: a WhenTaken"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    now = site.timer.now_unix_ms()
-    return enqueue_step(site.places, new.queue, new.priority, new.job, now)
+    job = new.job
+    if new.wait_max_ms or new.when_taken is WhenTaken.DEBOUNCE:
+        check_debounce(new.when_taken, new.wait_max_ms, has_window=job.unique_until_unix_ms > 0)
+        job = debounced(job, new.wait_max_ms) if job.unique else job
+    return enqueue_step(site.places, new.queue, new.priority, job, site.timer.now_unix_ms())
 
 
 def obstacles(site: Site, new: NewJob) -> list[TxnOp]:
@@ -143,7 +148,7 @@ def has_key(unique: bytes, kv: KeyValue) -> JobId:
 
 
 async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None:
-    """Return the job to use when a unique key is taken; None if the key is free by now.
+    """Return the job to use when a unique key is taken; None if that has changed meanwhile.
 
     This is the job that has the key, or a new one that replaces it; see `WhenTaken`.
 
@@ -156,34 +161,65 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
     if new.when_taken is WhenTaken.REJECT:
         raise DuplicateJob(has_it)
     found = await find(site, has_it)
+    if new.when_taken is WhenTaken.DEBOUNCE and found and found.job and is_debounced(found.job):
+        return await _debounce(site, new, taken, found)
     if found is None or found.job is None or found.state not in WAITING:
         held_since = await site.client.get(taken.key)
         if not held_since.kvs:
             return None  # it has ended in the meantime, and its key is free
         raise DuplicateJob(has_it)
+    return await _replace(site, new, taken, found)
+
+
+async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: Found) -> JobId | None:
+    """Join the job that has the key if it is sure to run again; otherwise enqueue the next one."""
+    assert found.job is not None
+    # A job that was lost with its worker may have no attempt left.
+    if found.state not in WAITING or found.kv.claims or found.cancel_reason is not None:
+        return await _take_key(site, new, taken, Move((), (ops.delete(taken.key),)))
+    job = debounced(new.job, new.wait_max_ms, found.job)
+    has_same_id = (found.id.queue, found.id.priority) == (new.queue, new.priority)
+    if not (has_same_id and can_join(new.queue, found.job, job)):
+        return await _replace(site, msgspec.structs.replace(new, job=job), taken, found)
+    move = join(site.places, found.id, found.kv, found.job, job, site.timer.now_unix_ms())
+    reply = await site.client.txn(move.compare, move.ops, [ops.get(found.kv.key)])
+    if reply.succeeded:
+        return found.id
+    # If another call has joined in between, this one counts as made just before it. So any number
+    # of concurrent calls need one attempt each.
+    kv = only(reply.replies[0])
+    if kv is None or kv.create_revision != found.kv.create_revision:
+        return None
+    is_covered = kv.value != found.kv.value or job.args == found.job.args
+    return found.id if is_covered else None
+
+
+async def _replace(site: Site, new: NewJob, taken: KeyValue, found: Found) -> JobId | None:
+    """Cancel the waiting job that has the key, and enqueue the new one."""
     end = await cancelled(site, found, f"replaced by another {new.job.name}")
+    if found.job and (until := found.job.unique_until_unix_ms):
+        forget = due_delete(site.places, until, found.id, DueKind.FORGET_UNIQUE)
+        end = Move(end.compare, (*end.ops, ops.delete(taken.key), forget))
+    return await _take_key(site, new, taken, end)
+
+
+async def _take_key(site: Site, new: NewJob, taken: KeyValue, freeing: Move) -> JobId | None:
+    """Enqueue a job together with the move that frees its key; None if that has failed."""
     anew = enqueuing(site, new)
-    free: list[TxnOp] = []
-    if until := found.job.unique_until_unix_ms:
-        free += [
-            ops.delete(taken.key),
-            due_delete(site.places, until, has_it, DueKind.FORGET_UNIQUE),
-        ]
     theirs = ops.missing(site.places.unique(new.job.unique), prefix=True)
     compare = (
-        *end.compare,
+        *freeing.compare,
         ops.created(taken.key, "==", taken.create_revision),
         *(each for each in anew.compare if each != theirs),
     )
-    before = (*end.ops, *free)
     try:
-        reply = await site.client.txn(compare, (*before, *anew.ops))
+        reply = await site.client.txn(compare, (*freeing.ops, *anew.ops))
     except Refused as error:
         if error.code is not ErrorCode.LEASE_NOT_FOUND:
             raise
         site.leases.forget()  # the lease for the ending of the replaced job; nothing was done
         return None
-    return made_id(new, reply.replies[len(before)]) if reply.succeeded else None
+    return made_id(new, reply.replies[len(freeing.ops)]) if reply.succeeded else None
 
 
 # Enqueuing many jobs in few transactions, each with as many as fit.
@@ -235,7 +271,7 @@ async def enqueue_many(site: Site, news: Iterable[NewJob]) -> list[JobId]:
     count = len(batch.pending)
     failed = 0
     try:
-        while batch.pending:
+        while len(batch.ids) < count:
             failed = 0 if await batch.send_some() else failed + 1
             if failed == TRIES_MAX:
                 raise Contended
@@ -252,8 +288,8 @@ class _Batch:
     def __init__(self, site: Site, news: Sequence[NewJob]) -> None:
         self._site = site
         self._limited: set[str] = set()
-        self._ahead: _Chunk | None = None
-        self.pending = list(enumerate(news))
+        self._built: deque[_Chunk] = deque()
+        self.pending = deque(enumerate(news))
         self.ids: dict[int, JobId] = {}
 
     async def send_some(self) -> bool:
@@ -261,7 +297,7 @@ class _Batch:
 
         The next transaction is built while the cluster handles this one.
         """
-        chunk, self._ahead = self._ahead or await self._fill(0), None
+        chunk = self._built.popleft() if self._built else await self._fill()
         compare: dict[Compare, None] = {}
         steps: list[TxnOp] = []
         for placed in chunk.placed:
@@ -272,9 +308,9 @@ class _Batch:
         obstacles = self._obstacles(queues, uniques)
         sending = asyncio.ensure_future(self._site.client.txn(compare, steps, obstacles))
         try:
-            ahead = await self._fill(len(chunk.placed))
-        except Misuse:
-            ahead = _Chunk()  # raised again when it is the turn of that job
+            if self.pending and not self._built:
+                with suppress(Misuse):  # raised again when it is the turn of that job
+                    self._built.append(await self._fill())
         finally:
             # Wait for the transaction even if this task was cancelled: its jobs may be enqueued by
             # now.
@@ -282,7 +318,10 @@ class _Batch:
         if not reply.succeeded:
             answers = range_replies(reply)
             found = zip(queues, answers, strict=False)
-            self._limited.update(queue for queue, answer in found if answer.kvs)
+            if newly := {queue for queue, answer in found if answer.kvs} - self._limited:
+                self._limited |= newly
+                self._build_again([chunk, *self._built])
+                return False
             places = self._site.places
             return await self._see_to_taken(
                 chunk,
@@ -296,19 +335,24 @@ class _Batch:
         for placed in chunk.placed:
             self.ids[placed.at] = made_id(placed.new, reply.replies[first])
             first += len(placed.move.ops)
-        del self.pending[: len(chunk.placed)]
-        self._ahead = ahead if ahead.placed else None
         return True
 
-    async def _fill(self, first: int) -> _Chunk:
-        """Build a transaction from the pending jobs, starting at index `first`."""
+    def _build_again(self, chunks: list[_Chunk]) -> None:
+        jobs = [(placed.at, placed.new) for chunk in chunks for placed in chunk.placed]
+        self.pending.extendleft(reversed(jobs))
+        self._built.clear()
+
+    async def _fill(self) -> _Chunk:
+        """Move the first pending jobs into a transaction; none if one of them is invalid."""
         chunk = _Chunk()
-        for number, (at, new) in enumerate(itertools.islice(self.pending, first, None)):
+        for number, (at, new) in enumerate(self.pending):
             if number % BUILT_AT_ONCE == 0:
                 await asyncio.sleep(0)
             known = limited(new) if new.queue in self._limited else new
             if not chunk.takes(_Placed(at, known, enqueuing(self._site, known))):
                 break
+        for _ in chunk.placed:
+            self.pending.popleft()
         return chunk
 
     def _obstacles(self, queues: list[str], uniques: list[str]) -> list[TxnOp]:
@@ -319,18 +363,30 @@ class _Batch:
         ]
 
     async def _see_to_taken(self, chunk: _Chunk, taken: dict[str, JobId]) -> bool:
+        """Apply the policies of jobs whose keys are taken; the others are the next to be sent."""
+        free = _Chunk()
+        joining: list[_Placed] = []
         for placed in chunk.placed:
-            has_it = taken.get(placed.new.job.unique)
+            has_it, policy = taken.get(placed.new.job.unique), placed.new.when_taken
             if has_it is None:
-                continue
-            if placed.new.when_taken is WhenTaken.REJECT:
+                free.takes(placed)
+            elif policy is WhenTaken.REJECT:
                 raise DuplicateJob(has_it)
-            if placed.new.when_taken is WhenTaken.KEEP:
+            elif policy is WhenTaken.KEEP:
                 self.ids[placed.at] = has_it
+            elif policy is WhenTaken.DEBOUNCE:
+                joining.append(placed)
             else:
-                self.ids[placed.at] = await enqueue(self._site, placed.new)
-        self.pending = [(at, new) for at, new in self.pending if at not in self.ids]
+                await self._enqueue_alone(placed)
+        sending = map(self._enqueue_alone, joining)
+        for error in filter(None, await asyncio.gather(*sending, return_exceptions=True)):
+            raise error
+        if free.placed:
+            self._built.appendleft(free)
         return bool(taken)
+
+    async def _enqueue_alone(self, placed: _Placed) -> None:
+        self.ids[placed.at] = await enqueue(self._site, placed.new)
 
 
 def _size_bytes(move: Move) -> int:

@@ -63,6 +63,7 @@ class JobStore:
         job: Job,
         priority: int = PRIORITY_DEFAULT,
         when_taken: WhenTaken = WhenTaken.REJECT,
+        wait_max_ms: int = 0,
     ) -> JobId:
         """Enqueue one job, in one transaction, or two if its queue is under a limit.
 
@@ -71,17 +72,21 @@ class JobStore:
             job: the job; the caller must set its `created_unix_ms`.
             priority: 0 to 9; a higher one runs sooner.
             when_taken: what to do if its unique key is taken.
+            wait_max_ms: with `DEBOUNCE`, the job is due at the latest so long after the first of
+                the calls it stands for; 0 for no maximum.
 
         Returns:
-            The id of the job, or with `WhenTaken.KEEP` that of the job that has the key.
+            The id of the job; with `KEEP` or `DEBOUNCE`, maybe that of the job that has the key.
 
         Raises:
-            DuplicateJob: the unique key is taken; with `REPLACE`, by a job that runs or has ended.
+            DuplicateJob: the unique key is taken; with `REPLACE`, by a job that runs or has ended;
+                with `DEBOUNCE`, by such a job that was enqueued with another policy.
             Misuse: the name of the queue or the priority is invalid, or the job cannot be encoded.
             MaybeDone: the job may have been enqueued; see the module.
         """
-        job_id = await enqueueing.enqueue(self.site, NewJob(queue, job, priority, when_taken))
-        if when_taken is not WhenTaken.KEEP:  # it may be an old one
+        new = NewJob(queue, job, priority, when_taken, wait_max_ms)
+        job_id = await enqueueing.enqueue(self.site, new)
+        if when_taken not in (WhenTaken.KEEP, WhenTaken.DEBOUNCE):  # it may be an old one
             self._newest = job_id, self.site.timer.now_unix_ms()
         return job_id
 

@@ -16,10 +16,11 @@ from attrs import define, field
 
 from coord.model import Cause, Event, EventKind, KeyValue
 from coord.testing.violation import Violation
-from coord.workers.limits.rule import decode_rule
+from coord.workers.limits.rule import rule_for, rule_names, stored_rule
 from coord.workers.model.job import Ending, Job, JobId, decode_ending, decode_job
 from coord.workers.model.places import Places
 from coord.workers.model.states import ENDED, STEPS, State
+from coord.workers.steps.debounce import is_debounced
 from coord.workers.testing.job_keys import Kind, Spot, spot_of
 
 _ALLOWED = {(state, after) for (state, _), afters in STEPS.items() for after in afters}
@@ -205,7 +206,8 @@ class JobRules:
         if job.unique and not job.unique_until_unix_ms:
             # A replayed job does not get its key back, because another job may have it by then.
             expected = set() if is_over else {job.unique}
-            if found[Kind.UNIQUE] != expected and not entry.replays:
+            is_passed_on = is_debounced(job) and not found[Kind.UNIQUE]
+            if found[Kind.UNIQUE] != expected and not (entry.replays or is_passed_on):
                 self._fail(job_id, f"is {state.value}; unique: {found[Kind.UNIQUE]}")
 
     def _check_shared(self, spots: list[Spot]) -> None:
@@ -214,8 +216,9 @@ class JobRules:
                 self._fail(spot.job, f"is not the only one with the unique key {spot.of}")
             if spot.kind is not Kind.ADMITTED:
                 continue
-            kv = self._keys.get(self._places.rule(spot.of))
-            rule = decode_rule(kv.value) if kv else None
+            kvs = {name: self._keys.get(self._places.rule(name)) for name in rule_names(spot.of)}
+            rules = {name: stored_rule(name, kv) for name, kv in kvs.items() if kv}
+            rule = rule_for(spot.of, rules).rule
             more = self._keys.get(self._places.admitted(spot.of) + str(spot.job).encode())
             grew = more is not None and more.mod_revision == self.revision
             if rule and rule.concurrency and grew and self._admitted[spot.of] > rule.concurrency:

@@ -33,6 +33,7 @@ def test_a_limit_is_set_listed_and_removed(coord_command: JobCommands) -> None:
         "admitted": 0,
         "waiting": 2,
         "set_user": "",
+        "pattern": "",
     }
     assert "100" in coord_command("limit", "list").output
     assert coord_command("limit", "list", "-w", "simple").output == (
@@ -41,6 +42,14 @@ def test_a_limit_is_set_listed_and_removed(coord_command: JobCommands) -> None:
     assert coord_command("limit", "remove", "api").exit_code == 0
     said = coord_command("limit", "remove", "api")
     assert (said.exit_code, said.output) == (1, "coord: limit api is not set\n")
+
+
+def test_a_rule_from_a_pattern_is_shown_with_its_origin(coord_command: JobCommands) -> None:
+    coord_command("limit", "set", "tenant.*", "--concurrency", "2")
+    (job_id,) = _enqueue(coord_command, 1, "tenant.a")
+    assert "tenant.a (2 at once, from tenant.*)" in coord_command("limit", "explain", job_id).output
+    assert "it has the rule of tenant.*" in coord_command("limit", "remove", "tenant.a").output
+    assert coord_command("limit", "set", "tenant.b", "--concurrency", "9").stderr == ""
 
 
 def test_a_queue_under_a_limit_parks_what_is_enqueued(coord_command: JobCommands) -> None:

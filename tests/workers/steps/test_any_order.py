@@ -8,7 +8,6 @@ Afterwards everybody behaves, and whatever was enqueued has ended, with nothing 
 import asyncio
 import contextlib
 import random
-from collections.abc import Iterable
 
 import pytest
 
@@ -20,15 +19,14 @@ from coord.requests import Compare, DeleteRange
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.testing.violation import Violation
 from coord.workers.errors import DuplicateJob, NotReplayable, UnknownJob
-from coord.workers.limits.deciding import Candidate
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
+from coord.workers.limits.usage import Usage
 from coord.workers.model.job import Attempt, Ending, Job, JobId
 from coord.workers.model.places import Places
 from coord.workers.model.states import ENDED, Move, State
 from coord.workers.steps import cancel, held
 from coord.workers.steps.held import end_held, put_back, retry, snooze
-from coord.workers.steward import admission
 from coord.workers.steward.admission import AdmissionChore
 from coord.workers.steward.due import DueChore
 from coord.workers.steward.steward import Steward
@@ -286,10 +284,6 @@ async def test_whatever_happens_every_job_ends_once_and_nothing_is_left_of_it(se
     await _judged(seed)
 
 
-def _admit_all(candidates: Iterable[Candidate], lines: object) -> list[JobId]:
-    return [candidate.job for candidate in candidates]
-
-
 def _no_fence(key: bytes, relation: str, revision: int) -> Compare:
     return ops.version(key, "!=", 1 << 40)
 
@@ -299,7 +293,7 @@ def _nothing(*args: object) -> DeleteRange:
 
 
 PLANTED = {
-    "limits are not looked at": (admission, "decide", _admit_all),
+    "limits are not looked at": (Usage, "room", lambda *_: None),
     "claims and offices are not fenced": (ops, "created", _no_fence),
     "an agenda entry stays behind": (cancel, "due_delete", _nothing),
     "an expiry stays behind": (held, "due_delete", _nothing),

@@ -1,15 +1,22 @@
 """Parked jobs pass in order, as their limits allow, and never more at once than that."""
 
+import asyncio
+from typing import Any
+
 import pytest
 
+from coord.errors import ErrorCode, MaybeDone
 from coord.testing.local import in_loop, settle
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import Job, decode_job
+from coord.workers.model.job import Job, JobId, decode_job
 from coord.workers.steward import admission
 from coord.workers.steward.admission import AdmissionChore
 from coord.workers.steward.due import DueChore
-from coord.workers.testing.job_world import JobWorld, at_work
+from coord.workers.store.jobs import JobStore
+from coord.workers.store.new_job import NewJob
+from coord.workers.testing.job_world import JobWorld, at_work, read_held
+from coord.workers.testing.steward_term import new_term
 
 
 def _limits(world: JobWorld) -> LimitStore:
@@ -18,6 +25,14 @@ def _limits(world: JobWorld) -> LimitStore:
 
 async def _admitted(world: JobWorld, limit: str) -> int:
     return (await world.client.get(world.places.admitted(limit), prefix=True)).count
+
+
+async def _run_one(world: JobWorld) -> JobId:
+    held = await world.claim()
+    assert held is not None
+    await world.end(held)
+    await settle()
+    return read_held(world.places, held)[0]
 
 
 @in_loop
@@ -161,13 +176,10 @@ async def test_a_job_under_two_limits_needs_both_and_holds_up_nobody_who_needs_o
         both = [await world.enqueue(Job("f", limits=("a", "b"))) for _ in range(2)]
         a_only = [await world.enqueue(Job("f", limits=("a",))) for _ in range(2)]
         await settle()
-        # The first that needs both is next at b, so its place at a is kept; the second's is not.
-        assert await world.items(world.q.ready) == [b_only.item, a_only[0].item]
-        held = await world.claim()
-        assert held is not None
-        await world.end(held)
-        await settle()
-        assert await world.items(world.q.ready) == [both[0].item, a_only[0].item]
+        assert await world.items(world.q.ready) == [job.item for job in (b_only, *a_only)]
+        for _ in range(2):
+            await _run_one(world)
+        assert await world.items(world.q.ready) == [both[0].item, a_only[1].item]
 
 
 @in_loop
@@ -289,3 +301,68 @@ async def test_a_watch_that_fell_behind_hides_no_ending() -> None:
         world.cluster.fail_cut_watches()
         await settle()
         assert len(await world.items(world.q.ready)) == 1
+
+
+@pytest.mark.parametrize("busy", [1, 5])
+@in_loop
+async def test_jobs_that_wait_for_their_tenant_keep_no_slot_from_other_tenants(busy: int) -> None:
+    async with at_work(JobWorld(), AdmissionChore) as world:
+        await _limits(world).set("provider", Rule(concurrency=2 * busy))
+        await _limits(world).set("tenant.*", Rule(concurrency=1))
+        for tenant in [*range(busy), *range(2 * busy)]:
+            await world.enqueue(Job("f", limits=("provider", f"tenant.{tenant}")))
+            await settle()
+        assert await _admitted(world, "provider") == 2 * busy
+
+
+@in_loop
+async def test_a_new_steward_finds_a_job_behind_thousands_that_wait_for_their_tenant() -> None:
+    world = JobWorld()
+    await _limits(world).set("provider", Rule(concurrency=3))
+    await _limits(world).set("tenant.*", Rule(concurrency=1))
+    kinds = [("provider", "tenant.a")] * 3_000 + [("provider",), ("provider", "tenant.b")]
+    ids = await JobStore(world.client).enqueue_many(NewJob("q", Job("f", limits=k)) for k in kinds)
+    async with at_work(world, AdmissionChore):
+        await settle(300)
+        assert await world.items(world.q.ready) == [ids[at].item for at in (0, -2, -1)]
+        await _run_one(world)
+        assert await world.items(world.q.ready) == [ids[at].item for at in (1, -2, -1)]
+
+
+@in_loop
+async def test_jobs_with_the_most_and_longest_limits_are_admitted() -> None:
+    world = JobWorld()
+    limits = tuple(f"{number:082}" + ".a" * 9 for number in range(100))
+    for _ in range(20):
+        await world.enqueue(Job("f", limits=limits))
+    async with at_work(world, AdmissionChore):
+        await settle(300)
+        assert len(await world.items(world.q.ready)) == 20
+
+
+@in_loop
+async def test_an_admission_in_doubt_cannot_take_effect_after_the_chore_has_restarted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    world = JobWorld()
+    await _limits(world).set("disk", Rule(concurrency=1))
+    await world.enqueue(Job("f", limits=("disk",)))
+    term, chore = await new_term(world.cluster.client(), world.places), AdmissionChore(world.timer)
+    delayed = []
+
+    async def delay(compare: Any = (), success: Any = ()) -> Any:
+        if not compare:
+            return await world.client.txn(compare, success)
+        delayed.append((compare, success))
+        raise MaybeDone("no answer", ErrorCode.LOST_ANSWER)
+
+    monkeypatch.setattr(term.client, "txn", delay)
+    with pytest.raises(MaybeDone):
+        await chore.run(term)
+    monkeypatch.undo()
+    urgent = await world.enqueue(Job("f", limits=("disk",)), priority=9)
+    again = asyncio.create_task(chore.run(term))
+    await settle()
+    await world.client.txn(*delayed[0])
+    again.cancel()
+    assert await world.items(world.q.ready) == [urgent.item]

@@ -6,7 +6,9 @@ import pytest
 from coord import ops
 from coord.errors import CoordError, MaybeDone, Misuse
 from coord.limits import VALUE_BYTES_MAX
+from coord.requests import Txn
 from coord.testing.local import LocalCluster, in_loop
+from coord.workers import Limit, LimitStore
 from coord.workers.errors import BadArguments, DuplicateJob
 from coord.workers.model.job import Job, JobId
 from coord.workers.model.names import NAME_CHARS_MAX
@@ -281,3 +283,27 @@ async def test_an_error_of_the_first_transaction_has_no_such_note() -> None:
         await store.enqueue_many([NewJob("mail", JOB), NewJob("mail", Job("f", {"a": "\udce9"}))])
     assert not hasattr(raised.value, "__notes__")
     assert (await store.counts("mail"))[State.READY] == 0
+
+
+@pytest.mark.parametrize("free_every", [2, 10, 10_000])
+@in_loop
+async def test_a_job_is_sent_at_most_twice_however_many_keys_are_taken(free_every: int) -> None:
+    cluster = LocalCluster()
+    store = JobStore(cluster.client())
+    news = [NewJob("q", Job("f", unique=f"k{n}"), 4, WhenTaken.KEEP) for n in range(2_000)]
+    old = await store.enqueue_many(new for n, new in enumerate(news) if n % free_every)
+    cluster.applied.clear()
+    ids = await store.enqueue_many(news)
+    assert [job_id for n, job_id in enumerate(ids) if n % free_every] == old
+    fresh = ids[::free_every]
+    assert fresh == sorted(set(fresh) - set(old))
+    sent = sum(len(op.success) // 2 for op in cluster.applied if isinstance(op, Txn))
+    assert sent == len(news) + len(fresh)
+
+
+@in_loop
+async def test_a_job_is_replaced_also_in_a_queue_under_a_limit() -> None:
+    store = JobStore(LocalCluster().client())
+    await LimitStore(store.client).set("queue.q", Limit(1))
+    ids = [await store.enqueue("q", Job("f", unique="k"), 4, WhenTaken.REPLACE) for _ in "12"]
+    assert [found.id async for found in store.every("q", State.PARKED)] == ids[1:]

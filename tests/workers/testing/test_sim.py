@@ -4,7 +4,6 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-import attrs
 import pytest
 from click.testing import CliRunner
 
@@ -12,7 +11,7 @@ import coord.workers.store.enqueueing
 import coord.workers.worker.committer
 from coord.errors import MaybeDone
 from coord.requests import Txn
-from coord.workers.limits.reading import LimitView
+from coord.workers.limits.usage import Usage
 from coord.workers.model.job import JobId
 from coord.workers.model.states import Move
 from coord.workers.steps.held import end_held
@@ -79,13 +78,7 @@ def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.slow
 def test_a_steward_that_does_not_count_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    honest = LimitView.room.fget  # type: ignore[attr-defined]
-
-    def room(self: LimitView) -> int | None:
-        found: int | None = honest(attrs.evolve(self, admitted=0))
-        return found
-
-    monkeypatch.setattr(LimitView, "room", property(room))
+    monkeypatch.setattr(Usage, "occupy", lambda *_: None)
     assert "one too many under" in _first_failure("limited jobs", 8)
 
 

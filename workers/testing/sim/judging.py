@@ -80,7 +80,8 @@ class JobLog:
             is_in_line = spot.kind in (Kind.READY, Kind.PARKED) and event.kind is EventKind.PUT
             if not is_in_line or spot.job not in left:
                 continue
-            due_ms = self.rules.jobs[spot.job].job.due_unix_ms - START_UNIX_MS
+            job = decode_job(event.kv.value) or self.rules.jobs[spot.job].job
+            due_ms = job.due_unix_ms - START_UNIX_MS
             self.counts["jobs that fell due"] += 1
             if due_ms > now_ms * _FASTEST + 1:
                 raise Violation(f"{spot.job}: due at {due_ms}, in line at {now_ms} ({revision})")

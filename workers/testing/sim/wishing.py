@@ -8,7 +8,7 @@ from coord.workers.model.job import Backoff, Job
 from coord.workers.store.new_job import WhenTaken
 from coord.workers.testing.sim.play import FUNCTION, NAMES, QUEUES, Wish
 
-LIMITS = ("slots", "rate", "queue.other")
+LIMITS = ("slots", "rate", "queue.other", "tenant.*", "tenant.a")
 _BACKOFF = Backoff(base_ms=20, max_ms=150)
 
 
@@ -42,16 +42,21 @@ def unique(actor: Actor, body: str, now_unix_ms: int) -> Wish:
     wish, luck = plain(actor, body, now_unix_ms), actor.luck
     if luck.random() < 0.2:
         return wish
+    policy = luck.choice(list(WhenTaken))
+    if policy is WhenTaken.DEBOUNCE:  # alike enough to join each other
+        job = msgspec.structs.replace(wish.job, unique=luck.choice("addd"), attempts_max=3)
+        return Wish(QUEUES[0], job, when_taken=policy)
     until = now_unix_ms + luck.randrange(1, 500) if luck.random() < 0.4 else 0
     changes = {"unique": luck.choice("abc"), "unique_until_unix_ms": until}
     job = msgspec.structs.replace(wish.job, **changes)
-    return Wish(wish.queue, job, wish.priority, luck.choice(list(WhenTaken)))
+    return Wish(wish.queue, job, wish.priority, policy)
 
 
 def limited(actor: Actor, body: str, now_unix_ms: int) -> Wish:
     """Return a job that may be under limits."""
     wish, luck = plain(actor, body, now_unix_ms), actor.luck
-    limits = luck.choice(((), ("slots",), ("slots",), ("rate",), ("slots", "rate")))
+    names = ("slots", "rate", f"tenant.{luck.choice('abc')}")
+    limits = tuple(luck.sample(names, luck.randint(0, len(names))))
     job = msgspec.structs.replace(wish.job, limits=limits)
     return Wish(wish.queue, job, wish.priority)
 

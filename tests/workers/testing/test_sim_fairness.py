@@ -1,0 +1,55 @@
+"""The rule of admission holds for random limits, and mistakes in it are noticed."""
+
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from coord.testing.violation import Violation
+from coord.workers.limits.lanes import Lanes
+from coord.workers.limits.usage import Usage
+from coord.workers.steward.admission import Attention
+from coord.workers.testing.sim.fairness import main, run_seed
+
+_wait, _begin_turn = Lanes._wait, Lanes._begin_turn
+
+
+def test_random_limits_waste_no_slot_and_starve_no_job() -> None:
+    told = CliRunner().invoke(main, ["--first", "4", "--seeds", "4"])
+    assert told.exit_code == 0, told.output
+    assert "waited for a reserved slot" in told.output
+
+
+def _nothing(*args: object) -> None:
+    """Leave it undone."""
+
+
+def _reserve_at_once(self: Lanes, group: Any, full: Any) -> None:
+    lane = group.lanes[0]
+    _wait(self, group, full)
+    self._reserve(lane, lane.limits)
+
+
+def _stay_in_front(self: Lanes, lane: Any) -> None:
+    if lane.group is None:
+        _begin_turn(self, lane)
+    else:
+        self.wake(lane.group.at.name)
+
+
+PLANTED = {
+    "whoever waits reserves slots": ((Lanes, "_wait", _reserve_at_once), "slots are idle"),
+    "nobody reserves a slot": ((Lanes, "_reserve", _nothing), "starves"),
+    "a lane keeps its turn": ((Lanes, "_begin_turn", _stay_in_front), "out of turn"),
+    "new tokens wake nobody": ((Attention, "call_at", _nothing), "slots are idle"),
+    "ended jobs stay counted": ((Usage, "release", _nothing), "slots are idle"),
+    "admitted jobs are not counted": ((Usage, "occupy", _nothing), "one too many"),
+}
+
+
+@pytest.mark.parametrize("mistake", PLANTED)
+def test_a_planted_mistake_is_noticed(mistake: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    change, complaint = PLANTED[mistake]
+    monkeypatch.setattr(*change)
+    with pytest.raises(Violation, match=complaint):
+        list(map(run_seed, range(4, 30)))

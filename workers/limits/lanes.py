@@ -1,0 +1,252 @@
+"""The order in which parked jobs get the free slots of their limits. No I/O.
+
+Jobs with the same priority and the same limits form a lane, oldest first. Lanes of one priority
+take turns: the first lane whose limits all have room admits one job, and goes to the back.
+
+That alone would starve a job whose limits are never free at the same moment. So a lane that waits
+for the same limit a second time in one turn reserves a slot at the other limits it has waited for,
+as far as they are less shared than that one. A limit has at most one reserved slot, and only lanes
+further back respect it. The first lane thus yields to nobody, and there is no deadlock.
+
+Each lane waits at one full limit, and is not looked at until that has room. Lanes that have waited
+for the same limits move between them as one group, so a decision costs the same however many wait.
+"""
+
+import heapq
+import itertools
+from bisect import bisect_left, insort
+from collections import Counter
+from collections.abc import Callable, Iterable
+from operator import attrgetter
+
+from attrs import define, field
+
+from coord.workers.limits.tickets import Ticket
+
+STEPS_MAX = 4096  # per decision, so that the event loop is never held for long
+_ENTRANCE = ""  # a limit that is never full, where lanes begin their turn
+
+Room = Callable[[str], int | None]
+"""Returns how many more jobs a limit admits; None for any number."""
+
+_Rank = tuple[int, int]  # priority, turn
+_rank = attrgetter("rank")
+
+
+@define(eq=False)
+class _Lane:
+    priority: int
+    names: tuple[str, ...]
+    limits: list["_Limit"]  # the least shared first
+    tickets: list[Ticket] = field(factory=list)  # a heap; may contain jobs that have left
+    size: int = 0
+    rank: _Rank = (0, 0)
+    group: "_Group | None" = None  # None before its first turn
+
+
+@define(eq=False)
+class _Group:
+    waited: frozenset[str]
+    at: "_Limit"
+    lanes: list[_Lane] = field(factory=list)  # by rank
+
+    @property
+    def rank(self) -> _Rank:
+        return self.lanes[0].rank
+
+
+@define(eq=False)
+class _Limit:
+    name: str
+    lanes: int = 0
+    lanes_ever: int = 0  # also counts lanes that came and went, as those of quiet tenants do
+    groups: list[_Group] = field(factory=list)  # those that wait here, by rank
+    reserved_by: _Lane | None = None
+
+    def is_full_for(self, lane: _Lane, room: int) -> bool:
+        is_reserved = self.reserved_by is not None and self.reserved_by.rank < lane.rank
+        return room <= (1 if is_reserved else 0)
+
+
+class Lanes:
+    """All parked jobs, in the order described in the module."""
+
+    def __init__(self) -> None:
+        self._lane_of: dict[Ticket, _Lane] = {}
+        self._lanes: dict[tuple[int, tuple[str, ...]], _Lane] = {}
+        self._new: dict[_Lane, None] = {}
+        self._groups: dict[frozenset[str], _Group] = {}
+        self._limits = {_ENTRANCE: _Limit(_ENTRANCE)}
+        self._woken: list[tuple[_Rank, str]] = []  # a heap of limits, by their first lane
+        self._turns = itertools.count()
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether `choose` has nothing to do until a job is added or a limit is woken."""
+        return not self._woken and not self._new
+
+    def needs(self, limit: str) -> bool:
+        """Tell whether any job is under a limit."""
+        return limit in self._limits
+
+    def limits(self, prefix: str) -> list[str]:
+        """Return the limits that jobs are under, as far as their names begin with `prefix`."""
+        return [name for name in self._limits if name.startswith(prefix)]
+
+    def add(self, ticket: Ticket, limits: Iterable[str]) -> None:
+        """Add a job, or more limits to one that was added before."""
+        if known := self._lane_of.get(ticket):
+            limits = {*known.names, *limits}
+            if len(limits) == len(known.names):
+                return
+            self.remove(ticket)
+        key = (ticket[0], tuple(sorted(set(limits))))
+        lane = self._lane_of[ticket] = self._lanes.get(key) or self._open(*key)
+        heapq.heappush(lane.tickets, ticket)
+        lane.size += 1
+
+    def remove(self, ticket: Ticket) -> None:
+        """Remove a job, if it is there."""
+        lane = self._lane_of.pop(ticket, None)
+        if lane is None:
+            return
+        lane.size -= 1
+        if not lane.size:
+            self._close(lane)
+        elif len(lane.tickets) > 2 * lane.size:
+            lane.tickets = sorted({t for t in lane.tickets if self._lane_of.get(t) is lane})
+
+    def wake(self, name: str) -> None:
+        """Note that a limit may have more room than `choose` has left it with."""
+        limit = self._limits.get(name)
+        if limit is not None and limit.groups:
+            heapq.heappush(self._woken, (limit.groups[0].rank, name))
+
+    def choose(self, room: Room, count_max: int) -> dict[Ticket, tuple[str, ...]]:
+        """Remove and return the next jobs to admit, in order, with their limits.
+
+        There may be more of them unless `is_settled`.
+        """
+        for lane in heapq.nsmallest(STEPS_MAX, self._new, key=lambda each: each.tickets[0]):
+            del self._new[lane]
+            self._begin_turn(lane)
+        chosen: dict[Ticket, tuple[str, ...]] = {}
+        used: Counter[str] = Counter()
+
+        def is_full(limit: _Limit, lane: _Lane) -> bool:
+            free = None if limit.name == _ENTRANCE else room(limit.name)
+            return free is not None and limit.is_full_for(lane, free - used[limit.name])
+
+        for _ in range(STEPS_MAX):
+            if not self._woken or len(chosen) == count_max:
+                break
+            rank, name = heapq.heappop(self._woken)
+            at = self._limits.get(name)
+            if at is None or not at.groups or at.groups[0].rank != rank:
+                continue  # it was woken again when its first lane changed
+            group = at.groups[0]
+            lane = group.lanes[0]
+            if is_full(at, lane):
+                continue
+            if full := next((each for each in lane.limits if is_full(each, lane)), None):
+                self._wait(group, full)
+            else:
+                chosen[self._take_first(lane)] = lane.names
+                for name in lane.names:
+                    used[name] += 1
+        return chosen
+
+    def _take_first(self, lane: _Lane) -> Ticket:
+        ticket = heapq.heappop(lane.tickets)
+        while self._lane_of.get(ticket) is not lane:
+            ticket = heapq.heappop(lane.tickets)
+        self.remove(ticket)
+        if lane.size:
+            self._begin_turn(lane)
+        return ticket
+
+    def _begin_turn(self, lane: _Lane) -> None:
+        self._leave_group(lane)
+        lane.rank = (lane.priority, next(self._turns))
+        self._join_group(lane, frozenset(), self._limits[_ENTRANCE])
+
+    def _wait(self, group: _Group, full: _Limit) -> None:
+        """Let the first lane of a group wait for a limit."""
+        lane = group.lanes[0]
+        if full.name in group.waited:
+            before = lane.limits[: lane.limits.index(full)]
+            self._reserve(lane, [each for each in before if each.name in group.waited])
+            self._lift(group)
+            self._place(group, full)
+        else:
+            # Not sorted on every wait: a lane would lose its reserved slots to a changing order.
+            lane.limits.sort(key=attrgetter("lanes_ever"))
+            self._leave_group(lane)
+            self._join_group(lane, group.waited | {full.name}, full)
+
+    def _reserve(self, lane: _Lane, wanted: list[_Limit]) -> None:
+        """Reserve a slot at these limits of a lane, and at no others."""
+        for limit in lane.limits:
+            holder = limit.reserved_by
+            if limit in wanted:
+                if holder is None or lane.rank < holder.rank:
+                    limit.reserved_by = lane
+            elif holder is lane:
+                limit.reserved_by = None
+                self.wake(limit.name)
+
+    def _open(self, priority: int, names: tuple[str, ...]) -> _Lane:
+        limits = [self._limits.setdefault(name, _Limit(name)) for name in names]
+        for limit in limits:
+            limit.lanes += 1
+            limit.lanes_ever += 1
+        lane = self._lanes[priority, names] = _Lane(priority, names, limits)
+        self._new[lane] = None
+        return lane
+
+    def _close(self, lane: _Lane) -> None:
+        self._leave_group(lane)
+        self._new.pop(lane, None)
+        del self._lanes[lane.priority, lane.names]
+        for limit in lane.limits:
+            limit.lanes -= 1
+            if not limit.lanes:
+                del self._limits[limit.name]
+
+    def _join_group(self, lane: _Lane, waited: frozenset[str], at: _Limit) -> None:
+        group = self._groups.get(waited)
+        if group is None:
+            group = self._groups[waited] = _Group(waited, at)
+        lane.group = group
+        if group.lanes and group.rank < lane.rank:
+            insort(group.lanes, lane, key=_rank)
+            return
+        if group.lanes:
+            self._lift(group)
+        group.lanes.insert(0, lane)
+        self._place(group, at)
+
+    def _leave_group(self, lane: _Lane) -> None:
+        group, lane.group = lane.group, None
+        if group is None:
+            return
+        self._reserve(lane, [])
+        self._lift(group)
+        del group.lanes[bisect_left(group.lanes, lane.rank, key=_rank)]
+        if group.lanes:
+            self._place(group, group.at)
+        else:
+            del self._groups[group.waited]
+
+    def _lift(self, group: _Group) -> None:
+        """Take a group from its limit, which is necessary before its rank changes."""
+        index = bisect_left(group.at.groups, group.rank, key=_rank)
+        del group.at.groups[index]
+        if index == 0:
+            self.wake(group.at.name)
+
+    def _place(self, group: _Group, at: _Limit) -> None:
+        group.at = at
+        insort(at.groups, group, key=_rank)
+        if at.groups[0] is group:
+            self.wake(at.name)
