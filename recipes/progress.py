@@ -13,7 +13,7 @@ watch.
 
 import asyncio
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from types import TracebackType
 from typing import Self
 
@@ -42,6 +42,10 @@ class Progress(msgspec.Struct, frozen=True):
     total: int = 0
     message: str = ""
     by: str = ""
+
+    def __iter__(self) -> Iterator[tuple[str, object]]:
+        """Yield the fields by name, so that `dict(progress)` is ready for JSON."""
+        yield from msgspec.structs.asdict(self).items()
 
 
 def rolled_up(tasks: Iterable[Progress]) -> Progress:

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from coord.workers.app.handle import AsyncJobHandle as AsyncJobHandle
     from coord.workers.app.handle import JobHandle as JobHandle
     from coord.workers.app.hooks import Hooks as Hooks
+    from coord.workers.app.json_form import as_json as as_json
     from coord.workers.app.options import Unique as Unique
     from coord.workers.errors import AppNotFound as AppNotFound
     from coord.workers.errors import BadArguments as BadArguments
@@ -114,6 +115,7 @@ else:
             "coord.workers.app.control": "NoRetry Retry Snooze",
             "coord.workers.app.handle": "AsyncJobHandle JobHandle",
             "coord.workers.app.hooks": "Hooks",
+            "coord.workers.app.json_form": "as_json",
             "coord.workers.app.options": "Unique",
             "coord.workers.errors": (
                 "AppNotFound BadArguments DuplicateJob JobFailed NotEnded NotKept NotReplayable "

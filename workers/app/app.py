@@ -59,6 +59,7 @@ from coord.workers.store.new_job import WhenTaken
 
 if TYPE_CHECKING:
     from coord.workers import blocking
+    from coord.workers.app.job_type import Declared
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -115,13 +116,17 @@ class App:
     @overload
     def job(
         self, function: Callable[Concatenate[Context, P], Coroutine[Any, Any, R]], /
-    ) -> JobType[P, R]: ...
+    ) -> "Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]": ...
     @overload
-    def job(self, function: Callable[Concatenate[Context, P], R], /) -> JobType[P, R]: ...
+    def job(
+        self, function: Callable[Concatenate[Context, P], R], /
+    ) -> "Declared[P, R, Concatenate[Context, P], R]": ...
     @overload
-    def job(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> JobType[P, R]: ...
+    def job(
+        self, function: Callable[P, Coroutine[Any, Any, R]], /
+    ) -> "Declared[P, R, P, Coroutine[Any, Any, R]]": ...
     @overload
-    def job(self, function: Callable[P, R], /) -> JobType[P, R]: ...
+    def job(self, function: Callable[P, R], /) -> "Declared[P, R, P, R]": ...
     @overload
     def job(
         self,
@@ -469,7 +474,7 @@ class App:
         return self._face(self.wait(made()))
 
     def _face(self, store: object) -> Face:
-        return Face(self._connections.portal, store)
+        return _StoreFace(self._connections.portal, store)
 
     def _hooked(self, call: Call[R]) -> Call[R]:
         for each in self.hooks:
@@ -478,6 +483,23 @@ class App:
 
     def _blocking(self, handle: AsyncJobHandle[R]) -> JobHandle[R]:
         return JobHandle(self.wait, handle)
+
+
+class _StoreFace(Face):
+    """A blocking store, which does not wait for the work of others on a running event loop."""
+
+    def __getattr__(self, name: str) -> Any:
+        found = super().__getattr__(name)
+        if name not in ("wait", "endings"):
+            return found
+        kind = type(self._target).__name__
+
+        def wait(*args: Any, **kwargs: Any) -> Any:
+            twin = f"the awaitable `{kind}((await app.store()).client, app.places).{name}()`"
+            refuse_to_stop_loop(f"{name}() of a blocking {kind}", twin)
+            return found(*args, **kwargs)
+
+        return wait
 
 
 def _modules(given: Iterable[str]) -> tuple[str, ...]:

@@ -37,6 +37,12 @@ class JobResult(Generic[R]):
         """The job's id."""
         return self.handle.id
 
+    def __iter__(self) -> Iterator[tuple[str, object]]:
+        """Yield all details by name in plain form, so that `dict(each)` is ready for JSON."""
+        yield "id", str(self.id)
+        yield "ending", dict(self.ending) if self.ending else None
+        yield "error", str(self.error) if self.error else None
+
     def result(self) -> R:
         """Return the return value of the job function.
 

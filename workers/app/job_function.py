@@ -3,15 +3,27 @@
 import inspect
 from collections.abc import Callable, Coroutine
 from types import CodeType
-from typing import Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, get_args, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Literal,
+    ParamSpec,
+    Protocol,
+    TypeVar,
+    get_args,
+    overload,
+)
 
 from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.context import Context
-from coord.workers.app.job_type import JobType
 from coord.workers.app.signature import signature_of
 from coord.workers.model.names import check_name
+
+if TYPE_CHECKING:
+    from coord.workers.app.job_type import Declared
 
 _NAMELESS = "<lambda>"
 _BOUND = ("self", "cls")
@@ -128,10 +140,14 @@ class Declaring(Protocol):
     @overload
     def __call__(
         self, function: Callable[Concatenate[Context, P], Coroutine[Any, Any, R]]
-    ) -> JobType[P, R]: ...
+    ) -> "Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]": ...
     @overload
-    def __call__(self, function: Callable[Concatenate[Context, P], R]) -> JobType[P, R]: ...
+    def __call__(
+        self, function: Callable[Concatenate[Context, P], R]
+    ) -> "Declared[P, R, Concatenate[Context, P], R]": ...
     @overload
-    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]]) -> JobType[P, R]: ...
+    def __call__(
+        self, function: Callable[P, Coroutine[Any, Any, R]]
+    ) -> "Declared[P, R, P, Coroutine[Any, Any, R]]": ...
     @overload
-    def __call__(self, function: Callable[P, R]) -> JobType[P, R]: ...
+    def __call__(self, function: Callable[P, R]) -> "Declared[P, R, P, R]": ...

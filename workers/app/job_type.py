@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Callable
-from typing import Any, Generic, ParamSpec, Protocol, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, Unpack
 
 from coord.workers.app.call import Call
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
@@ -11,6 +11,8 @@ from coord.workers.app.signature import Signature
 
 P = ParamSpec("P")
 R = TypeVar("R")
+Q = ParamSpec("Q")
+S = TypeVar("S")
 
 
 class Enqueuing(Protocol):
@@ -87,3 +89,12 @@ class JobType(Generic[P, R]):
                 policy "keep".
         """
         return await self._app.enqueue_async(self.call(*args, **kwargs))
+
+
+if TYPE_CHECKING:
+
+    class Declared(JobType[P, R], Generic[P, R, Q, S]):
+        """A JobType whose direct call takes Q and returns S: with context and coroutine, if any."""
+
+        def __call__(self, *args: Q.args, **kwargs: Q.kwargs) -> S:
+            """See JobType."""

@@ -15,6 +15,10 @@ from typing import Any
 
 import msgspec
 
+from coord.errors import Misuse
+from coord.workers.app.pydantic_types import is_of_pydantic, plain_form, validator_of
+from coord.workers.model.job import JobId
+
 _BYTES = (bytes, bytearray, memoryview)
 _DENOMINATOR_MAX = 10**6
 
@@ -40,6 +44,8 @@ def from_plain(plain: object, kind: Any, *, strict: bool = True) -> Any:
     Raises:
         msgspec.ValidationError: the value does not match.
     """
+    if validator := validator_of(kind):
+        return validator.validated(plain)
     return msgspec.convert(plain, kind, strict=strict, builtin_types=_BYTES, dec_hook=_real)
 
 
@@ -48,8 +54,8 @@ def _plain(found: object) -> object:
         return str(found)
     if isinstance(found, str):
         return str.__str__(found)
-    if _is_of_pydantic(type(found)):
-        return to_plain(_fields(found))
+    if is_of_pydantic(type(found)):
+        return plain_form(found, to_plain)
     number = _number(found)
     if number is None:
         raise TypeError(f"Encoding objects of type {type(found).__qualname__} is unsupported")
@@ -75,8 +81,10 @@ def _real(kind: Any, plain: object) -> object:
     wanted = typing.get_origin(kind) or kind
     if isinstance(plain, wanted):
         return plain
-    if _is_of_pydantic(wanted):
-        return _validated(wanted, plain)
+    if validator := validator_of(kind):
+        return validator.validated(plain)
+    if wanted is JobId:
+        return _job_id(plain)
     if isinstance(plain, str):
         if wanted is os.PathLike:
             return Path(plain)
@@ -93,50 +101,13 @@ def _real(kind: Any, plain: object) -> object:
     raise ValueError(f"Expected `{name}`, got `{type(plain).__name__}`")
 
 
-def _is_of_pydantic(kind: object) -> bool:
-    """Whether a class is a model or another type of Pydantic 2, which need not be installed."""
-    return hasattr(kind, "__get_pydantic_core_schema__")
-
-
-def _validated(wanted: Any, plain: object) -> object:
-    """Return an object of a class of Pydantic.
-
-    Raises:
-        ValueError: the value does not match; the message names the fields.
-    """
-    if not hasattr(wanted, "model_validate"):
-        return wanted(plain)
+def _job_id(plain: object) -> JobId:
+    if isinstance(plain, dict):  # as older versions store it
+        plain = f"{plain.get('queue')}:{plain.get('item')}"
     try:
-        return wanted.model_validate(plain, strict=False)
-    except ValueError as error:
-        faults: Any = getattr(error, "errors", lambda: ())()
-        told = (f"{'.'.join(map(str, each['loc']))}: {each['msg']}" for each in faults)
-        raise ValueError("; ".join(told) or str(error)) from None
-
-
-def _fields(found: Any) -> object:
-    """Return what a class of Pydantic validates as an equal object.
-
-    This is not what it dumps: serializers may leave out or hide what the job needs.
-    """
-    kind = type(found)
-    if not hasattr(kind, "model_validate"):
-        return found.get_secret_value() if hasattr(found, "get_secret_value") else str(found)
-    if getattr(kind, "__pydantic_root_model__", False):
-        return found.root
-    given = {
-        _given_name(name, field): getattr(found, name)
-        for name, field in kind.model_fields.items()
-        if not field.exclude
-    }
-    return {**given, **(found.model_extra or {})}
-
-
-def _given_name(name: str, field: Any) -> str:
-    """Return the name by which a field is validated."""
-    alias = field.validation_alias or field.alias
-    choices = getattr(alias, "choices", (alias,))
-    return next((each for each in choices if isinstance(each, str)), name)
+        return JobId.parse(str(plain))
+    except Misuse as error:
+        raise ValueError(str(error)) from None
 
 
 def _simplest(number: float) -> Fraction:

@@ -17,6 +17,7 @@ from coord.workers.app.context import Context, Running, part_of
 from coord.workers.app.control import NoRetry
 from coord.workers.app.hooks import Hooks, seeing_calls
 from coord.workers.app.options import options_like
+from coord.workers.app.pydantic_types import validator_of
 from coord.workers.app.signature import Signature
 from coord.workers.model.functions import Parameters
 from coord.workers.model.job import Job, JobId
@@ -157,6 +158,7 @@ def told(parameters: Sequence[inspect.Parameter]) -> Parameters:
 def _shape(hint: object) -> str:
     """Return a description of a type hint, with the fields of classes; equal on all machines."""
     try:
-        return repr(msgspec.inspect.type_info(hint))
-    except Exception:  # noqa: BLE001 - msgspec does not support it, so use its name
+        validator = validator_of(hint)
+        return repr(validator.schema() if validator else msgspec.inspect.type_info(hint))
+    except Exception:  # noqa: BLE001 - neither library can describe it, so use its name
         return repr(hint)

@@ -19,6 +19,7 @@ import msgspec
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.context import Context
 from coord.workers.app.plain import from_plain, to_plain
+from coord.workers.app.pydantic_types import validator_of
 from coord.workers.errors import BadArguments
 
 log = logging.getLogger("coord.workers")
@@ -316,7 +317,9 @@ def _innermost(function: Callable[..., object]) -> object:
 
 
 def _checkable(hint: Any) -> Any:
-    """Return a hint that msgspec can check, or Any."""
+    """Return a hint that Pydantic or msgspec can check, or Any."""
+    if validator_of(hint):
+        return hint
     try:
         msgspec.convert(None, hint)
     except msgspec.ValidationError:

@@ -337,6 +337,9 @@ def test_a_blocking_wait_on_a_running_loop_is_refused_and_names_the_awaitable_on
                 handle.wait(timeout_s=1)
             with pytest.raises(Misuse, match="results_async"):
                 list(app.results([handle]))
+            for store in (app.jobs, app.pipelines, app.gates):
+                with pytest.raises(Misuse, match=r"the awaitable `\w+Store\("):
+                    store.wait(handle.id)
             app.wait(run_end(app))
             monkeypatch.setattr(sys, "ps1", ">>> ", raising=False)  # as in a notebook
             assert handle.result() == 9

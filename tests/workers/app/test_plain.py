@@ -1,17 +1,39 @@
 """Values in plain form and back: models of Pydantic, and what handles return."""
 
+import asyncio
+import json
+from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any
+from inspect import Parameter
+from ipaddress import IPv4Address
+from typing import Annotated, Any, Literal, assert_type
+from unittest.mock import Mock
 from uuid import UUID, uuid4
 
 import msgspec
 import pytest
 from fastapi.encoders import jsonable_encoder
-from pydantic import AliasChoices, BaseModel, Field, HttpUrl, RootModel, SecretStr, field_serializer
+from pydantic import (
+    AliasChoices,
+    AliasPath,
+    Base64Bytes,
+    BaseModel,
+    Field,
+    HttpUrl,
+    Json,
+    PositiveInt,
+    RootModel,
+    SecretStr,
+    create_model,
+    field_serializer,
+)
 
-from coord.workers import App, Ending, State
+from coord.recipes.progress import Progress
+from coord.workers import App, Context, Ending, Kit, State, as_json
 from coord.workers.app.plain import from_plain, to_plain
+from coord.workers.app.running import told
 from coord.workers.errors import BadArguments
+from coord.workers.model.functions import Parameters
 from coord.workers.model.job import JobId
 
 
@@ -83,3 +105,101 @@ def test_what_a_handle_returns_becomes_json() -> None:
     assert found["id"] == "mail:5000000000000012a0000"
     assert (found["ending"]["state"], found["ending"]["result"]) == ("done", {"to": [1, 2]})
     assert msgspec.json.decode(msgspec.json.encode(dict(ending))) == found["ending"]
+
+
+class Card(BaseModel):
+    kind: Literal["card"] = "card"
+    note: str | None = None
+
+
+class Wire(BaseModel, strict=True):
+    kind: Literal["wire"] = "wire"
+    source: IPv4Address
+    scan: Base64Bytes
+    extra: Json[Any]
+    bank: str = Field(default="", validation_alias=AliasPath("account", "bank"))
+
+
+@dataclass
+class Basket:
+    items: list[Item]
+
+
+def test_models_in_unions_and_dataclasses_arrive_and_return_as_they_were() -> None:
+    app = App()
+    given = {"source": "127.0.0.1", "scan": b"YWJjZA==", "extra": "[1]", "account": {"bank": "b"}}
+    ways: list[Card | Wire] = [Card(), Card(note=None), Wire.model_validate(given, strict=False)]
+
+    @app.job(attempts_max=1)
+    def pay(
+        by: list[Annotated[Card | Wire, Field(discriminator="kind")]],
+        basket: Basket,
+        times: PositiveInt = 1,
+    ) -> list[Card | Wire]:
+        assert (by, basket.items) == (ways, ORDER.items)
+        return by
+
+    with Kit(app):
+        handle = pay.enqueue(ways, Basket(ORDER.items))
+        assert jsonable_encoder(handle.status())["job"]["name"] == "pay"
+        back = handle.result()
+        assert jsonable_encoder(handle.status())["state"] == "done"
+    assert back == ways
+    assert ["note" in each.model_fields_set for each in back] == [False, True, False]
+    with pytest.raises(BadArguments, match="'times': Input should be greater than 0"):
+        pay.call([], Basket([]), 0)
+
+
+def test_releases_whose_models_differ_publish_different_parameters() -> None:
+    def published(field: type) -> Parameters:
+        model = create_model("Order", number=(field, ...))
+        return told([Parameter("order", Parameter.KEYWORD_ONLY, annotation=model)])
+
+    assert published(int) == published(int) != published(str)
+
+
+def test_an_id_is_an_argument_also_as_older_versions_stored_it() -> None:
+    job_id = JobId.parse("mail:5000000000000012a0000")
+    for stored in (to_plain(job_id), {"queue": "mail", "item": job_id.item}):
+        assert from_plain(stored, JobId).item == job_id.item
+
+
+def test_what_the_stores_return_becomes_json() -> None:
+    app = App()
+
+    @app.job(limits=("disk",))
+    def scan(data: bytes = b"") -> bytes:
+        return data
+
+    with Kit(app):
+        results = list(app.results([scan.enqueue(b"\xff")]))
+        app.schedule("night", "0 3 * * *", scan.call())
+        found = {
+            "results": results,
+            "counts": app.jobs.counts("default"),
+            "page": app.jobs.list("default", State.DONE),
+            "queue": app.jobs.view("default"),
+            "schedule": app.schedules.get("night"),
+        }
+    shown = json.loads(json.dumps(as_json(found)))
+    assert shown["counts"]["done"] == 1
+    assert shown["page"]["jobs"][0]["ending"]["result"] == "/w=="
+    assert jsonable_encoder(results) == shown["results"]
+    assert jsonable_encoder(Progress(3, 10))["done"] == 3
+
+
+def test_a_direct_call_has_the_types_of_the_function() -> None:
+    app = App()
+
+    @app.job
+    def send(to: str) -> int:
+        return len(to)
+
+    @app.job(queue="mail")
+    async def send_async(ctx: Context, to: str) -> int:
+        return len(to)
+
+    assert assert_type(send("ann"), int) == 3
+    assert assert_type(asyncio.run(send_async(Mock(), "ann")), int) == 3
+    with pytest.raises(TypeError):
+        send(3)  # type: ignore[arg-type]  # mypy reports this comment if it is not needed

@@ -1,0 +1,37 @@
+"""Converts whatever the API returns to JSON, for web programs and commands."""
+
+import base64
+from collections.abc import Mapping
+from enum import Enum
+from typing import Any
+
+import attrs
+import msgspec
+
+from coord.workers.app.collecting import JobResult
+from coord.workers.model.job import Ending
+from coord.workers.store.finding import Found
+
+
+def as_json(value: Any) -> Any:
+    """Return what a store or handle has returned as dicts, lists, texts and numbers.
+
+    Empty fields are included, and bytes are in base64. Values of other types stay as they are.
+    """
+    match value:
+        case Found() | Ending() | JobResult():
+            return dict(value)
+        case msgspec.Struct():
+            kind = value.__struct_config__.tag
+            tagged = {} if kind is None else {"type": kind}
+            return tagged | as_json(msgspec.structs.asdict(value))
+        case Enum():
+            return value.value
+        case Mapping():
+            return {str(as_json(key)): as_json(each) for key, each in value.items()}
+        case list() | tuple() | set() | frozenset():
+            return [as_json(each) for each in value]
+        case bytes():
+            return base64.b64encode(value).decode()
+        case _:
+            return as_json(attrs.asdict(value, recurse=False)) if attrs.has(type(value)) else value

@@ -1,0 +1,113 @@
+"""Takes models and other types of Pydantic 2 apart, and validates them. It is optional."""
+
+import functools
+import inspect
+import sys
+import typing
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+_DECODING = frozenset({"Json", "EncodedBytes", "EncodedStr"})  # fields that Pydantic decodes
+
+
+def is_of_pydantic(found: object) -> bool:
+    """Tell whether this is a model or another type of Pydantic, or an object of one."""
+    return hasattr(found, "__get_pydantic_core_schema__")
+
+
+class Validator:
+    """Lets Pydantic check a type hint."""
+
+    def __init__(self, adapter: Any) -> None:
+        self._adapter = adapter
+        self._options = {"strict": False}  # plain form has texts for dates, and lists for tuples
+        if "by_name" in inspect.signature(adapter.validate_python).parameters:  # since 2.11
+            self._options["by_name"] = True
+
+    def validated(self, plain: object) -> object:
+        """Return a value of the type.
+
+        Raises:
+            msgspec.ValidationError: the value does not match; the message names the fields.
+        """
+        try:
+            return self._adapter.validate_python(plain, **self._options)
+        except ValueError as error:
+            faults = getattr(error, "errors", tuple)()
+            raise msgspec.ValidationError("; ".join(map(_told, faults)) or str(error)) from None
+
+    def schema(self) -> object:
+        """Return the JSON schema of the type; raises if it has none."""
+        return self._adapter.json_schema()
+
+
+def validator_of(hint: Any) -> Validator | None:
+    """Return the validator of a hint that mentions anything of Pydantic, if that supports it."""
+    if "pydantic" not in sys.modules:
+        return None
+    try:
+        return _validator(hint)
+    except TypeError:  # the hint cannot be hashed
+        return _validator.__wrapped__(hint)
+
+
+@functools.lru_cache(1024)
+def _validator(hint: Any) -> Validator | None:
+    pydantic = sys.modules["pydantic"]
+    if not (_mentions_pydantic(hint) and hasattr(pydantic, "TypeAdapter")):
+        return None
+    try:
+        return Validator(pydantic.TypeAdapter(hint))
+    except pydantic.PydanticUserError:  # it also has types that only msgspec knows
+        return None
+
+
+def _mentions_pydantic(hint: object) -> bool:
+    return (
+        is_of_pydantic(hint)
+        or type(hint).__module__ in ("pydantic.fields", "annotated_types")
+        or any(map(_mentions_pydantic, typing.get_args(hint)))
+    )
+
+
+def _told(fault: dict[str, Any]) -> str:
+    return ": ".join(filter(None, (".".join(map(str, fault["loc"])), fault["msg"])))
+
+
+def plain_form(found: Any, to_plain: Callable[[object], object]) -> object:
+    """Return the plain form that Pydantic validates as an equal object.
+
+    This is not what it dumps: serializers may leave out or hide what the job needs.
+    """
+    kind = type(found)
+    if not hasattr(kind, "model_validate"):
+        is_secret = hasattr(found, "get_secret_value")
+        return to_plain(found.get_secret_value()) if is_secret else str(found)
+    if kind.__pydantic_root_model__:
+        return to_plain(found.root)
+    given = {name: to_plain(value) for name, value in (found.model_extra or {}).items()}
+    for name, field in kind.model_fields.items():
+        value = getattr(found, name)
+        # A partial update must still tell "not given" from "set to None".
+        if field.exclude or (value is None and name not in found.model_fields_set):
+            continue
+        try:
+            is_decoded = any(type(each).__name__ in _DECODING for each in field.metadata)
+            plain = _dumped(found, name) if is_decoded else to_plain(value)
+        except TypeError:  # a type that only Pydantic knows, such as an IP address
+            plain = _dumped(found, name)
+        given[_given_name(name, field)] = plain
+    return given
+
+
+def _dumped(model: Any, name: str) -> object:
+    return model.model_dump(mode="json", include={name}, round_trip=True, by_alias=False)[name]
+
+
+def _given_name(name: str, field: Any) -> str:
+    """Return the name by which a field is validated."""
+    alias = field.validation_alias or field.alias
+    choices = getattr(alias, "choices", (alias,))
+    return next((each for each in choices if isinstance(each, str)), name)
