@@ -6,6 +6,9 @@ on condition that the chord still exists. If two tasks both see the last result,
 
 Keys, after the prefix of the URL: chord/GROUP/size, chord/GROUP/more/ID (tasks added while it ran),
 chord/GROUP/part/INDEX-TASK (results), and, after the chord has ended, chord/GROUP/joined.
+
+A chord must not expire while its tasks keep ending. So chord/GROUP/renewed expires long before the
+other keys, and the task that finds it missing renews them.
 """
 
 import logging
@@ -21,12 +24,14 @@ from celery.utils.functional import _regen
 
 from coord.celery.batch import send_once
 from coord.celery.keys import quoted
-from coord.celery.reading import read_prefix
+from coord.celery.reading import list_keys, read_prefix
 from coord.client import ops
 from coord.requests import RangeReply, TxnOp
 
 JOINED_MS = 600_000
 """How long an ended chord is remembered, in case a task of its header runs twice."""
+KEPT_FACTOR = 5
+"""How many times longer than `renewed` the others are kept; enough even if one renewal fails."""
 NO_INDEX = "~"
 """Stands for the index of a task that has none. It sorts after all digits."""
 
@@ -50,9 +55,9 @@ class Chords:
 
     async def _start(self, group: str, size: int) -> None:
         store, prefix = self._results.store, self._prefix(group)
-        lease = await store.lease_for(self._ttl_ms())
-        put = ops.put(prefix + b"size", str(size), lease=lease)
-        await store.client.txn(success=[ops.delete(prefix + b"joined"), put])
+        put = ops.put(prefix + b"size", str(size), lease=await store.lease_for(self._kept_ms()))
+        if_new = ops.txn([ops.missing(prefix, prefix=True)], [await self._mark_renewed(group)])
+        await store.client.txn(success=[if_new, ops.delete(prefix + b"joined"), put])
 
     def add_task(self, group: str) -> None:
         """Add one task to a header."""
@@ -60,7 +65,7 @@ class Chords:
 
     async def _add_task(self, group: str) -> None:
         store = self._results.store
-        lease = await store.lease_for(self._ttl_ms())
+        lease = await store.lease_for(self._kept_ms())
         await store.client.put(self._prefix(group) + b"more/", lease=lease, sequence=True)
 
     def store_structure(self, header: Any) -> None:
@@ -73,6 +78,7 @@ class Chords:
         group = self._results.app.GroupResult(*header)
         if any(isinstance(each, GroupResult) for each in group.results):
             self._results._save_group(group.id, group)
+            self._results.cluster.run(self._keep_structure(group.id))
 
     def count(self, request: Any, state: str, result: Any) -> None:
         """Store the result of a header's task. If it is the last one, send the body."""
@@ -92,19 +98,47 @@ class Chords:
         part = prefix + f"part/{name}".encode()
         text = value.encode() if isinstance(value, str) else value
         short = await store.large.shorten(_owner(group), text)
-        lease = await store.lease_for(self._ttl_ms())
+        lease = await store.lease_for(self._kept_ms())
         puts = [*store.large.keep(short, lease), ops.put(part, short, lease=lease)]
         steps: list[TxnOp] = [
             ops.txn([ops.missing(part)], puts),
             ops.get(prefix + b"size"),
             ops.get(prefix + b"more/", prefix=True, count_only=True),
             ops.get(prefix + b"part/", prefix=True, count_only=True),
+            ops.get(prefix + b"renewed"),
         ]
         reply = await store.client.txn([ops.missing(prefix + b"joined")], steps)
         if not reply.succeeded:
             return False
-        size, more, parts = (each for each in reply.replies if isinstance(each, RangeReply))
-        return bool(size.kvs) and parts.count == int(size.kvs[0].value) + more.count
+        size, more, parts, renewed = (
+            each for each in reply.replies if isinstance(each, RangeReply)
+        )
+        is_complete = bool(size.kvs) and parts.count == int(size.kvs[0].value) + more.count
+        if not is_complete and not renewed.kvs:
+            await self._renew(group)
+        return is_complete
+
+    async def _renew(self, group: str) -> None:
+        """Let the time to live of all keys of a chord begin again."""
+        store, prefix = self._results.store, self._prefix(group)
+        marks = (prefix + b"renewed", prefix + b"joined")
+        # Marked first, so that of many tasks that end at the same time only one does the work.
+        is_due = [ops.missing(mark) for mark in marks]
+        if (await store.client.txn(is_due, [await self._mark_renewed(group)])).succeeded:
+            keys = [key for key in await list_keys(store.client, prefix) if key not in marks]
+            await store.keep([*keys, *await store.large.keys_of(_owner(group))], self._kept_ms())
+            await self._keep_structure(group)
+
+    async def _mark_renewed(self, group: str) -> TxnOp:
+        lease = await self._results.store.lease_for(self._ttl_ms())
+        return ops.put(self._prefix(group) + b"renewed", lease=lease)
+
+    async def _keep_structure(self, group: str) -> None:
+        """Keep the saved group as long as its chord, and no shorter than other results."""
+        results = self._results
+        times_ms = (self._kept_ms(), results._ttl_ms())
+        keys = await results.store.keys_of(results.get_key_for_group(group))
+        await results.store.keep(keys, max(times_ms) if all(times_ms) else 0)
 
     def _end(self, group: str, body: Any) -> None:
         """Send the body, or its error callbacks if a task of the header has failed."""
@@ -116,6 +150,8 @@ class Chords:
             log.exception("the results of chord %r cannot be read", group)
             self._fail(group, body, ChordError(f"Join error: {error!r}"))
         else:
+            if found is None:
+                return
             try:
                 with self._send_once(group):
                     body.delay(found)
@@ -127,14 +163,16 @@ class Chords:
         with self._send_once(group):
             self._results.chord_error_from_stack(body, error)
 
-    def _header_results(self, group: str) -> list[Any]:
-        """Return the results of a header, nested as its tasks are.
+    def _header_results(self, group: str) -> list[Any] | None:
+        """Return the results of a header, nested as its tasks are; None if the chord has ended.
 
         Raises:
             ChordError: one of its tasks has failed.
         """
         results = self._results
         saved, *parts = results.cluster.run_after_task(lambda: self._saved_and_parts(group))
+        if not parts:
+            return None
         found = list(map(self._decode, parts))
         members = results.decode(saved)["result"][1] if saved else ()
         if all(inner is None for _, inner in members):  # the program itself may have saved it
@@ -143,12 +181,12 @@ class Chords:
         return [_nested(member, by_task) for member in members]
 
     async def _saved_and_parts(self, group: str) -> list[bytes | None]:
-        """Return the saved group, and the results of its tasks in their order."""
+        """Return the saved group and, unless the chord has ended, its results in their order."""
         store = self._results.store
-        (saved,) = await store.read([self._results.get_key_for_group(group)])
         found = await read_prefix(store.client, self._prefix(group) + b"part/")
         values = [await store.large.read(kv.value) for kv in found]
-        return [saved, *(value for value in values if value is not None)]
+        (saved,) = await store.read([self._results.get_key_for_group(group)])
+        return [saved] if None in values else [saved, *values]
 
     def _decode(self, value: bytes) -> tuple[str, Any]:
         """Return the ID of a task and what it has returned."""
@@ -171,13 +209,17 @@ class Chords:
         """Return the operations that delete a chord and remember that it has ended."""
         prefix = self._prefix(group)
         lease = await self._results.store.lease_for(JOINED_MS)
-        deletes = [ops.delete(prefix + part, prefix=True) for part in (b"size", b"more/", b"part/")]
+        parts = (b"size", b"more/", b"part/", b"renewed")
+        deletes = [ops.delete(prefix + part, prefix=True) for part in parts]
         large = self._results.store.large.delete_all(_owner(group))
         return [*deletes, large, ops.put(prefix + b"joined", lease=lease)]
 
     def _prefix(self, group: str) -> bytes:
         prefix: bytes = self._results.address.prefix
         return prefix + _owner(group) + b"/"
+
+    def _kept_ms(self) -> int:
+        return KEPT_FACTOR * self._ttl_ms()
 
     def _ttl_ms(self) -> int:
         expires_s = getattr(self._results, "chord_expires", self._results.expires)

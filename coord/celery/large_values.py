@@ -8,7 +8,7 @@ nothing behind, and a reference is only stored if all its parts are there.
 import asyncio
 from uuid import uuid4
 
-from coord.celery.reading import read_prefix
+from coord.celery.reading import list_keys, read_prefix
 from coord.client import ops
 from coord.client.client import Client
 from coord.errors import ErrorCode, error_from
@@ -114,6 +114,10 @@ class LargeValues:
     def delete_all(self, owner: bytes) -> TxnOp:
         """Return the operation that deletes all large values of an owner, or of several."""
         return ops.delete(self._prefix + owner + b"/", prefix=True)
+
+    async def keys_of(self, owner: bytes) -> list[bytes]:
+        """Return the keys of all parts of an owner's large values."""
+        return await list_keys(self._client, self._prefix + owner + b"/")
 
     async def exist(self, owner: bytes) -> bool:
         """Whether an owner has any large values."""

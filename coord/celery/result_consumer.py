@@ -130,7 +130,9 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
         cluster: ClusterConnection = self.backend.cluster
         if cluster is not self._cluster:
             with self._changing:
-                self._watches = ResultWatches(self.backend.store, self._receive)
+                self._watches = ResultWatches(
+                    self.backend.store, self._receive, self.backend.task_keyprefix
+                )
                 self._cluster = cluster
             self._unwatched.extend(tuple(self._awaited))
         with suppress(IndexError):

@@ -18,6 +18,7 @@ from coord.workers.steward.reading import read_keys
 
 OTHER, SUCCESS = b"1", b"2"
 """The first byte of each value."""
+KEPT_AT_ONCE = 128
 
 log = logging.getLogger("coord.celery")
 
@@ -116,6 +117,20 @@ class ResultStore:
         await self.client.txn(
             success=[ops.delete(self.prefix + key), self.large.delete_all(_owner(key))]
         )
+
+    async def keys_of(self, key: bytes) -> list[bytes]:
+        """Return the whole keys under which a value is stored."""
+        return [self.prefix + key, *await self.large.keys_of(_owner(key))]
+
+    async def keep(self, keys: Sequence[bytes], ttl_ms: int) -> None:
+        """Keep those of these whole keys that exist for `ttl_ms` from now on; 0 for no limit."""
+        for first in range(0, len(keys), KEPT_AT_ONCE):
+            lease = await self.lease_for(ttl_ms)
+            puts = [
+                ops.txn([ops.exists(key)], [ops.put(key, lease=lease, ignore_value=True)])
+                for key in keys[first : first + KEPT_AT_ONCE]
+            ]
+            await self.client.txn(success=puts)
 
     async def lease_for(self, ttl_ms: int) -> int:
         """Return a lease that keeps keys for at least `ttl_ms`; 0 (no lease) if that is 0."""

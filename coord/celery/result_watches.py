@@ -23,8 +23,15 @@ log = logging.getLogger("coord.celery")
 class ResultWatches:
     """Calls `receive` with key and state of each watched result, the present state first."""
 
-    def __init__(self, store: ResultStore, receive: Callable[[bytes, bytes], object]) -> None:
+    def __init__(
+        self,
+        store: ResultStore,
+        receive: Callable[[bytes, bytes], object],
+        results: bytes = b"result/",
+    ) -> None:
         self._store = store
+        self._results = store.prefix + results
+        """The prefix of all results."""
         self._client = store.client
         self._prefix = store.prefix
         self._receive = receive
@@ -91,8 +98,7 @@ class ResultWatches:
             await watch.cancel()
 
     async def _watch_all(self) -> None:
-        results = self._prefix + b"result/"
-        async with self._client.watch(results, prefix=True, no_delete=True) as watch:
+        async with self._client.watch(self._results, prefix=True, no_delete=True) as watch:
             self._unread = set(self._shared)
             self._has_unread.set()
             await first_of(self._read_changes(watch), self._read_present())
