@@ -85,11 +85,12 @@ def beat_entries(entries: Iterable[Any], address: Address, app: Any) -> list[Bea
         try:
             translated.append(beat_entry(entry, address, app))
         except Exception as error:  # noqa: BLE001 - the others go on, whatever is wrong with it
-            _report(entry.name, error)
+            report_entry(entry.name, error)
     return translated
 
 
-def _report(name: str, error: Exception) -> None:
+def report_entry(name: str, error: Exception) -> None:
+    """Log why an entry cannot run."""
     log.error("beat: the entry %r cannot run; the others go on: %s", name, error)
 
 
@@ -198,7 +199,7 @@ class EntryStore:
                 try:
                     await self._schedules.set(entry.schedule, by=BY, why="beat_schedule")
                 except Misuse as error:
-                    _report(entry.name, error)
+                    report_entry(entry.name, error)
                 else:
                     await self._client.put(self._entries + quoted(entry.name), value)
         for name in known.keys() - set(map(quoted, names)):

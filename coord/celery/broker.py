@@ -1,20 +1,21 @@
 """The queues, exchanges and messages of one kombu connection. Used on the client's thread only."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from attrs import evolve, frozen
 
 from coord.celery.consumer import Consumer, Delivery, Subscription
-from coord.celery.exchanges import Exchanges
+from coord.celery.exchanges import Exchanges, RoutingTable
 from coord.celery.keys import Keys, unquoted
 from coord.celery.large_values import LargeValues
-from coord.celery.publisher import OutgoingMessage, Publisher, QueueInfo
+from coord.celery.publisher import QUEUES_MAX, OutgoingMessage, Publisher, QueueInfo
 from coord.celery.reading import list_keys
 from coord.celery.stored_message import decode_message
+from coord.celery.unsupported import check_exchange
 from coord.client import ops
 from coord.client.client import Client
-from coord.errors import CoordError, ErrorCode, Refused, error_from
+from coord.errors import CoordError, ErrorCode, error_from
 from coord.requests import Compare, DeleteReply, RangeReply, TxnOp, TxnReply
 from coord.workers.steward.reading import read_keys
 
@@ -28,6 +29,8 @@ class Publication:
     exchange: str
     routing_key: str
     message: OutgoingMessage
+    deadletter_queue: str | None = None
+    """Gets the message if a direct exchange has no queue for it."""
 
 
 class Broker:
@@ -57,6 +60,8 @@ class Broker:
         self._publisher = Publisher(client, keys)
         self._large = LargeValues(client, keys.prefix)
         self._declared: dict[str, QueueInfo] = {}
+        self._looked_up: dict[str, QueueInfo] = {}
+        """Queues that this connection uses without having declared them."""
         self._opening = asyncio.Lock()
         self.exchanges = Exchanges(client, keys)
         self.consumer: Consumer | None = None
@@ -84,7 +89,7 @@ class Broker:
         compare: Sequence[Compare] = (),
         success: Sequence[TxnOp] = (),
     ) -> bool:
-        """Publish messages to the queues that their exchanges route to, in one transaction.
+        """Publish messages to the queues that their exchanges route to; see `Publisher.publish`.
 
         Args:
             publications: the messages.
@@ -94,42 +99,54 @@ class Broker:
         Returns:
             Whether the conditions held.
         """
-        try:
-            return await self._publish(publications, compare, success)
-        except Refused as error:
-            if error.code is not ErrorCode.LEASE_NOT_FOUND:
-                raise
-            self._publisher.forget_leases()  # they ended while this process was suspended
-            return await self._publish(publications, compare, success)
-
-    async def _publish(
-        self,
-        publications: Sequence[Publication],
-        compare: Sequence[Compare],
-        success: Sequence[TxnOp],
-    ) -> bool:
         exchanges = sorted({each.exchange for each in publications if each.exchange})
+        # These copies count, although other calls may replace them meanwhile.
+        tables = await self._tables(exchanges)
         while True:
-            messages = [message for each in publications for message in await self._route(each)]
-            conditions = [*compare, *map(self.exchanges.unchanged, exchanges)]
+            messages = [
+                evolve(each.message, queue=queue)
+                for each in publications
+                for queue in await self._route(each, tables)
+            ]
+            conditions = [*compare, *map(self.exchanges.unchanged, tables, tables.values())]
             reads = [read for name in exchanges for read in self.exchanges.reads(name)]
             reply = await self._publisher.publish(messages, conditions, success, reads)
             if reply.succeeded:
                 return True
-            is_outdated = False
             for number, name in enumerate(exchanges):
-                replies = reply.replies[2 * number : 2 * number + 2]
-                is_outdated |= self.exchanges.update(name, replies)
-            if not is_outdated:
+                self.exchanges.update(name, reply.replies[2 * number : 2 * number + 2])
+            used, tables = tables, await self._tables(exchanges)
+            if tables == used:
                 return False
 
-    async def _route(self, publication: Publication) -> list[OutgoingMessage]:
-        """Return one message for each queue that gets it."""
-        key, message = publication.routing_key, publication.message
+    async def _tables(self, exchanges: Sequence[str]) -> dict[str, RoutingTable]:
+        return {name: await self.exchanges.table(name) for name in exchanges}
+
+    async def _route(
+        self, publication: Publication, tables: Mapping[str, RoutingTable]
+    ) -> list[QueueInfo]:
+        """Return the queues that get a message."""
         if not publication.exchange:
-            return [evolve(message, queue=self._declared.get(key) or QueueInfo(key))]
-        table = await self.exchanges.table(publication.exchange)
-        return [evolve(message, queue=queue) for queue in table.queues_for(key)]
+            return [await self._queue(publication.routing_key)]
+        table = tables[publication.exchange]
+        check_exchange(publication.exchange, table.type, {})  # older versions stored any type
+        queues = table.queues_for(publication.routing_key)
+        if queues or table.type != "direct" or not publication.deadletter_queue:
+            return queues
+        dead_letters = await self._queue(publication.deadletter_queue)
+        if dead_letters.name not in self._declared:
+            await self.declare(dead_letters)
+        return [dead_letters]
+
+    async def _queue(self, name: str) -> QueueInfo:
+        """Return a queue as this connection has declared it, or else as another one has."""
+        if known := self._declared.get(name) or self._looked_up.get(name):
+            return known
+        found = (await self._client.get(self._keys.declared(name))).kvs
+        if len(self._looked_up) >= QUEUES_MAX:
+            self._looked_up.clear()
+        self._looked_up[name] = QueueInfo(name, ttl_ms=int(found[0].value or 0) if found else 0)
+        return self._looked_up[name]
 
     async def fetch(self, queue: str) -> Delivery | None:
         """Return the first message of a queue, or None if it is empty."""
@@ -151,9 +168,11 @@ class Broker:
         if queue.is_temporary:
             await self._keep_queue(queue.name, await self.open_consumer())
             return await self.size(queue.name)
-        declared = self._keys.declared(queue.name)
+        declared, ttl = self._keys.declared(queue.name), str(queue.ttl_ms or "")
         count = ops.get(self._keys.ready(queue.name), prefix=True, count_only=True)
-        reply = await self._client.txn([ops.missing(declared)], [count, ops.put(declared)], [count])
+        reply = await self._client.txn(
+            [ops.value(declared, "==", ttl)], [count], [count, ops.put(declared, ttl)]
+        )
         counted = reply.replies[0]
         return counted.count if isinstance(counted, RangeReply) else 0
 
@@ -168,7 +187,7 @@ class Broker:
 
     async def bind(self, exchange: str, key: str, queue: str) -> None:
         """Bind a queue to an exchange."""
-        info = self._declared.get(queue) or QueueInfo(queue)
+        info = await self._queue(queue)
         if info.is_temporary:
             consumer = await self.open_consumer()
             await self.exchanges.bind(exchange, key, info, consumer.connection, consumer.lease)

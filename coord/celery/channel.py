@@ -8,6 +8,7 @@ from typing import Any
 from amqp.protocol import queue_declare_ok_t
 from kombu.exceptions import ChannelError, OperationalError
 from kombu.transport import virtual
+from kombu.transport.base import to_rabbitmq_queue_arguments
 from kombu.utils.json import dumps, loads
 from kombu.utils.uuid import uuid
 
@@ -17,11 +18,14 @@ from coord.celery.consumer import Delivery, PrefetchWindow, Subscription
 from coord.celery.keys import rank_of
 from coord.celery.publisher import OutgoingMessage, QueueInfo
 from coord.celery.stored_message import StoredMessage, encode_message
+from coord.celery.unsupported import check_consumer, check_exchange, check_queue
 from coord.errors import ErrorCode, Unavailable
 
 Callback = Callable[[Any], Any]
 EXPIRED_KEPT_MS = 86_400_000
 """How long an expired task is kept, so that a worker can store its expiry as the result."""
+AT_ONCE_MS = 1000
+"""Stands for a time to live of 0, with which only a consumer that is waiting gets a message."""
 
 
 class Channel(virtual.Channel):  # type: ignore[misc]
@@ -49,18 +53,24 @@ class Channel(virtual.Channel):  # type: ignore[misc]
     # --- exchanges and queues ---------------------------------------------------------------
 
     def exchange_declare(
-        self, exchange: str | None = None, type: str = "direct", passive: bool = False, **_: Any
+        self,
+        exchange: str | None = None,
+        type: str = "direct",
+        passive: bool = False,
+        **options: Any,
     ) -> None:
         """Create an exchange if it does not exist.
 
         Raises:
             ChannelError: it exists with another type; or `passive`, and it does not exist.
+            Misuse: coord does not support its type or one of its arguments.
         """
         name = exchange or f"amq.{type}"
         if passive:
             if not self._cluster.run(self._broker.exchanges.table(name)).revision:
                 raise _not_found("exchange", name, "exchange_declare")
             return
+        check_exchange(name, type or "direct", options.get("arguments") or {})
         found = self._cluster.run(self._broker.exchanges.declare(name, type or "direct"))
         if found != (type or "direct"):
             why = f"exchange {name!r} exists with the type {found!r}, not {type!r}"
@@ -70,6 +80,10 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         """Delete an exchange and its bindings."""
         self._cluster.run(self._broker.exchanges.delete(exchange))
 
+    def prepare_queue_arguments(self, arguments: dict[str, Any], **options: Any) -> Any:
+        """Add the options of a `Queue`, such as `message_ttl`, to its arguments."""
+        return to_rabbitmq_queue_arguments(arguments, **options)
+
     def queue_declare(
         self, queue: str | None = None, passive: bool = False, **options: Any
     ) -> queue_declare_ok_t:
@@ -77,6 +91,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
         Raises:
             ChannelError: `passive`, and it does not exist.
+            Misuse: coord does not support one of its arguments.
         """
         name = queue or f"amq.gen-{uuid()}"
         if passive:
@@ -87,8 +102,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         info = QueueInfo(
             name,
             is_temporary=bool(options.get("exclusive") or options.get("auto_delete")),
-            ttl_ms=int(arguments.get("x-message-ttl") or 0),
+            ttl_ms=_ttl_ms(arguments.get("x-message-ttl")),
         )
+        check_queue(name, arguments, is_temporary=info.is_temporary)
         return queue_declare_ok_t(name, self._cluster.run(self._broker.declare(info)), 0)
 
     def queue_bind(
@@ -141,13 +157,15 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._inplace_augment_message(message, exchange, routing_key)
         properties = message["properties"]
         now_unix_ms, due_unix_ms = int(time.time() * 1000), _due_unix_ms(message)
-        ttl_ms = int(properties.get("expiration") or 0)
+        ttl_ms = _ttl_ms(properties.get("expiration"))
         if ttl_ms and (message.get("headers") or {}).get("expires"):
             ttl_ms = max(ttl_ms, due_unix_ms - now_unix_ms) + EXPIRED_KEPT_MS
         rank = rank_of(properties.get("priority"), lowest_first=self._lowest_first)
         value = _encode(message, now_unix_ms + ttl_ms if ttl_ms else 0)
         outgoing = OutgoingMessage(QueueInfo(routing_key), rank, value, ttl_ms, due_unix_ms)
-        publication = Publication(exchange or "", routing_key or "", outgoing)
+        publication = Publication(
+            exchange or "", routing_key or "", outgoing, self.deadletter_queue
+        )
         batch, address = current_batch(), self.connection.address
         if not (batch and batch.add(address, self._cluster, self._broker, publication)):
             try:
@@ -160,9 +178,10 @@ class Channel(virtual.Channel):  # type: ignore[misc]
                 raise OperationalError(str(error)) from error
 
     def basic_consume(
-        self, queue: str, no_ack: bool, callback: Callback, consumer_tag: str, **_: Any
+        self, queue: str, no_ack: bool, callback: Callback, consumer_tag: str, **options: Any
     ) -> None:
         """Deliver the messages of a queue from now on."""
+        check_consumer(options.get("arguments") or {})
         self._tag_to_queue[consumer_tag] = queue
         self._active_queues.append(queue)
         self._consumers.add(consumer_tag)
@@ -191,9 +210,16 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         return None if delivery is None else self._message(delivery, no_ack=no_ack)
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
-        """Delete a message in the background. This is retried until the cluster confirms it."""
-        if found := self._unacked.pop(delivery_tag, None):
-            self._cluster.call_soon(self.connection.acknowledge, found[0])
+        """Delete a message in the background, and with `multiple` all delivered before it.
+
+        This is retried until the cluster confirms it.
+        """
+        if delivery_tag not in self._unacked:
+            return
+        tags = list(self._unacked) if multiple else [delivery_tag]
+        for tag in tags[: tags.index(delivery_tag) + 1]:
+            if found := self._unacked.pop(tag, None):
+                self._cluster.call_soon(self.connection.acknowledge, found[0])
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         """Delete a message, or return it to its old place in the queue."""
@@ -229,6 +255,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
     def _message(self, delivery: Delivery, *, no_ack: bool) -> Any:
         content = decoded(delivery.message)
+        # The copies of a message in several queues were sent with the same tag.
+        content["properties"]["delivery_tag"] = self._next_delivery_tag()
         info = content["properties"]["delivery_info"]
         info["redelivered"] = delivery.deliveries > 1
         # see results.py
@@ -244,6 +272,13 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
 async def _new_window() -> PrefetchWindow:
     return PrefetchWindow()
+
+
+def _ttl_ms(given: str | float | None) -> int:
+    """Return a time to live as AMQP gives it; 0 if there is none."""
+    if given is None or given == "":
+        return 0
+    return int(given) or AT_ONCE_MS
 
 
 def _encode(message: dict[str, Any], expires_unix_ms: int) -> bytes:

@@ -102,9 +102,9 @@ class Exchanges:
             self.update(exchange, (await self._client.txn(success=self.reads(exchange))).replies)
         return self._tables[exchange]
 
-    def unchanged(self, exchange: str) -> Compare:
-        """Return the condition that the copy of an exchange is current."""
-        revision = self._tables[exchange].revision
+    def unchanged(self, exchange: str, table: RoutingTable | None = None) -> Compare:
+        """Return the condition that a copy of an exchange, by default the last, is current."""
+        revision = (table or self._tables[exchange]).revision
         return ops.modified(self._keys.exchange(exchange), "==", revision)
 
     def reads(self, exchange: str) -> list[TxnOp]:

@@ -2,7 +2,7 @@
 
 All keys begin with the prefix of the application: "celery/", or "celery.SPACE/" if the URL names a
 space. Q is a queue and E an exchange, percent-encoded. C is a connection, named by its lease in
-hexadecimal. P is 9 minus the priority. ID numbers messages in the order in which they arrived.
+hexadecimal. P sorts by priority, see `rank_of`. ID numbers messages in the order of their arrival.
 
     queue/Q/ready/P ID         a message that can be delivered, in this order; StoredMessage
     queue/Q/free/C             C waits for messages of Q; under C's lease
@@ -11,7 +11,7 @@ hexadecimal. P is 9 minus the priority. ID numbers messages in the order in whic
     got/C/Q/P ID               the same, but fetched with basic_get
     later/MS P Q/ID            to be delivered at a time: Unix milliseconds as 16 hex digits
     mover/                     election of the connection that moves due messages to ready/
-    known/Q                    Q was declared
+    known/Q                    Q was declared; the time to live of its messages, if they have one
     exchange/E                 type of E; written again whenever its bindings change
     bind/E/Q/KEY/C             a binding; C is empty if it does not end with a connection
     beat/                      see `beat_entries.py` and `scheduler.py`
@@ -21,11 +21,13 @@ hexadecimal. P is 9 minus the priority. ID numbers messages in the order in whic
 """
 
 from functools import lru_cache
+from typing import Any
 from urllib.parse import quote, unquote
 
 from attrs import frozen
 
 PRIORITY_MAX = 9
+AMQP_PRIORITY_MAX = 255
 TIME_DIGITS = 16
 
 
@@ -92,7 +94,9 @@ class Keys:
 
     def delayed_until(self, unix_ms: int, rank: bytes, queue: str) -> bytes:
         """Prefix of the messages of a queue and priority that are due at one time."""
-        return self.delayed + f"{unix_ms:0{TIME_DIGITS}x}".encode() + rank + quoted(queue) + b"/"
+        due = f"{unix_ms:0{TIME_DIGITS}x}".encode()
+        # One byte precedes the queue. The rest of a longer rank is moved as a part of the ID.
+        return self.delayed + due + rank[:1] + quoted(queue) + b"/" + rank[1:]
 
     @property
     def mover(self) -> bytes:
@@ -130,8 +134,19 @@ class Keys:
         return self.queue_bindings(exchange, queue) + quoted(key) + b"/" + connection
 
 
+def priority_of(given: Any) -> int:
+    """Return a priority as a number from 0 to 255; a missing or invalid one counts as 0."""
+    try:
+        return min(max(int(given), 0), AMQP_PRIORITY_MAX)
+    except (TypeError, ValueError, OverflowError):
+        return 0
+
+
 def rank_of(priority: object, *, lowest_first: bool = False) -> bytes:
-    """Return the digit by which messages are sorted; a missing or invalid priority counts as 0."""
-    number = priority if isinstance(priority, int) else 0
-    number = min(max(number, 0), PRIORITY_MAX)
-    return str(number if lowest_first else PRIORITY_MAX - number).encode()
+    """Return the bytes by which messages are sorted: one digit for priorities up to 9."""
+    number = priority_of(priority)
+    if lowest_first:  # Redis has no higher ones
+        return b"%d" % min(number, PRIORITY_MAX)
+    if number > PRIORITY_MAX:
+        return b".%02x" % (AMQP_PRIORITY_MAX - number)  # a dot sorts before all digits
+    return b"%d" % (PRIORITY_MAX - number)

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from coord.celery.keys import PRIORITY_MAX, TIME_DIGITS, Keys, space_prefix, unquoted
+from coord.celery.keys import TIME_DIGITS, Keys, priority_of, space_prefix, unquoted
 from coord.celery.reading import list_keys, read_prefix
 from coord.celery.stored_message import decode_message
 from coord.client import ops
@@ -135,14 +135,13 @@ def _task(kv: KeyValue, queue: str, where: Where) -> TaskView:
         head = {}
     headers, properties = head.get("headers") or {}, head.get("properties") or {}
     arguments = f"{headers.get('argsrepr') or ''} {headers.get('kwargsrepr') or ''}".strip()
-    priority = properties.get("priority")
     return TaskView(
         id=str(headers.get("id") or ""),
         name=str(headers.get("task") or ""),
         queue=queue,
         where=where.value,
         arguments=arguments,
-        priority=priority if isinstance(priority, int) and priority <= PRIORITY_MAX else 0,
+        priority=priority_of(properties.get("priority")),
         retries=int(headers.get("retries") or 0),
         eta=str(headers.get("eta") or ""),
         sent_by=str(headers.get("origin") or ""),

@@ -6,8 +6,7 @@ them at its end, and the cluster writes those on the way together.
 """
 
 import asyncio
-import sys
-from functools import wraps
+from collections.abc import Callable
 from typing import Any
 
 from kombu.exceptions import OperationalError
@@ -16,6 +15,7 @@ from coord.celery.address import Address
 from coord.celery.batch import collecting, current_batch
 from coord.celery.broker import Broker, Publication
 from coord.celery.cluster_connection import ClusterConnection
+from coord.celery.wrapping import wrap_once
 from coord.errors import CoordError, MaybeDone, Misuse
 
 MESSAGES_MAX = 256
@@ -102,19 +102,14 @@ class Pipeline:
 
 def send_groups_at_once() -> None:
     """Make Celery's groups send their tasks in this way, if Celery is loaded."""
-    canvas = sys.modules.get("celery.canvas")
-    if canvas is None or hasattr(canvas.group.apply_async, "__wrapped__"):
-        return
-    original = canvas.group.apply_async
+    wrap_once("celery.canvas", "group.apply_async", _send_group)
 
-    @wraps(original)
-    def apply_async(group: Any, *args: Any, **kwargs: Any) -> Any:
-        if current_batch() is not None:  # of an outer group, or sent in one transaction
-            return original(group, *args, **kwargs)
-        pipeline = Pipeline()
-        with collecting(pipeline):
-            result = original(group, *args, **kwargs)
-        pipeline.wait()
-        return result
 
-    canvas.group.apply_async = apply_async
+def _send_group(original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    if current_batch() is not None:  # of an outer group, or sent in one transaction
+        return original(*args, **kwargs)
+    pipeline = Pipeline()
+    with collecting(pipeline):
+        result = original(*args, **kwargs)
+    pipeline.wait()
+    return result

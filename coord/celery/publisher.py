@@ -9,7 +9,7 @@ same transaction adds the message to the queue, and its reply names the connecti
 
 import time
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 from attrs import evolve, frozen
@@ -19,6 +19,7 @@ from coord.celery.large_values import LargeValues
 from coord.celery.stored_message import decode_message, encode_message
 from coord.client import ops
 from coord.client.client import Client
+from coord.errors import ErrorCode, MaybeDone, NotDone, Refused
 from coord.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import WallTimer
@@ -34,6 +35,12 @@ NO_ACK = b"k"
 """In the same value: its messages are not acknowledged, so they do not return to the queue."""
 TEMPORARY_TTL_MS = 3_600_000
 """How long messages in a temporary queue are kept at most."""
+LEASE_MS_MIN = 1000
+"""A shorter lease could end before its message is stored."""
+TXN_MESSAGES_MAX = 512
+KEYS_PER_MESSAGE = 8
+KEY_SUFFIX_BYTES = 48
+"""The operation for a message has at most so many keys, so much longer than that of its queue."""
 
 
 @frozen
@@ -57,7 +64,7 @@ class OutgoingMessage:
 
     Attributes:
         queue: where it goes.
-        rank: its priority as a digit, see `rank_of`.
+        rank: its priority, see `rank_of`.
         value: the stored message.
         ttl_ms: how long it is kept; 0 for no limit.
         due_unix_ms: it is not delivered before this time; 0 for now.
@@ -99,16 +106,70 @@ class Publisher:
         success: Iterable[TxnOp] = (),
         failure: Iterable[TxnOp] = (),
     ) -> TxnReply:
-        """Publish messages in one transaction.
+        """Publish messages in one transaction or, if they do not fit, in one after the other.
 
         Args:
             messages: the messages.
             compare: conditions; if one does not hold, nothing is published.
             success: more operations to run if they hold.
             failure: operations to run otherwise.
+
+        Returns:
+            The reply to the first transaction, which has the conditions and further operations.
+
+        Raises:
+            MaybeDone: also if only the first messages were published.
         """
-        # Together, too, they must fit into one transaction.
-        is_large = sum(len(message.value) for message in messages) > VALUE_BYTES_MAX
+        first, *others = self._portions(messages)
+        reply = await self._send(first, tuple(compare), tuple(success), tuple(failure))
+        if reply.succeeded:
+            try:
+                for portion in others:
+                    await self._send(portion)
+            except NotDone as error:
+                raise MaybeDone(f"only some messages were sent: {error}", error.code) from error
+        return reply
+
+    def _portions(self, messages: Sequence[OutgoingMessage]) -> Iterator[list[OutgoingMessage]]:
+        """Yield the messages for each transaction; at least one list."""
+        portion: list[OutgoingMessage] = []
+        room_bytes = VALUE_BYTES_MAX
+        for message in messages:
+            key_bytes = len(self._keys.ready(message.queue.name)) + KEY_SUFFIX_BYTES
+            value_bytes = min(len(message.value), DIRECT_BYTES_MAX)
+            size_bytes = KEYS_PER_MESSAGE * key_bytes + 2 * value_bytes
+            if portion and (size_bytes > room_bytes or len(portion) == TXN_MESSAGES_MAX):
+                yield portion
+                portion, room_bytes = [], VALUE_BYTES_MAX
+            portion.append(_with_queue_ttl(message))
+            room_bytes -= size_bytes
+        yield portion
+
+    async def _send(
+        self,
+        messages: Sequence[OutgoingMessage],
+        compare: Sequence[Compare] = (),
+        success: Sequence[TxnOp] = (),
+        failure: Sequence[TxnOp] = (),
+    ) -> TxnReply:
+        try:
+            return await self._transact(messages, compare, success, failure)
+        except Refused as error:
+            if error.code is not ErrorCode.LEASE_NOT_FOUND:
+                raise
+            self.forget_leases()  # they ended while this process was suspended
+            return await self._transact(messages, compare, success, failure)
+
+    async def _transact(
+        self,
+        messages: Sequence[OutgoingMessage],
+        compare: Sequence[Compare],
+        success: Sequence[TxnOp],
+        failure: Sequence[TxnOp],
+    ) -> TxnReply:
+        # Together, too, they must fit into one transaction, which can contain each twice.
+        size_bytes = 2 * sum(len(message.value) for message in messages)
+        is_large = len(messages) > 1 and size_bytes > VALUE_BYTES_MAX
         inline_max = DIRECT_BYTES_MAX if is_large else VALUE_BYTES_MAX
         self._publishing += 1
         try:
@@ -191,7 +252,23 @@ class Publisher:
             answer = last
 
     async def _lease_for(self, message: OutgoingMessage) -> int:
-        queue = message.queue
-        limits = [message.ttl_ms, queue.ttl_ms, TEMPORARY_TTL_MS if queue.is_temporary else 0]
-        ttl_ms = min(filter(None, limits), default=0)
-        return await self._expiry.lease_for(ttl_ms) if ttl_ms else 0
+        ttl_ms = message.ttl_ms
+        return await self._expiry.lease_for(max(ttl_ms, LEASE_MS_MIN)) if ttl_ms else 0
+
+
+def _with_queue_ttl(message: OutgoingMessage) -> OutgoingMessage:
+    """Return a message that is kept no longer than its queue allows, from when it is due."""
+    queue = message.queue
+    limits = (queue.ttl_ms, TEMPORARY_TTL_MS if queue.is_temporary else 0)
+    if not any(limits):
+        return message
+    now_unix_ms = int(time.time() * 1000)
+    ttl_ms = min(filter(None, limits)) + max(0, message.due_unix_ms - now_unix_ms)
+    if 0 < message.ttl_ms <= ttl_ms:
+        return message
+    if queue.is_temporary:  # events live for seconds, and must arrive although clocks differ
+        return evolve(message, ttl_ms=ttl_ms)
+    # The lease alone ends a little late, and not at all for a message that returns to its queue.
+    stored = decode_message(message.value)
+    expiring = msgspec.structs.replace(stored, expires_unix_ms=now_unix_ms + ttl_ms)
+    return evolve(message, ttl_ms=ttl_ms, value=encode_message(expiring))

@@ -22,6 +22,7 @@ from kombu.utils.encoding import bytes_to_str
 from coord.celery.address import address_of
 from coord.celery.chords import Chords
 from coord.celery.cluster_connection import ClusterConnection
+from coord.celery.passwords import hide_passwords
 from coord.celery.pipeline import send_groups_at_once
 from coord.celery.result_consumer import ResultConsumer, tasks_of
 from coord.celery.result_store import ResultStore
@@ -33,6 +34,7 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
     """A result backend. It takes the same URL as the broker."""
 
     supports_autoexpire = True
+    supports_failure_expires = True
     supports_native_join = True
     supports_result_compression = True
     persistent = True
@@ -43,6 +45,8 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
     def __init__(self, app: Any, url: str | None = None, **kwargs: Any) -> None:
         super().__init__(app, url=url, **kwargs)
         send_groups_at_once()  # the first group connects to the broker when it sends a task
+        hide_passwords()
+        self._failure_expires = app.conf.get("result_failure_expires")
         self.thread_safe = True
         self.address = address_of(url or "coord://")
         self._connected: tuple[ClusterConnection, ResultStore] | None = None
@@ -157,7 +161,7 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
         meta["task_id"] = bytes_to_str(task_id)
         key, value = self.get_key_for_task(task_id), self.encode(meta)
         is_success = meta["status"] == states.SUCCESS
-        store, ttl_ms = self.store, self._ttl_ms()
+        store, ttl_ms = self.store, self._ttl_ms(meta["status"])
         if meta["status"] == states.STARTED:  # the task need not wait for this
             self.cluster.call_soon(store.write_soon, key, value, ttl_ms)
             return
@@ -165,8 +169,11 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
             lambda: store.write(key, value, ttl_ms, is_success=is_success, also=message)
         )
 
-    def _ttl_ms(self) -> int:
-        return int(float(self.expires or 0) * 1000)
+    def _ttl_ms(self, state: str = states.SUCCESS) -> int:
+        expires_s = self.expires
+        if state == states.FAILURE and self._failure_expires is not None:
+            expires_s = self.prepare_expires(self._failure_expires)
+        return int(float(expires_s or 0) * 1000)
 
     def _message_deletion(self, request: Any) -> list[TxnOp]:
         """Return the operation that deletes a task's message, or none if that is not possible.

@@ -18,20 +18,21 @@ from typing import Any
 import structlog
 from celery import beat
 
-from coord.celery.address import Address, address_of
+from coord.celery.address import Address, address_of, connection_address, is_coord_url
 from coord.celery.batch import send_once
 from coord.celery.beat_entries import (
     EntryStore,
     ask,
     beat_entries,
     beat_queue,
-    rule_of,
+    report_entry,
     schedule_name,
     unix_ms,
 )
 from coord.celery.cluster_connection import ClusterConnection
 from coord.client import ops
 from coord.errors import CoordError
+from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import WallTimer
 from coord.requests import TxnOp
 from coord.workers import App, Context, CrewSettings, Worker, WorkerSettings
@@ -54,13 +55,27 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
         self._working: asyncio.Task[None] | None = None
         super().__init__(app, *args, lazy=lazy, **kwargs)
 
+    def merge_inplace(self, b: Mapping[str, Any]) -> None:
+        """Take the entries of `beat_schedule`, except those that Celery cannot read."""
+        readable = {}
+        for name, fields in b.items():
+            try:
+                self.Entry(**dict(fields, name=name, app=self.app))
+            except (TypeError, ValueError, AttributeError, OverflowError) as error:
+                report_entry(name, error)
+            else:
+                readable[name] = fields
+        super().merge_inplace(readable)
+
     def setup_schedule(self) -> None:
         """Write the entries of `beat_schedule` to the cluster, and start the worker."""
         super().setup_schedule()
         self._cluster = cluster = ClusterConnection(self.address)
         self._entries = EntryStore(cluster.client, self.address.prefix)
         entries = beat_entries(self.schedule.values(), self.address, self.app)
-        cluster.run(self._entries.update(entries, self.schedule))
+        self._timed_by_celery = {entry.name for entry in entries if entry.is_timed_by_celery}
+        self._leases = ExpiryLeases(cluster.client, WallTimer())
+        cluster.run(self._entries.update(entries, {*self.schedule, *self.app.conf.beat_schedule}))
         cluster.run(self._start_worker(cluster))
 
     def tick(self, *args: Any, **kwargs: Any) -> float:
@@ -87,7 +102,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
                 log.warning("beat: the next time of %r cannot be set: %s", entry.name, error)
 
     def _is_timed_by_celery(self, entry: Any) -> bool:
-        return rule_of(entry.schedule, self.app) is None
+        return entry.name in self._timed_by_celery
 
     def close(self) -> None:
         """Stop the worker; other beats continue."""
@@ -141,7 +156,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             sent = self.address.prefix + b"beat/sent/" + ctx.id.encode()
 
             async def record() -> list[TxnOp]:
-                lease = (await cluster.client.grant(SENT_KEPT_MS)).lease
+                lease = await self._leases.lease_for(SENT_KEPT_MS)
                 noted = [self._entries.note_run(name)] if is_timed else []
                 return [ops.put(sent, lease=lease), *noted]
 
@@ -153,8 +168,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 
 
 def _cluster_address(app: Any) -> Address:
-    for url in (app.conf.broker_url, app.conf.result_backend):
-        first = url if isinstance(url, str) else next(iter(url or ()), "")
-        if first.startswith("coord"):
-            return address_of(url)
-    return address_of("coord://")
+    if is_coord_url(app.conf.broker_write_url):
+        return connection_address(app.connection_for_write())
+    urls = filter(is_coord_url, (app.conf.broker_url, app.conf.result_backend))
+    return address_of(next(urls, "coord://"))

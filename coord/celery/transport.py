@@ -3,19 +3,20 @@
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
-from urllib.parse import quote
 
 from kombu.exceptions import ChannelError, OperationalError
 from kombu.exceptions import ConnectionError as KombuConnectionError
 from kombu.transport import virtual
 
-from coord.celery.address import Address, address_of
+from coord.celery.address import Address, connection_address
 from coord.celery.broker import Broker
 from coord.celery.channel import Channel
 from coord.celery.cluster_connection import ClusterConnection
 from coord.celery.consumer import Delivery
 from coord.celery.keys import Keys
+from coord.celery.passwords import hide_passwords
 from coord.celery.pipeline import send_groups_at_once
+from coord.celery.unsupported import EXCHANGE_TYPES, check_options
 from coord.celery.worker_features import DRIVER, enable_worker_features
 from coord.errors import CoordError, MaybeDone, NotDone
 from coord.transport.waker import Waker
@@ -34,6 +35,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
       time.
     * `lowest_priority_first`: deliver priority 0 before 9, as Redis does. By default 9 comes first,
       as with AMQP, unless `priority_steps` is set, an option for Redis.
+    * `deadletter_queue`: gets the messages for which a direct exchange has no queue.
     """
 
     Channel = Channel
@@ -47,7 +49,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     connection_errors = (*recoverable_connection_errors, OperationalError)
     channel_errors = recoverable_channel_errors
     implements = virtual.Transport.implements.extend(
-        asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"]), heartbeats=False
+        asynchronous=True, exchange_type=EXCHANGE_TYPES, heartbeats=False
     )
     scheme = "coord"
 
@@ -61,6 +63,10 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         super().__init__(client, **kwargs)
         enable_worker_features()
         send_groups_at_once()
+        hide_passwords()
+        # Each connection uses all members. Kombu would try their URLs in turns, and fail to parse
+        # those with options.
+        client.cycle = None
         self.callbacks: dict[str, Callable[[Delivery], Any]] = {}
         """Passes the messages of a queue to their consumer."""
         self._inbox: deque[Delivery | CoordError] = deque()
@@ -71,21 +77,16 @@ class Transport(virtual.Transport):  # type: ignore[misc]
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
         """Return the URL of this connection, for logs."""
-        address = self._address()
-        login = ""
-        if user := address.access.get("user"):
-            password = quote(address.access.get("password") or "", safe="")
-            login = f"{quote(user, safe='')}:{password if include_password else mask}@"
-        space = address.prefix.decode()[len("celery.") : -1]
-        return f"{self.scheme}://{login}{address.hosts}" + (f"/{space}" if space else "")
+        return connection_address(self.client, self.scheme).url(None if include_password else mask)
 
     # --- the connection ---------------------------------------------------------------------
 
     def establish_connection(self) -> "Transport":
-        """Connect. Errors are those of `ClusterConnection`."""
+        """Connect. Errors are those of `ClusterConnection` and `check_options`."""
         options = self.client.transport_options
         timeout_s = self.client.connect_timeout
-        self.address = address = self._address()
+        self.address = address = connection_address(self.client, self.scheme)
+        check_options(options, address.space)
         self.cluster = ClusterConnection(address, timeout_s * 1000 if timeout_s else None)
         lease_ms = int(float(options.get("lease_seconds") or LEASE_S) * 1000)
         self._inbox.clear()
@@ -112,14 +113,6 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     def verify_connection(self, connection: "Transport") -> bool:
         """Whether the connection is open and belongs to this process."""
         return self.cluster.is_usable
-
-    def _address(self) -> Address:
-        client = self.client
-        host = client.hostname or ""
-        if host and "://" not in host:  # kombu splits the alternative URLs
-            port = f":{client.port}" if client.port else ""
-            host = f"{self.scheme}://{host}{port}/{(client.virtual_host or '').strip('/')}"
-        return address_of([host, *(client.alt or ())], client.ssl)
 
     # --- consuming --------------------------------------------------------------------------
 
@@ -154,9 +147,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
     def unsubscribe(self, queue: str) -> None:
         """Consume no more messages of a queue, and return those that no consumer has read."""
         self.callbacks.pop(queue, None)
-        unread = [
-            each for each in self._inbox if isinstance(each, Delivery) and each.queue == queue
-        ]
+        inbox = self._inbox.copy()  # the client's thread adds to it
+        unread = [each for each in inbox if isinstance(each, Delivery) and each.queue == queue]
         for each in unread:
             self._inbox.remove(each)
         self.cluster.run(self._unsubscribe(queue, unread))

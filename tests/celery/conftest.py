@@ -35,6 +35,12 @@ def space_url(broker_url: str, request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture
+def connection(space_url: str) -> Iterator[Any]:
+    with importlib.import_module("kombu").Connection(space_url) as connection:
+        yield connection
+
+
+@pytest.fixture
 def shop(space_url: str) -> Iterator[Any]:
     """The sample application, in this process."""
     environment = {"CELERY_BROKER_URL": space_url, "CELERY_RESULT_BACKEND": space_url}

@@ -10,7 +10,7 @@ import kombu
 import msgspec
 import pytest
 from celery import Celery
-from celery.schedules import crontab, schedule
+from celery.schedules import BaseSchedule, crontab, schedule
 
 import coord
 from coord.celery.beat_entries import names_prefix, rule_of
@@ -128,7 +128,8 @@ def beat(space_url: str, broker_url: str) -> Iterator[Callable[..., Any]]:
                 name: {"task": name, "schedule": when} for name, when in entries.items()
             }
             for when in entries.values():
-                when.app = app
+                if isinstance(when, BaseSchedule):
+                    when.app = app
             started.append(Scheduler(app))
             return lambda name: schedules.find(f"{names_prefix(started[0].address)}{name}")
 
@@ -161,9 +162,11 @@ def sent(space_url: str, count: int) -> list[str]:
 def test_an_entry_that_cannot_run_is_named_and_stops_no_other(
     beat: Callable[..., Any], space_url: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    beat({"too-often": schedule(0.001), "silent": Silent(60), "good": schedule(0.5)})
+    broken = {"too-often": schedule(0.001), "silent": Silent(60), "text": "daily", "none": None}
+    beat({**broken, "good": schedule(0.5)})
     assert sent(space_url, 2) == ["good", "good"]
     assert "'too-often' cannot run" in caplog.text
+    assert "'text' cannot run" in caplog.text
     assert "'silent' does not say when it is due" in caplog.text
 
 

@@ -4,7 +4,6 @@ import asyncio
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -24,12 +23,6 @@ assert coord.celery.registration.serializer
 
 PATIENCE_S = 30
 QUEUE = kombu.Queue("mail", routing_key="mail")
-
-
-@pytest.fixture
-def connection(space_url: str) -> Iterator[Any]:
-    with kombu.Connection(space_url) as connection:
-        yield connection
 
 
 def send(connection: Any, *bodies: object, **options: Any) -> None:

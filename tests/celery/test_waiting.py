@@ -5,6 +5,7 @@ import os
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from typing import Any
 
 import kombu
@@ -13,6 +14,8 @@ from celery import Celery
 from celery.app.task import Context
 from celery.exceptions import TimeoutError as CeleryTimeoutError
 from celery.result import GroupResult, ResultSet
+
+from coord.celery.result_watches import SINGLE_MAX
 
 pytestmark = [pytest.mark.integration]
 
@@ -175,7 +178,38 @@ def test_large_results_of_any_names_stay_apart(app: Celery) -> None:
     assert app.AsyncResult("report/7/part1").get(timeout=PATIENCE_S) == large["report/7/part1"]
 
 
+def test_many_results_are_watched_under_a_key_prefix(app: Celery) -> None:
+    app.conf.result_backend_transport_options = {"global_keyprefix": "shop"}
+    results = [app.AsyncResult(str(number)) for number in range(SINGLE_MAX + 2)]
+    last_but_one, last = (each.id for each in results[-2:])
+    end(app, **{last_but_one: 1})
+    with closing(ResultSet(results, app=app).iter_native()) as ended:
+        assert next(ended)[0] == last_but_one
+        end(app, **{last: 2})
+        assert next(ended)[0] == last
+
+
+def leases(app: Celery) -> dict[bytes, int]:
+    """Return the lease of each key of the application."""
+    cluster, prefix = app.backend.cluster, app.backend.address.prefix
+    found = cluster.run(cluster.client.get(prefix, prefix=True, keys_only=True))
+    return {kv.key.removeprefix(prefix): kv.lease for kv in found.kvs}
+
+
+def test_failures_expire_by_their_own_setting(app: Celery) -> None:
+    app.conf.result_failure_expires = 0
+    end(app, good=1)
+    app.backend.mark_as_failure("bad", ValueError("sold out"))
+    assert [key for key, lease in leases(app).items() if not lease] == [b"result/bad"]
+
+
 # --- chords ---------------------------------------------------------------------------------
+
+
+def sent_arguments(app: Celery) -> Any:
+    with app.connection_for_read() as connection:
+        message = kombu.Queue("celery")(connection.default_channel).get(no_ack=True)
+        return None if message is None else message.payload[0]
 
 
 @pytest.fixture
@@ -191,9 +225,7 @@ def body_of(app: Celery) -> Callable[..., Any]:
                 app.backend.mark_as_failure(task, result, request=request)
             else:
                 app.backend.mark_as_done(task, result, request)
-        with app.connection_for_read() as connection:
-            message = kombu.Queue("celery")(connection.default_channel).get(no_ack=True)
-            return None if message is None else message.payload[0]
+        return sent_arguments(app)
 
     return ended
 
@@ -221,3 +253,37 @@ def test_the_body_of_a_chord_gets_the_results_of_inner_groups_as_lists(
     inner = GroupResult("inner", [app.AsyncResult("b"), app.AsyncResult("c")])
     app.backend.apply_chord(("g", [app.AsyncResult("a"), inner]), app.signature("body", app=app))
     assert body_of("g", a=1, b=2, c=3) == [[1, [2, 3]]]
+
+
+def test_a_chord_does_not_expire_while_its_tasks_keep_ending(app: Celery) -> None:
+    backend, body, large = app.backend, app.signature("body", app=app), "x" * 1_500_000
+
+    def count(index: int, result: object) -> None:
+        request = Context(id="abc"[index], group="g", group_index=index, chord=body)
+        backend.on_chord_part_return(request, "SUCCESS", result)
+
+    def expire(lease: int) -> None:
+        backend.cluster.run(backend.cluster.client.revoke(lease))
+        backend.store.forget_leases()
+
+    inner = GroupResult("inner", [app.AsyncResult("b"), app.AsyncResult("c")])
+    backend.apply_chord(("g", [app.AsyncResult("a"), inner]), body)
+    backend.set_chord_size("g", 3)
+    count(0, large)
+    first = leases(app)
+    expire(first.pop(b"chord/g/renewed"))
+    count(1, 2)
+    for lease in set(first.values()):
+        expire(lease)
+    count(2, 3)
+    assert sent_arguments(app) == [[large, [2, 3]]]
+
+
+def test_a_chord_that_another_worker_has_just_ended_is_left_alone(
+    app: Celery, body_of: Callable[..., Any]
+) -> None:
+    body = app.signature("body", app=app).set(task_id="body")
+    app.backend.apply_chord(("g", [GroupResult("inner", [app.AsyncResult("a")])]), body)
+    assert body_of("g", a=1) == [[[1]]]
+    app.backend._chords._end("g", body)
+    assert (app.AsyncResult("body").state, sent_arguments(app)) == ("PENDING", None)

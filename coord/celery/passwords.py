@@ -1,0 +1,52 @@
+"""Keeps passwords out of `celery inspect` and `celery report`, and so out of Flower.
+
+Celery hides the password of a URL with one host that kombu has parsed. It shows other URLs as they
+are, or fails on them, and has no hook for transports; so its functions are wrapped.
+"""
+
+import sys
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from coord.celery.address import address_of, is_coord_url
+from coord.celery.wrapping import wrap_once
+from coord.errors import Misuse
+
+MASK = "********"
+SETTINGS = "celery.app.utils"
+
+
+def hide_passwords() -> None:
+    """Wrap the functions that show URLs, in those parts of Celery that are loaded."""
+    wrap_once(SETTINGS, "filter_hidden_settings", _shown_settings)
+    for name in ("maybe_sanitize_url", "sanitize_url"):  # before Celery 5.7, and since
+        wrap_once(SETTINGS, name, _shown_url)
+    wrap_once("celery.worker.consumer.connection", "Connection.info", _shown_connection)
+
+
+def _shown_settings(original: Callable[..., Any], settings: Mapping[Any, Any]) -> Any:
+    return original(
+        {name: _masked(value) if is_coord_url(value) else value for name, value in settings.items()}
+    )
+
+
+def _shown_url(original: Callable[..., Any], url: Any, *args: Any, **kwargs: Any) -> Any:
+    return _masked(url) if is_coord_url(url) else original(url, *args, **kwargs)
+
+
+def _shown_connection(original: Callable[..., Any], step: Any, consumer: Any) -> Any:
+    connection = consumer.connection
+    if not connection or not is_coord_url(connection.as_uri()):
+        return original(step, consumer)
+    address = address_of(connection.as_uri())
+    shown = connection.info()
+    shown.update(hostname=address.hosts, userid=address.access.get("user"), alternates=[])
+    del shown["password"]
+    return {"broker": sys.modules[SETTINGS].filter_hidden_settings(shown)}
+
+
+def _masked(urls: Any) -> str:
+    try:
+        return address_of(urls).url(MASK)
+    except Misuse:  # any part of it could be the password
+        return f"coord://{MASK}"
