@@ -2,13 +2,15 @@
 
 They are fetched as the source distributions of the installed versions. Many of Celery's tests skip
 unless the URL of the results begins with "redis", though they use nothing but Celery and a Redis to
-take notes in; for them, "coord" is let through as well. Exit code 0: nothing fails on coord that
-passes on Redis. The whole takes about an hour, most of it waiting.
+take notes in; for them, "coord" is let through as well. Some depend on timing, so one that passes
+only on Redis is run once more, alone. Exit code 0: all that pass on Redis pass on coord, or are in
+`NOT_ON_COORD`. The whole takes about an hour, most of it waiting.
 """
 
 import importlib.metadata
 import os
 import re
+import socket
 import subprocess
 import sys
 import tarfile
@@ -18,18 +20,27 @@ from pathlib import Path
 
 import attrs
 import click
+import pytest
 
 from coord.testing.local_cluster import free_base_port, started_cluster
 
 MODULES = (
     "kombu", "canvas", "group_chains", "tasks", "inspect", "worker", "loader", "security",
     "serialization", "connection_recovery", "mem_leak_in_exception_handling",
-    "backend_leak_in_fixture_teardown",
+    "backend_leak_in_fixture_teardown", "beat", "dedup_chain_dispatch", "prefork_shutdown",
 )  # fmt: skip
+"""Celery's other modules use no broker, or a certain broker or backend. No version has all."""
 PATIENCE_S = 7200
+ENDED = {pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED, pytest.ExitCode.NO_TESTS_COLLECTED}
 ASKS_FOR_REDIS = re.compile(r"""(if not [\w.]+\.startswith\()(['"]redis['"])\)""")
+UNKNOWN_HOST = "'amqp://guest:guest@foobar:1234//'"
+CLOSED_PORT = "'amqp://' + __import__('os').environ['TEST_CLOSED']"
 SUBSCRIPTIONS = "counts subscriptions in Redis"
+HALF_OPEN = "tests a blocking read of the Redis transport"
 NOT_ON_COORD = {
+    "test_reconnect_cleanup_is_bounded": HALF_OPEN,
+    "test_cold_shutdown_teardown_is_bounded": HALF_OPEN,
+    "test_fixture_teardown_releases_backend_connections": "checks the sockets of the Redis client",
     "test_chord_on_error": "reads the results of a chord where Redis has them",
     "test_redis_subscribed_channels_leak": SUBSCRIPTIONS,
     "test_ignoring_result_no_subscriptions": SUBSCRIPTIONS,
@@ -40,12 +51,14 @@ NOT_ON_COORD = {
 }
 """Celery's tests that are about other brokers and backends alone, and why."""
 
-KOMBU_ON_COORD = """
+KOMBU_TESTS = """
 import os
 import kombu
 import pytest
 import coord.celery.registration
 from t.integration import common, test_redis
+
+SCHEME = os.environ["TEST_BROKER"].partition(":")[0]
 
 @pytest.fixture
 def connection():
@@ -54,34 +67,13 @@ def connection():
 
 @pytest.fixture
 def invalid_connection():
-    return kombu.Connection("coord://localhost:12345", connect_timeout=1)
+    return kombu.Connection(f"{SCHEME}://{os.environ['TEST_CLOSED']}", connect_timeout=1)
 
 class test_basic(common.BasicFunctionality): pass
 class test_exchanges(common.BaseExchangeTypes): pass
 class test_priority(test_redis.test_RedisPriority): pass
 class test_message(common.BaseMessage): pass
-class test_event_loop(common.BaseEventLoop): pass
-class test_time_to_live(common.BaseTimeToLive): pass
-"""
-KOMBU_ON_REDIS = """
-import os
-import kombu
-import pytest
-from t.integration import common, test_redis
-
-@pytest.fixture
-def connection():
-    return kombu.Connection(os.environ["TEST_BROKER"])
-
-@pytest.fixture
-def invalid_connection():
-    return kombu.Connection("redis://localhost:12345")
-
-class test_basic(common.BasicFunctionality): pass
-class test_exchanges(common.BaseExchangeTypes): pass
-class test_priority(test_redis.test_RedisPriority): pass
-class test_message(common.BaseMessage): pass
-class test_event_loop(common.BaseEventLoop): pass
+class test_event_loop(getattr(common, "BaseEventLoop", object)): pass
 class test_time_to_live(common.BaseTimeToLive): pass
 """
 
@@ -93,6 +85,8 @@ class Side:
     name: str
     url: str
     notes_port: int
+    closed_port: int
+    """Refuses connections, for tests of a broker that is not there."""
 
 
 def fetched(package: str, folder: Path) -> Path:
@@ -102,26 +96,35 @@ def fetched(package: str, folder: Path) -> Path:
     if not source.exists():
         wanted = f"{package}=={version}"
         command = [sys.executable, "-m", "pip", "download", "--quiet", "--no-deps"]
-        subprocess.run([*command, "--no-binary", ":all:", "--dest", folder, wanted], check=True)
+        subprocess.run([*command, "--no-binary", package, "--dest", folder, wanted], check=True)
         with tarfile.open(folder / f"{source.name}.tar.gz") as archive:
             archive.extractall(folder, filter="data")
-        for file in (source / "t" / "integration").glob("test_*.py"):
-            file.write_text(ASKS_FOR_REDIS.sub(r"\1(\2, 'coord'))", file.read_text()))
+        for file in (source / "t" / "integration").glob("*.py"):
+            text = ASKS_FOR_REDIS.sub(r"\1(\2, 'coord'))", file.read_text())
+            file.write_text(text.replace(UNKNOWN_HOST, CLOSED_PORT))
     return source
 
 
-def begun(
-    side: Side, module: str, chosen: str, sources: Path, report: Path
-) -> subprocess.Popen[bytes]:
-    """Start the chosen tests of one module on one side; `report` gets what came of them."""
+def module_file(module: str, sources: Path) -> Path:
+    """Return the file with the tests of a module; it does not exist if this version has none."""
     source = fetched("kombu" if module == "kombu" else "celery", sources)
     file = source / "t" / "integration" / f"test_{module}.py"
     if module == "kombu":
-        file = file.with_name(f"test_on_{side.name}.py")
-        file.write_text(KOMBU_ON_COORD if side.name == "coord" else KOMBU_ON_REDIS)
+        file.write_text(KOMBU_TESTS)
+    return file
+
+
+def begun(
+    side: Side, file: Path, report: Path, chosen: str = "", only: str = ""
+) -> subprocess.Popen[bytes]:
+    """Start the chosen tests of a file on one side, or only one; `report` gets the outcomes."""
+    source = file.parents[2]
+    report.unlink(missing_ok=True)
     environment = os.environ | {
         "TEST_BROKER": side.url,
         "TEST_BACKEND": side.url,
+        "TEST_CLOSED": f"127.0.0.1:{side.closed_port}",
+        "REDIS_HOST": "127.0.0.1",
         "REDIS_PORT": str(side.notes_port),
         "PYTHONPATH": f"{source}{os.pathsep}{Path.cwd()}",
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
@@ -136,7 +139,7 @@ def begun(
         "300",
         f"--junitxml={report}",
     ]
-    if module != "kombu":
+    if source.name.startswith("celery"):
         options += ["-p", "celery.contrib.pytest"]
     wanted = [f"({chosen})"] if chosen else []
     if side.name == "coord":
@@ -145,7 +148,11 @@ def begun(
         options += ["-k", " and ".join(wanted)]
     with report.with_suffix(".log").open("wb") as log:
         return subprocess.Popen(
-            [*command, *options, str(file)], cwd=source, env=environment, stdout=log, stderr=log
+            [*command, *options, f"{file}::{only}" if only else str(file)],
+            cwd=source,
+            env=environment,
+            stdout=log,
+            stderr=log,
         )
 
 
@@ -155,7 +162,8 @@ def outcomes(report: Path) -> dict[str, str]:
         return {}
     found = {}
     for case in ElementTree.parse(report).iter("testcase"):
-        name = f"{case.get('classname', '').rpartition('.')[2]}.{case.get('name')}"
+        classes = case.get("classname", "").split(".")[3:]  # after t.integration.MODULE
+        name = "::".join([*classes, case.get("name", "")])
         kinds = {child.tag for child in case}
         failed = kinds & {"failure", "error"}
         found[name] = "failed" if failed else "skipped" if "skipped" in kinds else "passed"
@@ -163,21 +171,41 @@ def outcomes(report: Path) -> dict[str, str]:
 
 
 def compared(module: str, on_coord: dict[str, str], on_redis: dict[str, str]) -> list[str]:
-    """Print the counts of a module; return what passes on Redis and fails on coord."""
+    """Print the counts of a module; return what passes on Redis and not on coord."""
     for name, found in (("coord", on_coord), ("redis", on_redis)):
         counts = {
             kind: list(found.values()).count(kind) for kind in ("passed", "failed", "skipped")
         }
         click.echo(f"{module:32} {name}  " + "  ".join(f"{n} {kind}" for kind, n in counts.items()))
-    worse = [
+    return [
         test
         for test, outcome in on_redis.items()
         if outcome == "passed"
-        and on_coord.get(test, "failed") == "failed"
-        and test.rpartition(".")[2].partition("[")[0] not in NOT_ON_COORD
+        and on_coord.get(test) != "passed"
+        and test.partition("[")[0].rpartition("::")[2] not in NOT_ON_COORD
     ]
-    for test in worse:
-        click.echo(f"    fails on coord only: {test}")
+
+
+def run_module(module: str, chosen: str, sides: tuple[Side, Side], root: Path) -> list[str]:
+    """Run a module on coord and on Redis; return what is wrong."""
+    file = module_file(module, root)
+    if not file.exists():
+        click.echo(f"{module:32} is not in this version")
+        return []
+    reports = {side: root / f"{module}-{side.name}.xml" for side in sides}
+    running = [begun(side, file, report, chosen) for side, report in reports.items()]
+    codes = [process.wait(PATIENCE_S) for process in running]
+    if not set(codes) <= ENDED:
+        click.echo(f"{module:32} did not run to its end: exit codes {codes}")
+        return [module]
+    worse = []
+    for number, test in enumerate(compared(module, *map(outcomes, reports.values()))):
+        report = root / f"{module}-again-{number}.xml"
+        begun(sides[0], file, report, only=test).wait(PATIENCE_S)
+        outcome = outcomes(report).get(test, "failed")
+        click.echo(f"    passed on Redis only; alone on coord, it has {outcome}: {test}")
+        if outcome != "passed":
+            worse.append(test)
     return worse
 
 
@@ -195,7 +223,7 @@ def main(modules: str, tests: str, folder: Path | None) -> None:
 
 
 def _run(modules: list[str], tests: str, root: Path, scratch: Path) -> list[str]:
-    ports = [free_base_port(1) + at for at in range(3)]
+    ports = [free_base_port(1) + 11 for _ in range(2)]
     redis = [
         subprocess.Popen(
             ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", ""],
@@ -206,23 +234,16 @@ def _run(modules: list[str], tests: str, root: Path, scratch: Path) -> list[str]
     ]
     worse = []
     try:
-        with started_cluster(scratch, nodes=3) as cluster:
+        with started_cluster(scratch, nodes=3) as cluster, socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            closed_port = closed.getsockname()[1]
             url = "coord://" + cluster.endpoints.replace("tcp://", "")
             sides = (
-                Side("coord", url, ports[0]),
-                Side("redis", f"redis://127.0.0.1:{ports[1]}/0", ports[1]),
+                Side("coord", url, ports[0], closed_port),
+                Side("redis", f"redis://127.0.0.1:{ports[1]}/0", ports[1], closed_port),
             )
             for module in modules:
-                reports = [root / f"{module}-{side.name}.xml" for side in sides]
-                for report in reports:
-                    report.unlink(missing_ok=True)
-                running = [
-                    begun(side, module, tests, root, report)
-                    for side, report in zip(sides, reports, strict=True)
-                ]
-                for process in running:
-                    process.wait(PATIENCE_S)
-                worse += compared(module, *map(outcomes, reports))
+                worse += run_module(module, tests, sides, root)
     finally:
         for process in redis:
             process.terminate()
