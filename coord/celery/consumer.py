@@ -81,6 +81,7 @@ class PrefetchWindow:
     changed: asyncio.Event = field(factory=asyncio.Event)
     claiming: asyncio.Lock = field(factory=asyncio.Lock)
     """Held by the one queue of the channel that claims messages, so that all respect the limit."""
+    _full: asyncio.Event = field(factory=asyncio.Event, init=False)
 
     def room(self) -> int:
         """Return how many more messages can be delivered."""
@@ -91,30 +92,41 @@ class PrefetchWindow:
     def resize(self, limit: int) -> None:
         """Change the limit."""
         self.limit = limit
-        self.changed.set()
+        self._note_change()
 
     def mark_read(self, key: bytes) -> None:
         """Note that the application has read a message."""
         self.unread.discard(key)
-        self.changed.set()
+        self._note_change()
 
     def add(self, key: bytes) -> None:
         """Add a message."""
         self.unacked.add(key)
         self.unread.add(key)
-        self.changed.set()
+        self._note_change()
 
     def remove(self, key: bytes) -> None:
         """Remove a message that was acknowledged or returned."""
         self.unacked.discard(key)
         self.unread.discard(key)
-        self.changed.set()
+        self._note_change()
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Return when a condition on this window holds."""
         while not condition():
             self.changed.clear()
             await self.changed.wait()
+
+    async def until_full(self) -> None:
+        """Return when there is no room. All idle queues wait here, so other changes wake none."""
+        while self.room() > 0:
+            self._full.clear()
+            await self._full.wait()
+
+    def _note_change(self) -> None:
+        self.changed.set()
+        if self.room() <= 0:
+            self._full.set()
 
 
 @frozen
@@ -357,8 +369,7 @@ class Consumer:
             await window.until(lambda: window.room() > 0)
             idle_since = await self._claim_or_declare_idle(subscription)
         if idle_since:
-            full = window.until(lambda: window.room() <= 0)
-            await first_of(self._arrival(queue, idle_since), full)
+            await first_of(self._arrival(queue, idle_since), window.until_full())
             if window.room() <= 0:
                 await self._client.delete(self._keys.idle(queue) + self.connection)
 

@@ -64,10 +64,11 @@ class Exchanges:
 
     async def declare(self, exchange: str, type_: str) -> str:
         """Create an exchange if it does not exist. Return its type."""
-        key, reads = self._keys.exchange(exchange), self.reads(exchange)
-        reply = await self._client.txn([ops.missing(key)], [ops.put(key, type_), *reads], reads)
-        self.update(exchange, reply.replies[-2:])
-        return self._tables[exchange].type
+        key = self._keys.exchange(exchange)
+        # Without the bindings: kombu declares an exchange once for each of its queues.
+        reply = await self._client.txn([ops.missing(key)], [ops.put(key, type_)], [ops.get(key)])
+        (found,) = reply.replies
+        return found.kvs[0].value.decode() if isinstance(found, RangeReply) else type_
 
     async def delete(self, exchange: str) -> None:
         """Delete an exchange and its bindings."""
