@@ -12,6 +12,7 @@ other keys, and the task that finds it missing renews them.
 """
 
 import logging
+import re
 from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from typing import Any
@@ -34,6 +35,8 @@ KEPT_FACTOR = 5
 """How many times longer than `renewed` the others are kept; enough even if one renewal fails."""
 NO_INDEX = "~"
 """Stands for the index of a task that has none. It sorts after all digits."""
+CONTENT = (b"size", b"more/", b"part/")
+_LIKE_A_KEY = re.compile("/(size|more|part|renewed|joined)")
 
 log = logging.getLogger("coord.celery")
 
@@ -121,11 +124,10 @@ class Chords:
     async def _renew(self, group: str) -> None:
         """Let the time to live of all keys of a chord begin again."""
         store, prefix = self._results.store, self._prefix(group)
-        marks = (prefix + b"renewed", prefix + b"joined")
         # Marked first, so that of many tasks that end at the same time only one does the work.
-        is_due = [ops.missing(mark) for mark in marks]
+        is_due = [ops.missing(prefix + b"renewed"), ops.missing(prefix + b"joined")]
         if (await store.client.txn(is_due, [await self._mark_renewed(group)])).succeeded:
-            keys = [key for key in await list_keys(store.client, prefix) if key not in marks]
+            keys = [key for each in CONTENT for key in await list_keys(store.client, prefix + each)]
             await store.keep([*keys, *await store.large.keys_of(_owner(group))], self._kept_ms())
             await self._keep_structure(group)
 
@@ -209,14 +211,16 @@ class Chords:
         """Return the operations that delete a chord and remember that it has ended."""
         prefix = self._prefix(group)
         lease = await self._results.store.lease_for(JOINED_MS)
-        parts = (b"size", b"more/", b"part/", b"renewed")
+        parts = (*CONTENT, b"renewed")
         deletes = [ops.delete(prefix + part, prefix=True) for part in parts]
         large = self._results.store.large.delete_all(_owner(group))
         return [*deletes, large, ops.put(prefix + b"joined", lease=lease)]
 
     def _prefix(self, group: str) -> bytes:
         prefix: bytes = self._results.address.prefix
-        return prefix + _owner(group) + b"/"
+        if _LIKE_A_KEY.search(group):  # its keys would lie among those of another chord
+            return prefix + b"chord%/" + quoted(group) + b"/"
+        return prefix + f"chord/{group}/".encode()  # where workers of all versions count
 
     def _kept_ms(self) -> int:
         return KEPT_FACTOR * self._ttl_ms()

@@ -287,3 +287,15 @@ def test_a_chord_that_another_worker_has_just_ended_is_left_alone(
     assert body_of("g", a=1) == [[[1]]]
     app.backend._chords._end("g", body)
     assert (app.AsyncResult("body").state, sent_arguments(app)) == ("PENDING", None)
+
+
+def test_a_chord_begun_by_an_older_version_ends_beside_those_with_similar_names(
+    app: Celery, body_of: Callable[..., Any]
+) -> None:
+    cluster, prefix = app.backend.cluster, app.backend.address.prefix
+    cluster.run(cluster.client.put(prefix + "chord/süd/7/size".encode(), "1"))
+    app.backend.set_chord_size("süd/7/part", 2)
+    assert body_of("süd", a=1) == [[1]]
+    request = Context(id="b", group="süd/7", group_index=0, chord=app.signature("body"))
+    app.backend.mark_as_done("b", 2, request)
+    assert sent_arguments(app) == [[2]]
