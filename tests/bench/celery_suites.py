@@ -213,16 +213,17 @@ def run_module(module: str, chosen: str, sides: tuple[Side, Side], root: Path) -
 @click.option("--modules", default=",".join(MODULES), show_default=True, help="Which, by commas.")
 @click.option("--tests", default="", help="Only those that fit; as pytest takes it with -k.")
 @click.option("--folder", type=click.Path(path_type=Path), help="Keep sources and reports there.")
-def main(modules: str, tests: str, folder: Path | None) -> None:
+@click.option("--nodes", default=3, show_default=True, help="Of the cluster.")
+def main(modules: str, tests: str, folder: Path | None, nodes: int) -> None:
     """Run the tests of both projects on coord and on Redis."""
     with tempfile.TemporaryDirectory(prefix="celery-suites-") as scratch:
         root = (folder or Path(scratch)).resolve()
         root.mkdir(parents=True, exist_ok=True)
-        worse = _run(modules.split(","), tests, root, Path(scratch))
+        worse = _run(modules.split(","), tests, root, Path(scratch), nodes)
     sys.exit(bool(worse))
 
 
-def _run(modules: list[str], tests: str, root: Path, scratch: Path) -> list[str]:
+def _run(modules: list[str], tests: str, root: Path, scratch: Path, nodes: int) -> list[str]:
     ports = [free_base_port(1) + 11 for _ in range(2)]
     redis = [
         subprocess.Popen(
@@ -234,7 +235,7 @@ def _run(modules: list[str], tests: str, root: Path, scratch: Path) -> list[str]
     ]
     worse = []
     try:
-        with started_cluster(scratch, nodes=3) as cluster, socket.socket() as closed:
+        with started_cluster(scratch, nodes=nodes) as cluster, socket.socket() as closed:
             closed.bind(("127.0.0.1", 0))
             closed_port = closed.getsockname()[1]
             url = "coord://" + cluster.endpoints.replace("tcp://", "")
