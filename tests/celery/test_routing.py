@@ -163,6 +163,7 @@ def test_a_failure_after_the_first_copies_says_that_some_were_sent(
 ) -> None:
     for number in range(12):
         declared(connection, str(number), NEWS)
+    connection.Producer().publish("reads the bindings", exchange=NEWS)
     client = connection.connection.cluster.client
     txn = client.txn
 
