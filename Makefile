@@ -79,12 +79,14 @@ bench-waiting: $(VENV)/.stamp ## measure the cost and delay of delayed jobs and 
 	$(BIN)/python -m tests.bench.waiting
 
 bench-celery: $(VENV)/.stamp ## compare Celery on coord, Redis and RabbitMQ, also with killed workers
-	$(BIN)/python -m pip install --quiet --editable '.[bench,celery]'
+	$(BIN)/python -m pip install --quiet --editable '.[bench,celery]' flask
 	$(BIN)/python -m tests.bench.celery_brokers
 	$(BIN)/python -m tests.bench.celery_kills
+	$(BIN)/python -m tests.bench.celery_web
+	$(BIN)/python -m tests.bench.celery_sizes
 
 test-celery: $(VENV)/.stamp ## run the integration tests of kombu and Celery on coord and Redis (one hour)
-	$(BIN)/python -m pip install --quiet --editable '.[bench,celery]' pytest-rerunfailures pytest-subtests pydantic django
+	$(BIN)/python -m pip install --quiet --editable '.[bench,celery]' pytest-rerunfailures pytest-subtests pydantic django $(if $(CELERY),'celery==$(CELERY).*' 'kombu==$(CELERY).*')
 	$(BIN)/python -m tests.bench.celery_suites
 
 bench-tls: $(VENV)/.stamp ## compare connections with and without TLS
