@@ -178,7 +178,7 @@ class App:
             place = place_of(job_name, function, run_in)
             is_async = inspect.iscoroutinefunction(function)
             self._runnables[job_name] = Runnable(
-                place, is_async, function, signature, self.hooks, self.timer, hopeless
+                place, is_async, function, signature, self.hooks, self.timer, hopeless, given.limits
             )
             self._origins[job_name] = origin
             job = self._jobs[job_name] = JobType(self, job_name, function, signature, given)
@@ -230,7 +230,9 @@ class App:
         call = self._hooked(call)
         new = call.new_job(self.timer.now_unix_ms())
         store = await self.store()
-        job_id = await store.enqueue(new.queue, new.job, new.priority, new.when_taken)
+        job_id = await store.enqueue(
+            new.queue, new.job, new.priority, new.when_taken, new.wait_max_ms
+        )
         return _handle(store, job_id, call)
 
     def enqueue(self, call: Call[R]) -> JobHandle[R]:

@@ -64,7 +64,7 @@ def new_job(
         detail = f"job {name}: it expires {early_ms} ms before it is due, so it could never run"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     policy = unique.policy if unique else WhenTaken.REJECT
-    return NewJob(options.queue, job, options.priority, policy)
+    return NewJob(options.queue, job, options.priority, policy, unique.wait_max_ms if unique else 0)
 
 
 def _due(options: JobOptions, now_unix_ms: int) -> int:

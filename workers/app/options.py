@@ -19,7 +19,7 @@ from coord.workers.model.checks import (
 )
 from coord.workers.model.job import DAY_MS, PRIORITY_DEFAULT, Backoff, rank
 from coord.workers.model.names import check_group, check_name
-from coord.workers.store.new_job import WhenTaken
+from coord.workers.store.new_job import WhenTaken, check_debounce
 
 ARGS = "args"
 Scope = Literal["job", "queue", "space"]
@@ -43,18 +43,23 @@ class Unique:
         window_ms: the key is taken for so long after enqueuing, even if the job has ended; 0 for
             until the job has ended.
         policy: what to do with the next job: "reject" it, "keep" the first, or "replace" the first
-            while it waits.
+            while it waits. With "debounce", the first gets its arguments and its delay while it
+            waits; once the first has started, the next runs after it.
         scope: whether the key is unique among jobs of the same name, of the same queue, or of the
             whole space.
+        wait_max_ms: with "debounce", the job is due at the latest so long after the first of the
+            calls it stands for; 0 for no maximum.
     """
 
     key: str | Callable[..., str] = ARGS
     window_ms: int = 0
     policy: WhenTaken = attrs.field(default=WhenTaken.REJECT, converter=_policy)
     scope: Scope = "job"
+    wait_max_ms: int = 0
 
     def __attrs_post_init__(self) -> None:
         check_whole("window_ms", self.window_ms, 0, TIME_MS_MAX)
+        check_debounce(self.policy, self.wait_max_ms, has_window=self.window_ms > 0)
         if self.scope not in get_args(Scope):
             allowed = ", ".join(get_args(Scope))
             raise Misuse(f"scope {self.scope!r:.100}; {allowed}", ErrorCode.INVALID_OPTION)

@@ -35,6 +35,7 @@ class Runnable:
         run_in: where it runs: "child", "thread" or "loop".
         is_async: whether a call returns a coroutine.
         no_retry_for: exception types after which the job is not retried.
+        limits: the limits it is declared with, as names or templates.
     """
 
     run_in: str
@@ -44,11 +45,12 @@ class Runnable:
     _hooks: Sequence[Hooks]
     _timer: Timer
     no_retry_for: tuple[type[BaseException], ...] = ()
+    limits: tuple[str, ...] = ()
 
     @property
     def parameters(self) -> Parameters:
         """Its parameters, as workers publish them."""
-        return told(self._signature.parameters)
+        return msgspec.structs.replace(told(self._signature.parameters), limits=self.limits)
 
     def call(self, running: Running, args: Mapping[str, object]) -> object:
         """Call the function within the hooks; for an async function, return the coroutine.

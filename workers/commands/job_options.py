@@ -89,9 +89,10 @@ def option_changes(said: Mapping[str, Any]) -> OptionChanges:
     if key := changes.pop("unique_key", None):
         window_ms = changes.pop("unique_for_ms", 0)
         policy = changes.pop("unique_policy", "reject")
-        changes["unique"] = Unique(key=key, window_ms=window_ms, policy=policy)
-    elif changes.keys() & {"unique_for_ms", "unique_policy"}:
-        raise click.UsageError("--unique-for and --when-taken need --unique")
+        most_ms = changes.pop("unique_wait_max_ms", 0)
+        changes["unique"] = Unique(key=key, window_ms=window_ms, policy=policy, wait_max_ms=most_ms)
+    elif changes.keys() & {"unique_for_ms", "unique_policy", "unique_wait_max_ms"}:
+        raise click.UsageError("--debounce-max, --unique-for and --when-taken need --unique")
     if at := changes.get("at"):
         changes["at"] = moment(at, "--at")
     result: OptionChanges = changes  # type: ignore[assignment]  # names are those of click's options

@@ -84,6 +84,12 @@ _OPTIONS = (
         type=click.Choice([policy.value for policy in WhenTaken]),
         help="What to do if the unique key is taken. Default: reject.",
     ),
+    _option(
+        "--debounce-max",
+        "unique_wait_max_ms",
+        type=SECONDS,
+        help="With debounce: seconds after the first call at which the job is due at the latest.",
+    ),
 )
 
 
@@ -130,7 +136,7 @@ async def submit(
     new = call.new_job(store.site.timer.now_unix_ms())
     await tell_if_nobody_runs(store.client, store.places, new.queue, new.job)
     job = msgspec.structs.replace(new.job, needs_hooks=True)
-    job_id = await store.enqueue(new.queue, job, new.priority, new.when_taken)
+    job_id = await store.enqueue(new.queue, job, new.priority, new.when_taken, new.wait_max_ms)
     if form is Format.JSON:
         print_json({"id": str(job_id), "queue": job_id.queue, "name": name})
     elif form is Format.TABLE:

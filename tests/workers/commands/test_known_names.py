@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from coord.cli.exits import ExitCode
+from coord.workers import App
 from coord.workers.model.functions import (
     KnownFunctions,
     Parameters,
@@ -52,6 +53,21 @@ def test_a_limit_is_known_by_its_rule_its_jobs_or_its_queue(coord_command: Any) 
     assert "similar names: queue.mail" in coord_command(*set_, "queue.mial").stderr
     assert "unknown limit 'smtp'" in coord_command(*set_, "smtp").stderr
     assert coord_command(*set_, "smtp").stderr == ""
+
+
+def test_a_limit_is_known_by_the_template_of_a_declared_job(coord_command: Any) -> None:
+    app = App()
+
+    @app.job(name="fetch", limits=("provider", "tenant.{tenant}"))
+    def fetch(tenant: str) -> None: ...
+
+    function = app.find("fetch")
+    assert function is not None
+    lives(coord_command, KnownFunctions(functions={"fetch": function.parameters}))
+    set_ = ("limit", "set", "--concurrency", "1", "--known")
+    for name in ("provider", "tenant.acme", "tenant.*"):
+        assert coord_command(*set_, name).stderr == ""
+    assert "similar names: tenant.*" in coord_command(*set_, "tenat.*").stderr
 
 
 def test_a_signal_that_no_condition_names_is_given_and_told(coord_command: Any) -> None:

@@ -82,3 +82,10 @@ def test_what_can_never_work_ends_with_2(
 def test_a_job_that_is_not_parked_waits_for_no_limit(coord_command: JobCommands) -> None:
     (job_id,) = _enqueue(coord_command, 1)
     assert coord_command("limit", "explain", job_id).exit_code == 1
+
+
+def test_submitted_jobs_are_debounced_within_the_maximum_wait(coord_command: JobCommands) -> None:
+    options = ("--unique", "k", "--when-taken", "debounce", "--delay", "90", "--debounce-max", "60")
+    (job_id,) = {coord_command("job", "submit", "f", f"n={n}", *options).stdout for n in (1, 2)}
+    job = json.loads(coord_command("job", "show", job_id.strip(), "-w", "json").stdout)["job"]
+    assert (job["args"], job["due_unix_ms"] - job["created_unix_ms"]) == ({"n": 2}, 60_000)

@@ -92,3 +92,17 @@ def test_endings_are_forgotten_as_time_passes(shop: Shop) -> None:
 def test_time_does_not_run_backwards(shop: Shop) -> None:
     with Kit(shop.app) as kit, pytest.raises(Misuse, match="backwards"):
         kit.advance(seconds=-1)
+
+
+def test_a_debounced_job_runs_with_the_last_arguments_within_its_maximum_wait(shop: Shop) -> None:
+    @shop.app.job(delay_ms=5_000, unique=Unique(key="{a}", policy="debounce", wait_max_ms=10_000))
+    def index(a: str, version: int) -> int:
+        return version
+
+    with Kit(shop.app) as kit:
+        handles = []
+        for version in range(5):
+            handles.append(index.enqueue("album", version))
+            kit.advance(seconds=4)
+        kit.advance(seconds=1)
+        assert [handle.result() for handle in handles] == [2, 2, 2, 4, 4]
