@@ -1,6 +1,7 @@
 """`coord gateway`: serves the API of etcd v3 in front of a cluster."""
 
 import contextlib
+import gc
 import signal
 
 import click
@@ -10,7 +11,10 @@ from coord.cli.gateway_address import host_and_port, named_url
 from coord.cli.gateway_process import EXTRA, MODULES, kept_running
 from coord.cli.own_store import tell_own_store
 from coord.cli.parent_death import die_with_parent
+from coord.client.credentials import read_password
 from coord.errors import Misuse
+
+_GC_THRESHOLD = 50_000  # new objects; most of them are gone when their request is answered
 
 
 @click.command(name="gateway")
@@ -50,6 +54,14 @@ from coord.errors import Misuse
     help="Require client certificates signed by these authorities.",
 )
 @click.option(
+    "--cert-user",
+    "cert_users",
+    multiple=True,
+    metavar="NAME=FILE",
+    help="Log in gRPC clients whose certificate has the common name NAME as that user, with the "
+    "password in FILE. Needs --trusted-ca-file. May be repeated.",
+)
+@click.option(
     "--processes",
     type=click.IntRange(1, 64),
     default=1,
@@ -71,6 +83,7 @@ def gateway(
     cert_file: str | None,
     key_file: str | None,
     trusted_ca_file: str | None,
+    cert_users: tuple[str, ...],
     processes: int,
     sibling: bool,
     parent_pid: int | None,
@@ -93,6 +106,7 @@ def gateway(
             raise
         raise Misuse(EXTRA) from error
     from coord.client.event_loop import run
+    from coord.transport.zmtp import raise_file_limit
 
     if not sibling:
         tell_own_store(endpoints)
@@ -101,6 +115,8 @@ def gateway(
     )
     if faults := list(tls.faults("--", {})):
         raise Misuse("; ".join(faults))
+    if cert_users and not trusted_ca_file:
+        raise Misuse("--cert-user needs --trusted-ca-file, to verify the certificates of clients")
     settings = GatewaySettings(
         endpoints=endpoints,
         listen=host_and_port(listen_etcd),
@@ -108,6 +124,7 @@ def gateway(
         member=member,
         urls=dict(map(named_url, member_urls)),
         is_port_shared=sibling or processes > 1,
+        cert_users=dict(map(_named_password, cert_users)),
     )
 
     def ready(address: str) -> None:
@@ -116,10 +133,21 @@ def gateway(
         if parent_pid is not None:
             click.echo(address)
 
+    raise_file_limit()
+    gc.freeze()
+    gc.set_threshold(_GC_THRESHOLD)
     with contextlib.ExitStack() as siblings:
         for _ in range(processes - 1):
             siblings.enter_context(kept_running([*_same_options(), "--sibling"]))
         run(serve(settings, ready))
+
+
+def _named_password(text: str) -> tuple[str, str]:
+    """Return the user and the password of a --cert-user."""
+    name, _, file = text.partition("=")
+    if not name or not file:
+        raise Misuse(f"--cert-user {text!r}; it is NAME=FILE, such as ann=/etc/coord/ann.password")
+    return name, read_password(file)
 
 
 def _same_options() -> list[str]:
@@ -135,4 +163,5 @@ def _same_options() -> list[str]:
             for word in (f"--{name.replace('_', '-')}", given[name])
         ),
         *(word for url in given["member_urls"] for word in ("--member-url", url)),
+        *(word for user in given["cert_users"] for word in ("--cert-user", user)),
     ]

@@ -54,11 +54,11 @@ class Auth:
     # --- users ---
 
     async def user_add(self, request: Message, caller: Caller) -> Message:
-        """Make a user."""
+        """Make a user. An empty password means none: etcd's clients do not log in with it."""
         _check_name("user", request.name)
         if request.hashedPassword:
             raise fault(Code.UNIMPLEMENTED, "passwords come as they are typed")
-        password = None if request.options.no_password else request.password
+        password = None if request.options.no_password else request.password or None
         await caller.client.auth.add_user(request.name, password)
         return rpc.AuthUserAddResponse(header=caller.member.header_now())
 
@@ -81,7 +81,7 @@ class Auth:
         """Change a password."""
         if request.hashedPassword:
             raise fault(Code.UNIMPLEMENTED, "passwords come as they are typed")
-        await caller.client.auth.set_password(request.name, request.password)
+        await caller.client.auth.set_password(request.name, request.password or None)
         return rpc.AuthUserChangePasswordResponse(header=caller.member.header_now())
 
     async def user_grant_role(self, request: Message, caller: Caller) -> Message:

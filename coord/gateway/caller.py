@@ -7,8 +7,14 @@ import attrs
 
 from coord.aio import Client
 from coord.errors import CoordError
+from coord.gateway.budget import Budget
 from coord.gateway.leader import Leader
 from coord.gateway.member import Member
+
+# Both budgets together stay below what a client of the cluster queues before it refuses requests.
+_CALLS_BYTES = 16 * 1024 * 1024
+_RENEWALS = 16 * 1024
+CALL_BYTES = 2048  # what a call counts in addition to its request
 
 
 @attrs.define(eq=False)
@@ -23,6 +29,10 @@ class Caller:
     leader: Leader = attrs.field(
         init=False, default=attrs.Factory(lambda self: Leader(self.client), takes_self=True)
     )
+    calls: Budget = attrs.field(init=False, factory=lambda: Budget(_CALLS_BYTES))
+    """For the bytes of calls that have one response and do not wait for other clients."""
+    renewals: Budget = attrs.field(init=False, factory=lambda: Budget(_RENEWALS))
+    """For the renewals of leases, which must not wait behind the calls."""
     long_calls: int = attrs.field(init=False, default=0)
     """Number of calls that may take long; the user stays logged in meanwhile."""
 

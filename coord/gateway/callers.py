@@ -11,7 +11,7 @@ import contextlib
 import hmac
 import secrets
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 
 import attrs
 
@@ -24,7 +24,9 @@ from coord.gateway.member import Member
 
 IDLE_S = 300.0  # then the client of a log-in is closed; its token remains valid
 TOKEN_S = 86_400.0  # lifetime of a token
-USERS_MAX = 1000  # maximum number of log-ins in use, each with its own connections
+USERS_MAX = 20_000  # log-ins in use, each with its own connections: twice the users of a cluster
+_CHECKS_MAX = 100  # log-ins that are checked at the same time; the others wait
+_LOGGED_OUT = {ErrorCode.LOG_IN_FAILED, ErrorCode.LOG_IN_NEEDED}
 
 Connect = Callable[..., Client]
 """Makes a client from the arguments `user` and `password`, or `token`, of `coord.connect`."""
@@ -49,30 +51,43 @@ class _LogIn:
 class Callers:
     """The users of this gateway."""
 
-    def __init__(self, nobody: Client, member: Member, connect: Connect) -> None:
+    def __init__(
+        self,
+        nobody: Client,
+        member: Member,
+        connect: Connect,
+        certified: Mapping[str, Client] | None = None,
+    ) -> None:
         """Create it without logged-in users.
 
         Args:
             nobody: the client for requests without a log-in.
             member: the member named in answers.
             connect: creates clients for users.
+            certified: the clients of users who log in by certificate, by name.
         """
         self._nobody = Caller(nobody, member, self.log_in)
+        self._certified = {
+            name: Caller(client, member, self.log_in) for name, client in (certified or {}).items()
+        }
         self._member = member
         self._connect = connect
         self._by_token: dict[str, _LogIn] = {}
         self._by_name: dict[str, _LogIn] = {}  # those whose password was checked here
         self._checks: dict[tuple[str, ...], asyncio.Task[_LogIn]] = {}
+        self._checking = asyncio.Semaphore(_CHECKS_MAX)
         self._closing: set[asyncio.Future[None]] = set()
 
-    async def of(self, token: str) -> Caller:
-        """Return the caller for a token; without one, the anonymous caller.
+    async def of(self, token: str, common_name: str = "") -> Caller:
+        """Return the caller for a token; else for a verified certificate; else the anonymous one.
 
         Raises:
             Fault: the token is invalid or expired, so that the client must log in again; or the
                 cluster does not answer.
         """
         if not token:
+            if common_name in self._certified:
+                return self._certified[common_name]
             if self._nobody.client.user:
                 words = (
                     "the gateway's certificate belongs to a user; it needs one without a "
@@ -84,10 +99,10 @@ class Callers:
         found = self._by_token.get(token)
         if found is None:
             found = await self._once((token,), lambda: self._check_token(token))
-        found.used_s = time.monotonic()
-        if found.used_s > found.ends_s:
-            self._forget(found)
-            raise invalid_token()
+        now_s = time.monotonic()
+        if now_s > found.ends_s:
+            raise invalid_token()  # its streams go on; the client is closed once it is idle
+        found.used_s = now_s
         return found.caller
 
     async def log_in(self, name: str, password: str) -> str:
@@ -112,13 +127,18 @@ class Callers:
         self, what: tuple[str, ...], check: Callable[[], Coroutine[object, object, _LogIn]]
     ) -> _LogIn:
         """Share a check among all requests that need it: hashing a password takes a while."""
+
+        async def in_turn() -> _LogIn:
+            async with self._checking:
+                return await check()
+
         checking = self._checks.get(what)
         if checking is None:
             for log_in in [each for each in self._by_token.values() if each.is_idle]:
                 self._forget(log_in)
             if len(self._by_token) + len(self._checks) >= USERS_MAX:
                 raise fault(Code.RESOURCE_EXHAUSTED, "too many requests")
-            checking = self._checks[what] = asyncio.create_task(check())
+            checking = self._checks[what] = asyncio.create_task(in_turn())
             checking.add_done_callback(lambda _: self._checks.pop(what))
         await asyncio.wait({checking})
         return checking.result()
@@ -201,6 +221,13 @@ def invalid_token() -> Fault:
     return fault(Code.UNAUTHENTICATED, "invalid auth token")
 
 
+def fault_for(error: Fault | CoordError, token: str) -> Fault:
+    """Return the answer to a failed request that came with `token`, which may be empty."""
+    if isinstance(error, Fault):
+        return error
+    return invalid_token() if token and error.code in _LOGGED_OUT else fault_of(error)
+
+
 async def _is_let_in(client: Client) -> bool:
     """Send a request, to check whether the client is logged in.
 
@@ -210,7 +237,7 @@ async def _is_let_in(client: Client) -> bool:
     try:
         await client.get(b"\0", count_only=True)
     except CoordError as error:
-        if error.code in {ErrorCode.LOG_IN_FAILED, ErrorCode.LOG_IN_NEEDED}:
+        if error.code in _LOGGED_OUT:
             return False
         if error.code is not ErrorCode.PERMISSION_DENIED:
             raise fault_of(error) from error

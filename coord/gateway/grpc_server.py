@@ -12,10 +12,11 @@ from urllib.parse import quote
 import attrs
 from google.protobuf.message import DecodeError
 
-from coord.errors import CoordError, ErrorCode
-from coord.gateway.callers import Callers, invalid_token
+from coord.errors import CoordError
+from coord.gateway.caller import CALL_BYTES
+from coord.gateway.callers import Callers, fault_for
 from coord.gateway.deadlines import time_limit
-from coord.gateway.faults import Code, Fault, fault_of
+from coord.gateway.faults import Code, Fault
 from coord.gateway.http2 import Headers, Http2Connection, NewStream, Stream, encoded_field
 from coord.gateway.messages import Message
 from coord.gateway.services import Call
@@ -216,15 +217,11 @@ class _GrpcStream(Stream):
 
     async def _serve_single(self, call: Call, message: bytes) -> None:
         try:
-            request = call.method.request.FromString(message)
-            caller = await self._server.callers.of(self._metadata.token)
-            if self._metadata.needs_leader:
-                await caller.leader.check()
             if self._metadata.timeout:
                 async with time_limit(self._metadata.timeout):
-                    response = await call.serve(request, caller)
+                    response = await self._response(call, message)
             else:
-                response = await call.serve(request, caller)
+                response = await self._response(call, message)
         except (Fault, CoordError, DecodeError) as error:
             self._refuse(self._as_fault(error))
         except Exception as error:
@@ -234,9 +231,26 @@ class _GrpcStream(Stream):
             encoded = response.SerializeToString()
             self.send(_OK, _PREFIX.pack(0, len(encoded)) + encoded, _DONE)
 
+    async def _response(self, call: Call, message: bytes) -> Message:
+        token = "" if call.is_log_in else self._metadata.token
+        caller = await self._server.callers.of(token, self._connection.peer_name)
+        if self._metadata.needs_leader:
+            await caller.leader.check()
+        read = call.method.request.FromString
+        if call.has_no_end:
+            return await call.serve(read(message), caller)
+        size_bytes = CALL_BYTES + len(message)
+        if not caller.calls.try_take(size_bytes):
+            with self._connection.held_back():
+                await caller.calls.take(size_bytes)
+        try:
+            return await call.serve(read(message), caller)
+        finally:
+            caller.calls.give_back(size_bytes)
+
     async def _serve_stream(self, call: Call, asked: Any) -> None:
         try:
-            caller = await self._server.callers.of(self._metadata.token)
+            caller = await self._server.callers.of(self._metadata.token, self._connection.peer_name)
             if isinstance(asked, bytes):
                 asked = call.method.request.FromString(asked)
             async with (
@@ -265,14 +279,9 @@ class _GrpcStream(Stream):
         await self.drained()
 
     def _as_fault(self, error: Exception) -> Fault:
-        if isinstance(error, Fault):
-            return error
-        if not isinstance(error, CoordError):
-            return Fault(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
-        if error.code in {ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED}:
-            # Tell clients with an invalid token, so that they get a new one.
-            return invalid_token() if self._metadata.token else fault_of(error)
-        return fault_of(error)
+        if isinstance(error, Fault | CoordError):
+            return fault_for(error, self._metadata.token)
+        return Fault(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
 
     def _refuse(self, error: Fault) -> None:
         text = error.text.encode()[:_TEXT_BYTES_MAX].decode(errors="ignore")

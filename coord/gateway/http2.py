@@ -8,11 +8,14 @@ opened.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import cast
 
 import hpack
+
+from coord.transport.tls_identity import common_name
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
@@ -243,9 +246,12 @@ class Http2Connection(asyncio.Protocol):
         # Header blocks that only refer to the decoder's table.
         self._known: dict[bytes, Headers] = {}
         self._taken = 0  # bytes received since the last window update
+        self._holds = 0  # reasons to send no such update
         self._out: list[bytes] = []
         self._is_flushing = False  # in this loop iteration
         self._pinged: asyncio.TimerHandle | None = None
+        self.peer_name = ""
+        """The common name of the peer's certificate, if that was verified."""
         self.first_window = _WINDOW_FIRST
         self.window = _WINDOW_FIRST
         self.writable = asyncio.Event()
@@ -272,6 +278,7 @@ class Http2Connection(asyncio.Protocol):
         """Send our settings."""
         self._transport = cast(asyncio.Transport, transport)
         self._connections.add(self)
+        self.peer_name = common_name(transport.get_extra_info("peercert") or {})
         settings = (
             (_STREAMS_SETTING, STREAMS_MAX),
             (_WINDOW_SETTING, STREAM_WINDOW),
@@ -429,9 +436,7 @@ class Http2Connection(asyncio.Protocol):
     def _on_data(self, flags: int, number: int, payload: bytes) -> None:
         size = len(payload)
         self._taken += size
-        if self._taken >= CONNECTION_WINDOW // 4:
-            self.write(frame(_WINDOW, 0, 0, _NUMBER.pack(self._taken)))
-            self._taken = 0
+        self._update_window()
         stream = self._streams.get(number)
         if stream is None:
             self._check_opened(number)
@@ -445,6 +450,11 @@ class Http2Connection(asyncio.Protocol):
         if len(data) < size:
             stream.consumed(size - len(data))
         stream.received(data)
+
+    def _update_window(self) -> None:
+        if self._taken >= CONNECTION_WINDOW // 4 and not self._holds:
+            self.write(frame(_WINDOW, 0, 0, _NUMBER.pack(self._taken)))
+            self._taken = 0
 
     def _check_opened(self, number: int) -> None:
         if number == 0 or number > self._newest:
@@ -510,6 +520,16 @@ class Http2Connection(asyncio.Protocol):
             self._check_opened(number)
 
     # --- for the streams ---
+
+    @contextlib.contextmanager
+    def held_back(self) -> Iterator[None]:
+        """Let the peer send only the rest of the connection's window during a `with` block."""
+        self._holds += 1
+        try:
+            yield
+        finally:
+            self._holds -= 1
+            self._update_window()
 
     def send_blocked(self, stream: Stream) -> None:
         """Send the data of a stream, and remember the stream if the window is full."""

@@ -12,10 +12,11 @@ import h11
 from wsproto.utilities import RemoteProtocolError
 
 from coord.errors import CoordError
-from coord.gateway.caller import Caller
+from coord.gateway.caller import CALL_BYTES, Caller
+from coord.gateway.callers import fault_for
 from coord.gateway.deadlines import time_limit
 from coord.gateway.exchange import Exchange, Page
-from coord.gateway.faults import Code, Fault, fault_of
+from coord.gateway.faults import Code, Fault
 from coord.gateway.http1_exchange import Http1Connection, Http1Exchange, phrase
 from coord.gateway.http2 import Headers, Http2Connection, Stream
 from coord.gateway.http2_exchange import Http2Exchange
@@ -117,7 +118,7 @@ class HttpServer:
         try:
             await self._find(exchange)
         except (Fault, CoordError) as error:
-            await exchange.send_page(_refusal(_as_fault(error)))
+            await exchange.send_page(_refusal(fault_for(error, _token(exchange.headers))))
         except (OSError, h11.RemoteProtocolError):
             raise
         except Exception:
@@ -130,11 +131,10 @@ class HttpServer:
         if exchange.method == "OPTIONS":  # by browsers, before a page may send its request
             await exchange.send_page(Page(""))
             return
-        metadata = _metadata(exchange.headers)
-        token = metadata.get(b"token") or metadata.get(b"authorization") or b""
-        caller = await self._caller_of(token.decode("ascii", "replace"))
         page = self._pages.get(exchange.path)
         call = self._calls.get(exchange.path)
+        token = "" if call is not None and call.is_log_in else _token(exchange.headers)
+        caller = await self._caller_of(token)
         if page is not None and exchange.method in {"GET", "HEAD"}:
             await exchange.send_page(await page(caller, exchange.query))
             return
@@ -143,7 +143,8 @@ class HttpServer:
             return
         exchange.has_no_end = call.has_no_end
         timeout = exchange.headers.get(b"grpc-timeout", b"").decode("ascii", "replace")
-        request = _Request(call, caller, metadata.get(b"hasleader") == b"true", timeout)
+        needs_leader = exchange.headers.get(_METADATA + b"hasleader") == b"true"
+        request = _Request(call, caller, token, needs_leader, timeout)
         if (
             isinstance(exchange, Http1Exchange)
             and is_asked(exchange.headers)
@@ -170,6 +171,7 @@ class _Request:
 
     call: Call
     caller: Caller
+    token: str = attrs.field(repr=False)
     needs_leader: bool
     timeout: str
 
@@ -183,8 +185,13 @@ class _Request:
         async with time_limit(self.timeout):
             if self.needs_leader:
                 await self.caller.leader.check()
-            request = read(method, await exchange.request())
-            response = await self.call.serve(request, self.caller)
+            text = await exchange.request()
+            size_bytes = 0 if self.call.has_no_end else CALL_BYTES + len(text)
+            await self.caller.calls.take(size_bytes)
+            try:
+                response = await self.call.serve(read(method, text), self.caller)
+            finally:
+                self.caller.calls.give_back(size_bytes)
         await exchange.send_page(Page(compact(written(method, response))))
 
     async def stream_to(self, lines: Exchange | WebSocket) -> None:
@@ -202,7 +209,7 @@ class _Request:
                 async for response in responses:
                     await lines.send_line({"result": written(method, response)})
         except (Fault, CoordError) as error:
-            fault = _as_fault(error)
+            fault = fault_for(error, self.token)
             status = _STATUSES.get(fault.code, 500)
             said = {"code": int(fault.code), "message": fault.text, "details": []}
             # Older versions of etcd have other names for the same.
@@ -230,15 +237,11 @@ async def _until_left(lines: Exchange | WebSocket, work: Coroutine[Any, Any, Non
         working.result()
 
 
-def _metadata(headers: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-    """Return the metadata of a request, as in etcd's gateway."""
-    found = {name.removeprefix(_METADATA): value for name, value in headers.items()
-             if name.startswith(_METADATA)}  # fmt: skip
-    return {b"authorization": headers.get(b"authorization") or authorization(headers)} | found
-
-
-def _as_fault(error: Fault | CoordError) -> Fault:
-    return error if isinstance(error, Fault) else fault_of(error)
+def _token(headers: Mapping[bytes, bytes]) -> str:
+    """Return the token of a request, from where etcd's gateway takes it; empty without one."""
+    names = (_METADATA + b"token", _METADATA + b"authorization", b"authorization")
+    found = next(filter(None, map(headers.get, names)), None) or authorization(headers)
+    return found.decode("ascii", "replace")
 
 
 def _refusal(fault: Fault) -> Page:

@@ -42,10 +42,16 @@ class Lease:
     ) -> AsyncIterator[Message]:
         """Renew leases; concurrent requests are combined and answered in order."""
         async for together in requests:
-            if len(together) == 1:
-                yield await self._renewed(together[0], caller)
-                continue
-            for answer in await asyncio.gather(*(self._renewed(each, caller) for each in together)):
+            await caller.renewals.take(len(together))
+            try:
+                renewing = [self._renewed(each, caller) for each in together]
+                if len(renewing) == 1:
+                    answers = [await renewing[0]]
+                else:
+                    answers = await asyncio.gather(*renewing)
+            finally:
+                caller.renewals.give_back(len(together))
+            for answer in answers:
                 yield answer
 
     async def _renewed(self, request: Message, caller: Caller) -> Message:

@@ -7,7 +7,7 @@ import contextlib
 import signal
 import socket
 import ssl
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from functools import partial
 from typing import Unpack
 
@@ -44,6 +44,7 @@ class GatewaySettings:
         urls: the gateway address of each member, by the member's name.
         key: has no effect any more.
         is_port_shared: whether other processes listen at the same address.
+        cert_users: the passwords of users who log in by client certificate, by name.
     """
 
     endpoints: str | None
@@ -53,6 +54,7 @@ class GatewaySettings:
     urls: Mapping[str, str] = attrs.Factory(dict)
     key: bytes = attrs.field(default=b"", repr=False)
     is_port_shared: bool = False
+    cert_users: Mapping[str, str] = attrs.field(factory=dict, repr=False)
 
 
 async def serve(settings: GatewaySettings, ready: Callable[[str], None]) -> None:
@@ -63,7 +65,7 @@ async def serve(settings: GatewaySettings, ready: Callable[[str], None]) -> None
         ready: called with the address once requests are served.
 
     Raises:
-        CoordError: the address cannot be used.
+        CoordError: the address cannot be used, or the cluster refuses one of `cert_users`.
     """
     ending = asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -75,10 +77,14 @@ async def serve(settings: GatewaySettings, ready: Callable[[str], None]) -> None
 
     # Empty, not missing, which would mean the user in the environment variables.
     stranger = partial(connect, user="", password="")
-    async with stranger() as client:
+    async with stranger() as client, contextlib.AsyncExitStack() as clients:
+        certified = {
+            name: await clients.enter_async_context(connect(user=name, password=password))
+            for name, password in settings.cert_users.items()
+        }
         member = Member(client, settings.member, stranger)
-        if await _unless(ending, _met(member)):
-            callers = Callers(client, member, connect)
+        if await _unless(ending, _met(member, [client, *certified.values()])):
+            callers = Callers(client, member, connect, certified)
             async with _listening(settings, callers) as address:
                 ready(address)
                 await ending.wait()
@@ -107,13 +113,16 @@ async def _listening(settings: GatewaySettings, callers: Callers) -> AsyncIterat
                 dualstack_ipv6=True,
                 reuse_port=settings.is_port_shared,
             )
-            server = await loop.create_server(one_port.protocol, sock=both, ssl=context)
+            server = await loop.create_server(
+                one_port.protocol, sock=both, ssl=context, backlog=socket.SOMAXCONN
+            )
         else:
             server = await loop.create_server(
                 one_port.protocol,
                 host.strip("[]"),
                 int(port),
                 ssl=context,
+                backlog=socket.SOMAXCONN,
                 reuse_port=settings.is_port_shared,
             )
     except OSError as error:
@@ -129,20 +138,26 @@ def _offer_protocols(context: ssl.SSLContext) -> None:
     context.set_alpn_protocols(["h2", "http/1.1"])  # the first one that the client offers too
 
 
-async def _met(member: Member) -> None:
-    """Wait until the member has answered, because every response header needs its data.
+async def _met(member: Member, clients: Iterable[aio.Client]) -> None:
+    """Wait until the member has answered each client, because response headers need its data.
 
     If the member requires a log-in, the first client with a log-in is used.
+
+    Raises:
+        CoordError: a client has a wrong password, or its user no role.
     """
-    while True:
-        try:
-            await member.status()
-        except CoordError as error:
-            if error.code is ErrorCode.LOG_IN_NEEDED:
-                return
-            await asyncio.sleep(_RETRY_S)
-        else:
-            return
+    for client in clients:
+        while True:
+            try:
+                await member.status(client)
+            except CoordError as error:
+                if error.code in {ErrorCode.LOG_IN_FAILED, ErrorCode.PERMISSION_DENIED}:
+                    raise
+                if error.code is ErrorCode.LOG_IN_NEEDED:
+                    break
+                await asyncio.sleep(_RETRY_S)
+            else:
+                break
 
 
 async def _unless(ending: asyncio.Event, work: object) -> bool:

@@ -30,6 +30,8 @@ class Call:
     Returns an awaitable of the response, or an async iterator of responses."""
     has_no_end: bool = False
     """Whether it may wait for others for any time, or follows them until its client leaves."""
+    is_log_in: bool = False
+    """Whether it ignores a token: clients that ask for a new one still send the expired one."""
 
 
 _WITHOUT_END = {"Watch", "LeaseKeepAlive", "Lock", "Campaign", "Observe"}
@@ -59,7 +61,10 @@ def calls(urls: Mapping[str, str], own_url: str) -> dict[str, dict[str, Call]]:
         if server is not None:
             found[service] = {
                 method.name: Call(
-                    method, getattr(server, _python_name(method.name)), method.name in _WITHOUT_END
+                    method,
+                    getattr(server, _python_name(method.name)),
+                    has_no_end=method.name in _WITHOUT_END,
+                    is_log_in=method.name == "Authenticate",
                 )
                 for method in methods_of(service)
             }

@@ -125,6 +125,16 @@ def test_many_who_log_in_at_once_as_one_user_wait_for_one_check() -> None:
     asyncio.run(use())
 
 
+def test_thousands_of_users_may_log_in_at_once() -> None:
+    async def use() -> None:
+        users = Gateway().callers
+        found = await asyncio.gather(*(users.log_in(f"user-{n}", "pw") for n in range(2000)))
+        assert len(set(found)) == 2000
+        await users.close()
+
+    asyncio.run(use())
+
+
 def test_an_expired_or_made_up_token_is_refused_so_that_clients_log_in_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -136,6 +146,8 @@ def test_an_expired_or_made_up_token_is_refused_so_that_clients_log_in_again(
         with monkeypatch.context() as patched:
             patched.setattr(time, "monotonic", lambda: now_s + _TTL_MS / 1000 + 1)
             assert await _code(gateway, token) is Code.UNAUTHENTICATED
+        await asyncio.sleep(0)
+        assert not gateway.of("ann")[0].is_closed, "its streams go on"
         await gateway.callers.close()
 
     asyncio.run(use())

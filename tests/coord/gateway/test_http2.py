@@ -157,6 +157,21 @@ async def test_no_more_is_sent_than_the_other_side_has_room_for() -> None:
 
 
 @in_loop
+async def test_a_peer_that_is_held_back_gets_room_only_afterwards() -> None:
+    connection, wire = connected()
+    await settle()
+    wire.sent = b""
+    with connection.held_back():
+        connection.data_received(PREFACE)
+        for number in range(1, 600, 2):
+            connection.data_received(request(number, bytes(16_000)))
+        await settle()
+        assert not wire.frames(WINDOW)
+    await settle()
+    assert wire.frames(WINDOW) == [(0, 0, struct.pack(">L", 300 * 16_000))]
+
+
+@in_loop
 async def test_who_does_not_speak_http2_is_let_go() -> None:
     connection, wire = connected()
     connection.data_received(b"PRI * HTTP/3.0\r\n\r\nSM\r\n\r\n")

@@ -1,7 +1,7 @@
 """The server of JSON without a socket."""
 
 import asyncio
-from typing import cast
+from typing import Any, cast
 
 import pytest
 
@@ -36,7 +36,7 @@ async def test_an_unexpected_error_is_answered_and_still_reported() -> None:
     calls = {"/v3/kv/range": Call(methods_of("etcdserverpb.KV")[0], fail)}
 
     async def anybody(token: str) -> Caller:
-        return cast(Caller, None)
+        return Caller(cast(Any, None), cast(Any, None), cast(Any, None))
 
     server = HttpServer(calls, {}, anybody)
     reader, sent = asyncio.StreamReader(), Sent()

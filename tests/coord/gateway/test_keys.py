@@ -77,3 +77,15 @@ def test_more_keys_than_fit_one_answer_of_the_cluster_come_whole(api: Api, name:
         api.KV.Put(rpc.PutRequest(key=name + b"%02d" % i, value=bytes(1_000_000)))
     found = api.KV.Range(rpc.RangeRequest(key=name, range_end=name + b"\xff"))
     assert (found.count, len(found.kvs), found.more) == (40, 40, False)
+
+
+def test_a_transaction_names_the_first_of_its_faults_as_etcd_3_6_does(gateway: str) -> None:
+    put = {"request_put": {"key": b"faults", "lease": 404}}
+    read = {"request_range": {"key": b"faults", "revision": 2**60}}
+    with Api(gateway) as api:
+
+        def words(*ops: object) -> str:
+            return refusal(lambda: api.KV.Txn(etcdserverpb.TxnRequest(success=ops)))[1]
+
+        assert "lease not found" in words(put, read)
+        assert "future revision" in words(read, put)

@@ -10,7 +10,9 @@ from pathlib import Path
 
 import grpc
 import pytest
+from click.testing import CliRunner
 
+from coord.cli.gateway import gateway
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from tests.coord.gateway.api import Api, etcdserverpb
 from tests.coord.gateway.http2_client import Http2Client
@@ -67,7 +69,7 @@ def test_only_who_shows_a_certificate_is_served_over_grpc_and_http(
                 assert client.answer(1)[0][":status"] == "200"
 
 
-def test_a_certificate_opens_the_connection_but_logs_nobody_in(
+def test_a_certificate_opens_the_connection_but_logs_in_only_named_users(
     certificates: Path, tmp_path: Path
 ) -> None:
     ca, cert, key = (certificates / name for name in ("ca.crt", "ann.crt", "ann.key"))
@@ -83,3 +85,29 @@ def test_a_certificate_opens_the_connection_but_logs_nobody_in(
         assert refusal(lambda: api.KV.Range(get, timeout=TIMEOUT_S)) == nobody
         ann = token(api, "ann", "pw")
         assert api.KV.Range(get, metadata=ann, timeout=TIMEOUT_S).count == 0
+
+        (tmp_path / "password").write_text("pw")
+        options = [*tls_options(certificates), "--cert-user", f"ann={tmp_path}/password"]
+        files = ("ca.crt", "server.key", "server.crt")
+        others = grpc.ssl_channel_credentials(*((certificates / n).read_bytes() for n in files))
+        with (
+            running_gateway(cluster, tmp_path, options, anns) as naming,
+            Api(naming, anns) as as_ann,
+            Api(naming, others) as as_other,
+        ):
+            put = etcdserverpb.PutRequest(key=b"app/x")
+            assert as_ann.KV.Range(get, timeout=TIMEOUT_S).header.cluster_id
+            assert refusal(lambda: as_ann.KV.Put(put))[0] is grpc.StatusCode.PERMISSION_DENIED
+            as_ann.KV.Put(put, metadata=token(as_ann, "root", "secret"))
+            assert refusal(lambda: as_other.KV.Range(get, timeout=TIMEOUT_S)) == nobody
+
+        (tmp_path / "password").write_text("wrong")
+        command = [sys.executable, "-m", "coord.cli", "gateway", *options]
+        command += ["--endpoints", cluster.endpoints, "--listen-etcd", "127.0.0.1:0"]
+        ran = subprocess.run(command, capture_output=True, timeout=60, check=False)
+        assert b"user 'ann'" in ran.stderr
+
+
+def test_users_by_certificate_need_an_authority(cluster: LocalProcesses) -> None:
+    ran = CliRunner().invoke(gateway, ["--endpoints", cluster.endpoints, "--cert-user", "ann=file"])
+    assert "needs --trusted-ca-file" in str(ran.exception)
