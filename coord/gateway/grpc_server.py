@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import struct
-from collections.abc import AsyncGenerator, AsyncIterator, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Coroutine, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
@@ -13,9 +13,9 @@ import attrs
 from google.protobuf.message import DecodeError
 
 from coord.errors import CoordError
-from coord.gateway.caller import CALL_BYTES
+from coord.gateway.caller import CALL_BYTES, Caller
 from coord.gateway.callers import Callers, fault_for
-from coord.gateway.deadlines import time_limit
+from coord.gateway.deadlines import exceeded, seconds_of
 from coord.gateway.faults import Code, Fault
 from coord.gateway.http2 import Headers, Http2Connection, NewStream, Stream, encoded_field
 from coord.gateway.messages import Message
@@ -33,7 +33,7 @@ _DONE = encoded_field(b"grpc-status", b"0")
 _UNCOMPRESSED = encoded_field(b"grpc-accept-encoding", b"identity")
 
 
-@attrs.frozen
+@attrs.define
 class Metadata:
     """The header fields of a call."""
 
@@ -64,7 +64,7 @@ class GrpcServer:
         self.callers = callers
         self._others = others
         self._connections: set[Http2Connection] = set()
-        self._loop = asyncio.get_running_loop()
+        self.loop = asyncio.get_running_loop()
         self._metadata: tuple[Headers, Metadata] = ((), _read(()))
 
     def protocol(self) -> asyncio.Protocol:
@@ -82,7 +82,7 @@ class GrpcServer:
 
     def start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run a call; the stream keeps a reference to the task."""
-        return self._loop.create_task(work)
+        return self.loop.create_task(work)
 
     async def close(self, patience_s: float) -> None:
         """Refuse new calls, give current ones some time, and close the connections.
@@ -120,8 +120,8 @@ def _read(headers: Headers) -> Metadata:
 class _GrpcStream(Stream):
     """One call."""
 
-    __slots__ = ("_arrived", "_call", "_has_begun", "_messages", "_metadata", "_missing", "_parts",
-                 "_server")  # fmt: skip
+    __slots__ = ("_arrived", "_call", "_caller", "_deadline", "_has_begun", "_is_over", "_messages",
+                 "_metadata", "_missing", "_parts", "_server")  # fmt: skip
 
     def __init__(
         self, connection: Http2Connection, number: int, server: GrpcServer, metadata: Metadata
@@ -134,19 +134,46 @@ class _GrpcStream(Stream):
         self._messages: list[bytes] = []  # limited by the stream's window
         self._arrived: asyncio.Event | None = None
         self._has_begun = False  # to answer
-        self._call = server.calls.get(metadata.path)
-        if self._call is not None:
-            self.has_no_end = self._call.has_no_end
-            if self._call.method.takes_stream:
-                self._arrived = asyncio.Event()
-                self.task = server.start(self._serve_stream(self._call, self._requests()))
+        self._is_over = False
+        self._caller: Caller | None = None  # kept logged in between batches
+        self._deadline: asyncio.Handle | None = None
+        self._call = call = server.calls.get(metadata.path)
+        try:
+            if call is None:
+                raise Fault(Code.UNIMPLEMENTED, f"unknown method {metadata.path}")
+            if metadata.timeout:
+                self._deadline = server.loop.call_later(seconds_of(metadata.timeout), self._expire)
+        except Fault as fault:
+            self._call = None
+            server.loop.call_soon(self._refuse, fault)  # once the connection has this stream
+            return
+        self.has_no_end = call.has_no_end
+        if call.method.takes_stream and (call.serve_batch is None or metadata.needs_leader):
+            self._arrived = asyncio.Event()
+            self.task = server.start(self._serve_stream(call, self._requests(call)))
+
+    def stopped(self) -> None:
+        """Handle the cancellation of the call."""
+        self._release()
+        super().stopped()
+
+    def _release(self) -> None:
+        self._is_over = True
+        if self._deadline is not None:
+            self._deadline.cancel()
+        if self._caller is not None:
+            self._caller.long_calls -= 1
+            self._caller = None
+
+    def _expire(self) -> None:
+        self._refuse(exceeded())
+        self.stopped()
 
     # --- what arrives ---
 
     def received(self, data: bytes) -> None:
         """Handle a part of the request."""
-        if self._call is None:
-            self._refuse(Fault(Code.UNIMPLEMENTED, f"unknown method {self._metadata.path}"))
+        if self._call is None or self._is_over:
             return
         if self._parts:
             self._parts.append(data)
@@ -170,16 +197,20 @@ class _GrpcStream(Stream):
                 break
             self._take(data[at + _PREFIX_BYTES : at + needed], self._call)
             at += needed
-        if self.is_whole:
-            if self._arrived is not None:
-                self._arrived.set()
-            elif self.task is None:
-                self._refuse(Fault(Code.INTERNAL, "the request has no message"))
+        if self._call.method.takes_stream:
+            self._wake(self._call)
+        elif self.is_whole and self.task is None:
+            self._refuse(Fault(Code.INTERNAL, "the request has no message"))
+
+    def _wake(self, call: Call) -> None:
+        if self._arrived is not None:
+            self._arrived.set()
+        elif self.task is None:
+            self.task = self._server.start(self._serve_batches(call))
 
     def _take(self, message: bytes, call: Call) -> None:
-        if self._arrived is not None:
+        if call.method.takes_stream:
             self._messages.append(message)
-            self._arrived.set()
         elif self.task is None:
             if call.method.gives_stream:
                 self.task = self._server.start(self._serve_stream(call, message))
@@ -195,18 +226,18 @@ class _GrpcStream(Stream):
             self._refuse(Fault(Code.RESOURCE_EXHAUSTED, words))
         self.stopped()
 
-    async def _requests(self) -> AsyncIterator[list[Message]]:
-        """Yield the messages of a stream in batches, and allow the client to send more."""
-        assert self._call is not None
+    def _next_batch(self, call: Call) -> list[Message]:
+        """Return the oldest messages of a stream, and allow the client to send more."""
+        arrived = self._messages[:_TOGETHER_MAX]
+        del self._messages[:_TOGETHER_MAX]
+        self.consumed(sum(map(len, arrived)) + _PREFIX_BYTES * len(arrived))
+        return list(map(call.method.request.FromString, arrived))
+
+    async def _requests(self, call: Call) -> AsyncIterator[list[Message]]:
         assert self._arrived is not None
-        read = self._call.method.request.FromString
         while True:
             if self._messages:
-                arrived = self._messages[:_TOGETHER_MAX]
-                del self._messages[:_TOGETHER_MAX]
-                if not self.is_whole:
-                    self.consumed(sum(map(len, arrived)) + _PREFIX_BYTES * len(arrived))
-                yield [read(message) for message in arrived]
+                yield self._next_batch(call)
                 continue
             if self.is_whole:
                 return
@@ -217,19 +248,11 @@ class _GrpcStream(Stream):
 
     async def _serve_single(self, call: Call, message: bytes) -> None:
         try:
-            if self._metadata.timeout:
-                async with time_limit(self._metadata.timeout):
-                    response = await self._response(call, message)
-            else:
-                response = await self._response(call, message)
-        except (Fault, CoordError, DecodeError) as error:
-            self._refuse(self._as_fault(error))
-        except Exception as error:
-            self._refuse(Fault(Code.INTERNAL, "internal error"))
-            raise error
+            response = await self._response(call, message)
+        except Exception as error:  # noqa: BLE001 - unexpected ones are raised again
+            self._fail(error)
         else:
-            encoded = response.SerializeToString()
-            self.send(_OK, _PREFIX.pack(0, len(encoded)) + encoded, _DONE)
+            self._end(_framed(response), _DONE)
 
     async def _response(self, call: Call, message: bytes) -> Message:
         token = "" if call.is_log_in else self._metadata.token
@@ -248,40 +271,64 @@ class _GrpcStream(Stream):
         finally:
             caller.calls.give_back(size_bytes)
 
+    async def _serve_batches(self, call: Call) -> None:
+        """Answer the requests that have arrived; the next one starts this again."""
+        assert call.serve_batch is not None
+        try:
+            if self._caller is None:
+                token, name = self._metadata.token, self._connection.peer_name
+                self._caller = await self._server.callers.of(token, name)
+                self._caller.long_calls += 1
+            while self._messages:
+                for response in await call.serve_batch(self._next_batch(call), self._caller):
+                    self._send_one(response)
+                await self.drained()
+        except Exception as error:  # noqa: BLE001 - unexpected ones are raised again
+            self._fail(error)
+        self.task = None
+        if self.is_whole:
+            self._end(b"", _DONE)
+
     async def _serve_stream(self, call: Call, asked: Any) -> None:
         try:
             caller = await self._server.callers.of(self._metadata.token, self._connection.peer_name)
             if isinstance(asked, bytes):
                 asked = call.method.request.FromString(asked)
             async with (
-                time_limit(self._metadata.timeout),
                 caller.streaming(self._metadata.needs_leader),
+                contextlib.aclosing(call.serve(asked, caller)) as responses,
             ):
-                await self._hand_on(call.serve(asked, caller))
-        except (Fault, CoordError, DecodeError) as error:
-            self._refuse(self._as_fault(error))
-        except Exception as error:
+                async for response in responses:
+                    self._send_one(response)
+                    await self.drained()
+        except Exception as error:  # noqa: BLE001 - unexpected ones are raised again
+            self._fail(error)
+        else:
+            self._end(b"", _DONE)
+
+    def _send_one(self, response: Message) -> None:
+        self.send(b"" if self._has_begun else _OK, _framed(response))
+        self._has_begun = True
+
+    def _end(self, data: bytes, trailers: bytes) -> None:
+        if self._is_over:
+            return
+        self._release()
+        head = b"" if self._has_begun else _OK
+        if data:
+            self.send(head, data, trailers)
+        else:
+            self.send(b"", b"", head + trailers)
+
+    def _fail(self, error: Exception) -> None:
+        """End the call with an error; an unexpected one is raised again, to be reported."""
+        if isinstance(error, Fault | CoordError):
+            self._refuse(fault_for(error, self._metadata.token))
+        elif isinstance(error, DecodeError):
+            self._refuse(Fault(Code.INTERNAL, f"grpc: error unmarshalling request: {error}"))
+        else:
             self._refuse(Fault(Code.INTERNAL, "internal error"))
             raise error
-        else:
-            self.send(b"" if self._has_begun else _OK, b"", _DONE)
-
-    async def _hand_on(self, responses: AsyncGenerator[Message]) -> None:
-        async with contextlib.aclosing(responses):
-            async for response in responses:
-                await self._send_one(response)
-
-    async def _send_one(self, response: Message) -> None:
-        encoded = response if type(response) is bytes else response.SerializeToString()
-        head = b"" if self._has_begun else _OK
-        self._has_begun = True
-        self.send(head, _PREFIX.pack(0, len(encoded)) + encoded)
-        await self.drained()
-
-    def _as_fault(self, error: Exception) -> Fault:
-        if isinstance(error, Fault | CoordError):
-            return fault_for(error, self._metadata.token)
-        return Fault(Code.INTERNAL, f"grpc: error unmarshalling request: {error}")
 
     def _refuse(self, error: Fault) -> None:
         text = error.text.encode()[:_TEXT_BYTES_MAX].decode(errors="ignore")
@@ -290,4 +337,9 @@ class _GrpcStream(Stream):
         ending += encoded_field(b"grpc-message", words.encode())
         if error.code is Code.UNIMPLEMENTED:
             ending += _UNCOMPRESSED
-        self.send(b"", b"", ending if self._has_begun else _OK + ending)
+        self._end(b"", ending)
+
+
+def _framed(response: Message) -> bytes:
+    encoded: bytes = response if type(response) is bytes else response.SerializeToString()
+    return _PREFIX.pack(0, len(encoded)) + encoded

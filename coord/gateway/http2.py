@@ -10,11 +10,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import struct
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from typing import cast
 
-import hpack
-
+from coord.gateway.header_decoder import Fields, HeaderDecoder
 from coord.transport.tls_identity import common_name
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -26,7 +25,6 @@ CONNECTION_WINDOW = 16 * 1024 * 1024
 # queued requests would wait for ever if watches took all streams.
 STREAMS_MAX = 100_000
 HEADER_BYTES_MAX = 64 * 1024
-_KNOWN_MAX = 1000  # cached header blocks
 PING_S = 0.1  # maximum time that the answer to a ping waits for other output
 # The minimum that all peers must support, and the maximum that we send.
 _FRAME_BYTES_MAX = 16 * 1024
@@ -49,7 +47,7 @@ _HEAD_BYTES = _HEAD.size
 _SETTING = struct.Struct(">HL")
 _NUMBER = struct.Struct(">L")
 
-Headers = Sequence[tuple[bytes, bytes]]
+Headers = Fields
 
 
 class Http2Error(Exception):
@@ -178,7 +176,8 @@ class Stream:
         while self._unsent:
             self.room = asyncio.get_running_loop().create_future()
             await self.room
-        await self._connection.writable.wait()
+        if not self._connection.writable.is_set():
+            await self._connection.writable.wait()
 
     def widen(self, by: int) -> None:
         """Increase the send window."""
@@ -241,10 +240,7 @@ class Http2Connection(asyncio.Protocol):
         self._block_bytes = 0
         self._block_flags = 0
         self._block_stream = 0
-        self._decoder = hpack.Decoder()
-        self._decoder.max_header_list_size = HEADER_BYTES_MAX
-        # Header blocks that only refer to the decoder's table.
-        self._known: dict[bytes, Headers] = {}
+        self._decoder = HeaderDecoder(HEADER_BYTES_MAX)
         self._taken = 0  # bytes received since the last window update
         self._holds = 0  # reasons to send no such update
         self._out: list[bytes] = []
@@ -402,7 +398,10 @@ class Http2Connection(asyncio.Protocol):
             self._open(self._block_flags, number, block)
 
     def _open(self, flags: int, number: int, block: bytes) -> None:
-        headers = self._headers(block)  # always decode, to keep the decoder's table in sync
+        try:
+            headers = self._decoder.decode(block)  # always, to keep the decoder's table in sync
+        except ValueError as error:
+            raise Http2Error(_COMPRESSION_ERROR, str(error)) from error
         stream = self._streams.get(number)
         if stream is None:
             if number <= self._newest:
@@ -417,21 +416,6 @@ class Http2Connection(asyncio.Protocol):
         if flags & _END_STREAM:
             stream.is_whole = True
             stream.received(b"")
-
-    def _headers(self, block: bytes) -> Headers:
-        """Decode header fields, using a cache for repeated blocks."""
-        known = self._known.get(block)
-        if known is not None:
-            return known
-        try:
-            headers = tuple(self._decoder.decode(block, raw=True))
-        except hpack.HPACKError as error:
-            raise Http2Error(_COMPRESSION_ERROR, str(error)) from error
-        if block and min(block) >= 0x80 and 0xFF not in block and len(self._known) < _KNOWN_MAX:
-            self._known[block] = headers  # a short block, with only references to the table
-        else:
-            self._known.clear()  # the table has changed
-        return headers
 
     def _on_data(self, flags: int, number: int, payload: bytes) -> None:
         size = len(payload)

@@ -42,17 +42,18 @@ class Lease:
     ) -> AsyncIterator[Message]:
         """Renew leases; concurrent requests are combined and answered in order."""
         async for together in requests:
-            await caller.renewals.take(len(together))
-            try:
-                renewing = [self._renewed(each, caller) for each in together]
-                if len(renewing) == 1:
-                    answers = [await renewing[0]]
-                else:
-                    answers = await asyncio.gather(*renewing)
-            finally:
-                caller.renewals.give_back(len(together))
-            for answer in answers:
+            for answer in await self.renew(together, caller):
                 yield answer
+
+    async def renew(self, requests: list[Message], caller: Caller) -> list[Message]:
+        """Answer the renewals that came together."""
+        await caller.renewals.take(len(requests))
+        try:
+            if len(requests) == 1:
+                return [await self._renewed(requests[0], caller)]
+            return await asyncio.gather(*(self._renewed(each, caller) for each in requests))
+        finally:
+            caller.renewals.give_back(len(requests))
 
     async def _renewed(self, request: Message, caller: Caller) -> Message:
         # The revision before the renewal, which is never too new.

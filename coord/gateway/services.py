@@ -32,6 +32,9 @@ class Call:
     """Whether it may wait for others for any time, or follows them until its client leaves."""
     is_log_in: bool = False
     """Whether it ignores a token: clients that ask for a new one still send the expired one."""
+    serve_batch: Callable[..., Any] | None = None
+    """For a stream that only answers each request: takes a list of them and the caller, and
+    returns an awaitable of their responses. Such a stream needs no task while it is idle."""
 
 
 _WITHOUT_END = {"Watch", "LeaseKeepAlive", "Lock", "Campaign", "Observe"}
@@ -44,10 +47,11 @@ def calls(urls: Mapping[str, str], own_url: str) -> dict[str, dict[str, Call]]:
         urls: see Cluster.
         own_url: likewise.
     """
+    lease = Lease()
     served = {
         "KV": KV(),
         "Watch": Watch(),
-        "Lease": Lease(),
+        "Lease": lease,
         "Cluster": Cluster(urls, own_url),
         "Maintenance": Maintenance(),
         "Auth": Auth(),
@@ -65,6 +69,7 @@ def calls(urls: Mapping[str, str], own_url: str) -> dict[str, dict[str, Call]]:
                     getattr(server, _python_name(method.name)),
                     has_no_end=method.name in _WITHOUT_END,
                     is_log_in=method.name == "Authenticate",
+                    serve_batch=lease.renew if method.name == "LeaseKeepAlive" else None,
                 )
                 for method in methods_of(service)
             }
