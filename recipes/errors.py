@@ -39,7 +39,7 @@ class AlreadyQueued(Refused):
 
 
 class LimitMismatch(Refused):
-    """It was created with another limit; nothing was changed."""
+    """It is in use with another limit; nothing was changed."""
 
 
 class NotANumber(Refused):

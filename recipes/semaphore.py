@@ -1,8 +1,9 @@
 """Semaphore: at most N permits are held at the same time, in order of arrival.
 
 Guarantee: at any revision, the first N places in line have the permits, and the others wait. A
-permit is returned when it is released or its session ends. The first user stores N, and a user with
-another number is refused. `Hold.guard()` makes the writes of a former holder fail.
+permit is returned when it is released or its session ends. Whoever finds the line empty stores its
+N, and while it is not empty, users with another number are refused.
+`Hold.guard()` makes the writes of a former holder fail.
 
 What breaks it: acting without the guard after a pause longer than the session's time to live. Each
 `acquire` takes a permit of its own, even under the same session.
@@ -15,6 +16,8 @@ waiters, however many there are. Not for: N = 1, for which a lock is cheaper; li
 import asyncio
 import secrets
 
+from msgspec.structs import replace
+
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse
@@ -24,7 +27,7 @@ from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.line import Entered, Place, lease_name, line_of
 from coord.recipes.parts.waiting import check_timeout, while_kept, within
-from coord.requests import RangeReply, SortOrder, SortTarget, TxnOp
+from coord.requests import RangeReply, Reply, SortOrder, SortTarget, TxnOp
 
 LIMIT_MAX = 10_000
 HOLDS = b"holds"  # value of a place that had to wait and now has a permit
@@ -36,7 +39,7 @@ class Semaphore:
     Args:
         client: sends the requests.
         name: the name of the semaphore.
-        limit: the number of permits, 1 to 10,000. All users must give the same.
+        limit: the number of permits, 1 to 10,000. All users at a time must give the same.
 
     Raises:
         Misuse: the limit is out of range, or `coord.recipes.parts.line.line_of` refuses the name.
@@ -52,6 +55,15 @@ class Semaphore:
         self._folder = folder + b"permits/"
         self._holds = Holds(client)
         self._agreed = False
+        # Sent with every new place, since the limit may change whenever the line is empty. The
+        # conditions see the line without that place.
+        store = [ops.put(self._limit_key, str(limit))]
+        is_empty = replace(ops.missing(self._folder), range_end=ops.prefix_end(self._folder))
+        change = ops.txn([is_empty], store, [ops.txn([ops.missing(self._limit_key)], store)])
+        self._settling: list[TxnOp] = [
+            ops.txn([ops.value(self._limit_key, "==", str(limit))], [], [change]),
+            ops.get(self._limit_key),
+        ]
 
     async def acquire(self, session: KeptLease, timeout_ms: float | None = None) -> Hold:
         """Wait until a permit is free. If cancelled, no place in line is left behind.
@@ -62,7 +74,8 @@ class Semaphore:
             Unavailable: no member answered for `timeout_ms` milliseconds; no place in line is left
                 behind.
             SessionLost: the session ended, and with it the place in line.
-            LimitMismatch: the semaphore was created with another limit.
+            LimitMismatch: permits are held or awaited under another limit; no place in line is left
+                behind.
         """
         check_timeout(timeout_ms)
         return await within(timeout_ms, self._take(session, patient=True))
@@ -78,7 +91,8 @@ class Semaphore:
 
     async def _take(self, session: KeptLease, *, patient: bool) -> Hold | None:
         async def turn_come(entered: Entered) -> bool:
-            (line,) = entered.answers
+            line, *_, stored = entered.answers
+            self._check_limit(stored)
             assert isinstance(line, RangeReply)
             # A new place is the last in line, so the count at its revision is its rank.
             if entered.is_new and line.count <= self.limit:
@@ -88,30 +102,26 @@ class Semaphore:
         await self._agree()
         number = secrets.token_hex(8).encode()
         key = self._folder + lease_name(session.lease) + b"-" + number
-        reads = [ops.get(self._folder, prefix=True, count_only=True)]
+        reads = [ops.get(self._folder, prefix=True, count_only=True), *self._settling]
         return await self._holds.take(session, key, b"", reads, turn_come)
 
     async def _agree(self) -> None:
-        """Store the limit, or compare it with the stored one."""
-        if self._agreed:
-            return
-        wanted = str(self.limit).encode()
-        reply = None
-        while reply is None:
+        """Refuse another limit before entering, as even a refused place keeps the line in use."""
+        while not self._agreed:
             try:
-                reply = await self._client.txn(
-                    compare=[ops.missing(self._limit_key)],
-                    success=[ops.put(self._limit_key, wanted)],
-                    failure=[ops.get(self._limit_key)],
-                )
+                reply = await self._client.txn(success=self._settling)
             except MaybeDone:
                 continue
-        found = reply.replies[0]
-        if isinstance(found, RangeReply) and found.kvs[0].value != wanted:
+            self._check_limit(reply.replies[-1])
+
+    def _check_limit(self, stored: Reply) -> None:
+        assert isinstance(stored, RangeReply)
+        found = stored.kvs[0].value.decode(errors="replace")
+        self._agreed = found == str(self.limit)
+        if not self._agreed:
             raise LimitMismatch(
-                f"the limit is {found.kvs[0].value.decode(errors='replace')}, not {self.limit}"
+                f"the limit is {found}, not {self.limit}; it can change once no permit is held"
             )
-        self._agreed = True
 
     async def _wait(self, session: KeptLease, place: Place, patient: bool) -> bool:
         while True:

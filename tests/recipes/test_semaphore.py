@@ -168,3 +168,26 @@ async def test_whoever_comes_and_goes_permits_are_never_too_many_nor_left_lying(
     for task in tasks.values():
         task.cancel()
     await asyncio.gather(*tasks.values(), return_exceptions=True)
+
+
+@in_loop
+async def test_the_limit_changes_while_no_permit_is_held_and_binds_earlier_users_too() -> None:
+    client = CountingClient(LocalCluster())
+    session = await client.session()
+    old, new = Semaphore(client, "s", 3), Semaphore(client, "s", 1)
+    await (await old.acquire(session)).release()
+    async with await new.acquire(session):
+        with pytest.raises(LimitMismatch, match="the limit is 1, not 3"):
+            await old.acquire(session)
+        assert (await client.get("s/permits/", prefix=True)).count == 1
+    taken = [await old.try_acquire(session) is not None for _ in range(4)]
+    assert taken == [True, True, True, False]
+
+
+@in_loop
+async def test_of_two_limits_that_arrive_together_one_is_refused() -> None:
+    client = CountingClient(LocalCluster())
+    session = await client.session()
+    both = [Semaphore(client, "s", limit).acquire(session) for limit in (2, 3)]
+    ends = await asyncio.gather(*both, return_exceptions=True)
+    assert set(map(type, ends)) == {Hold, LimitMismatch}
