@@ -8,10 +8,10 @@ but not at the same moment. `revision` shows which list is newer.
 What breaks it: acting as if the list were current. Two members may see different lists. What only
 one of them may do needs an election or a claim.
 
-Cost: a lease and a transaction to join, one read and one watch to follow.
+Cost: a lease, a transaction and a watch to join, one read and one watch to follow.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from types import TracebackType
 from typing import Self
 
@@ -24,6 +24,7 @@ from coord.model import KeyValue
 from coord.recipes.live import Live
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import SessionStore
+from coord.recipes.parts.listing import Listing
 from coord.recipes.presence import Presence
 
 
@@ -43,8 +44,8 @@ class Group:
     def __init__(self, client: SessionStore, prefix: Text) -> None:
         self._client = client
         self._prefix = ops.key_bytes(prefix)
-        self._live = Live(client, prefix, lambda events: self._read())
-        self._members: tuple[Member, ...] = ()
+        self._listing = self._new_listing()
+        self._live = Live(client, prefix, self._listing.take)
         self._told: tuple[Member, ...] = ()
 
     def join(self, name: str, value: Text = b"", *, ttl_ms: int = 10_000) -> Presence:
@@ -68,12 +69,12 @@ class Group:
     async def list(self) -> tuple[Member, ...]:
         """Return the current members, the oldest first. One read."""
         found, _ = await read_all(self._client, self._prefix, prefix=True)
-        return self._in_order(found)
+        return self._new_listing().reset(found.values())
 
     @property
     def members(self) -> tuple[Member, ...]:
         """The members at `revision`, the oldest first."""
-        return self._members
+        return self._listing.items
 
     @property
     def revision(self) -> int:
@@ -91,14 +92,13 @@ class Group:
 
     async def change(self) -> tuple[Member, ...]:
         """Wait until the list differs from the last result, or at first from that on entering."""
-        await self._live.until(lambda: self._members != self._told)
-        self._told = self._members
-        return self._members
+        await self._live.until(lambda: self.members != self._told)
+        self._told = self.members
+        return self.members
 
     async def __aenter__(self) -> Self:
         await self._live.__aenter__()
-        self._read()
-        self._told = self._members
+        self._told = self._listing.reset(self._live.keys.values())
         return self
 
     async def __aexit__(
@@ -109,17 +109,9 @@ class Group:
     ) -> None:
         await self._live.__aexit__(kind, error, trace)
 
-    def _read(self) -> None:
-        self._members = self._in_order(self._live.keys)
+    def _new_listing(self) -> Listing[Member]:
+        return Listing(self._member, lambda kv: kv.create_revision)
 
-    def _in_order(self, keys: Mapping[bytes, KeyValue]) -> tuple[Member, ...]:
-        found = sorted(keys.values(), key=lambda kv: (kv.create_revision, kv.key))
-        return tuple(
-            Member(
-                kv.key.removeprefix(self._prefix).decode(errors="replace"),
-                kv.value,
-                kv.lease,
-                kv.create_revision,
-            )
-            for kv in found
-        )
+    def _member(self, kv: KeyValue) -> Member:
+        name = kv.key.removeprefix(self._prefix).decode(errors="replace")
+        return Member(name, kv.value, kv.lease, kv.create_revision)

@@ -24,7 +24,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable, error_from
-from coord.model import Event, EventKind, KeyValue
+from coord.model import Cause, Event, EventKind, KeyValue
 from coord.recipes.division import Division
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
@@ -225,7 +225,10 @@ class Partitioner:
                     concerned = {*view.concerned(), *self._held}
                     while True:
                         await self._settle(view, concerned, mirror.revision, session, work)
-                        view.take(await self._news(mirror))
+                        news = await self._news(mirror)
+                        if any(each.cause is Cause.DELETED and each.kv.key == me for each in news):
+                            break  # by somebody else: this member lives, and joins again
+                        view.take(news)
                         concerned = view.concerned() | self._seen(mirror.revision)
             except (Unavailable, MaybeDone) as error:
                 # Held items remain held. If the session ends, `while_kept` raises.

@@ -1,18 +1,19 @@
 """Presence: a key that exists while its owner lives, and is created again after a loss.
 
 Guarantee: while the owner lives and reaches the cluster, the key exists under a renewed lease. If
-the lease is lost, the key is written again under a new one. When the owner stops, the key is
-deleted at once; when it dies, within the time to live. With `exclusive`, the key never has two
-owners: a later one waits until the key is free.
+the lease is lost, the key is written again under a new one; if the key is deleted, under the same.
+When the owner stops, the key is deleted at once; when it dies, within the time to live. With
+`exclusive`, the key never has two owners: a later one waits until the key is free.
 
 What breaks it: the key of an owner that is paused for longer than the time to live is missing until
-the owner continues. Without `exclusive`, the last owner to write has the key. If the key is deleted
-by hand, it stays away until the lease is lost.
+the owner continues. Without `exclusive`, the last owner to write has the key. An owner that may not
+read its key does not notice a deletion.
 
-Cost: a lease and a put at the start, and a renewal every third of the time to live.
+Cost: a lease, a put and a watch at the start, and a renewal every third of the time to live.
 """
 
 import asyncio
+from contextlib import suppress
 from types import TracebackType
 from typing import Self
 
@@ -21,7 +22,7 @@ from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
-from coord.recipes.parts.waiting import until_gone, while_kept
+from coord.recipes.parts.waiting import pause_before_retry, until_gone, while_kept
 from coord.requests import RangeReply
 
 RETRY_S = 0.2
@@ -125,8 +126,9 @@ class Presence:
         while True:
             try:
                 async with self._client.session(self._ttl_ms) as session:
-                    await self._appear(session)
-                    await session.lost.wait()
+                    written = await self._appear(session, overwrites=not self._exclusive)
+                    with suppress(SessionLost):
+                        await while_kept(session, self._restore(session, written))
             except Misuse:
                 raise
             except CoordError as error:
@@ -139,13 +141,27 @@ class Presence:
             finally:
                 self._here.clear()
 
-    async def _appear(self, session: KeptLease) -> None:
+    async def _restore(self, session: KeptLease, written: int) -> None:
+        """Write the key again whenever it is deleted after the revision `written`."""
+        while True:
+            try:
+                await until_gone(self._client, self.key, written, written)
+            except CoordError as error:
+                # The key does not depend on its watch, so the lease must not end with it.
+                is_denied = error.code is ErrorCode.PERMISSION_DENIED
+                await pause_before_retry(error, self._ttl_ms / 1000 if is_denied else RETRY_S)
+                continue
+            self._here.clear()
+            written = await self._appear(session, overwrites=False)
+
+    async def _appear(self, session: KeptLease, *, overwrites: bool) -> int:
+        """Write the key, and return the revision."""
         self._session = session
         while True:
             value = self._value
             try:
                 with session_ends():
-                    await self._put(session, value)
+                    written = await self._put(session, value, overwrites)
             except MaybeDone:
                 # Writing it twice does no harm while the session has its lease.
                 if session.lost.is_set():
@@ -156,11 +172,11 @@ class Presence:
         self.error = None
         self.appearances += 1
         self._here.set()
+        return written
 
-    async def _put(self, session: KeptLease, value: bytes) -> None:
-        if not self._exclusive:
-            await self._client.put(self.key, value, lease=session.lease)
-            return
+    async def _put(self, session: KeptLease, value: bytes, overwrites: bool) -> int:
+        if overwrites:
+            return (await self._client.put(self.key, value, lease=session.lease)).revision
         put = ops.put(self.key, value, lease=session.lease)
         while True:
             reply = await self._client.txn(
@@ -174,11 +190,11 @@ class Presence:
                 ],
             )
             if reply.succeeded:
-                return
+                return reply.revision
             found = reply.replies[0]
             assert isinstance(found, RangeReply)
             other = found.kvs[0]
             if other.lease == session.lease:
-                return
+                return reply.revision
             gone = until_gone(self._client, self.key, other.create_revision, reply.revision)
             await while_kept(session, gone)

@@ -1,15 +1,15 @@
 """Registry: the living instances of services, with their addresses and properties.
 
 Guarantee: an instance is listed while it lives and reaches the cluster. It is registered under a
-renewed lease, and again if that is lost. It is removed at once when it stops properly, and within
-its time to live after a crash. Addresses to which nobody could connect are refused. `follow` shows
-each change as it happens, across outages. A lookup sees every registration that was acknowledged
-before it.
+renewed lease, and again if that is lost or the entry is deleted. It is removed at once when it
+stops properly, and within its time to live after a crash. Addresses to which nobody could connect
+are refused. `follow` shows each change as it happens, across outages. A lookup sees every
+registration that was acknowledged before it.
 
 What breaks it: an instance can die right after a lookup, so expect connections to be refused. Two
 processes with the same address are one instance: the last to register has it.
 
-Cost: a lease and a put to register, one read to look up, one read and one watch to follow.
+Cost: a lease, a put and a watch to register, one read to look up, a read and a watch to follow.
 """
 
 from collections.abc import Callable, Mapping
@@ -27,6 +27,7 @@ from coord.recipes.live import Live
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE, encoded
 from coord.recipes.parts.interfaces import KeyStore, SessionStore
+from coord.recipes.parts.listing import Listing
 from coord.recipes.presence import Presence
 
 PREFIX = "services/"
@@ -105,14 +106,14 @@ class Instances:
     """The living instances of one service, kept up to date. Created by `Registry.follow`."""
 
     def __init__(self, client: KeyStore, prefix: bytes) -> None:
-        self._live = Live(client, prefix, lambda events: self._read())
-        self._living: tuple[Instance, ...] = ()
+        self._listing: Listing[Instance] = Listing(decode)
+        self._live = Live(client, prefix, self._listing.take)
         self._told: tuple[Instance, ...] = ()
 
     @property
     def living(self) -> tuple[Instance, ...]:
         """The instances at `revision`, by address."""
-        return self._living
+        return self._listing.items
 
     @property
     def revision(self) -> int:
@@ -126,8 +127,7 @@ class Instances:
 
     async def __aenter__(self) -> Self:
         await self._live.__aenter__()
-        self._read()
-        self._told = self._living
+        self._told = self._listing.reset(self._live.keys.values())
         return self
 
     async def __aexit__(
@@ -144,12 +144,9 @@ class Instances:
 
     async def change(self) -> tuple[Instance, ...]:
         """Wait until the list differs from the last result, or at first from that on entering."""
-        await self._live.until(lambda: self._living != self._told)
-        self._told = self._living
-        return self._living
-
-    def _read(self) -> None:
-        self._living = _instances(self._live.keys)
+        await self._live.until(lambda: self.living != self._told)
+        self._told = self.living
+        return self.living
 
 
 def check_address(address: str) -> None:

@@ -373,3 +373,17 @@ def test_under_any_schedule_no_item_is_held_twice_and_all_are_held_in_the_end(
 ) -> None:
     monkeypatch.setattr(partitioner_module, "RETRY_S", 0.001)
     _schedule()
+
+
+@in_loop
+async def test_a_living_member_whose_key_is_deleted_joins_again() -> None:
+    crowd = Crowd()
+    await crowd.board.add("i")
+    crowd.join("a")
+    await settle()
+    client = crowd.cluster.client()
+    (own,) = [kv for kv in (await client.get("", prefix=True)).kvs if b"members/" in kv.key]
+    await client.delete(own.key)
+    await settle(400)
+    assert list(crowd.members["a"].part.held) == ["i"]
+    await crowd.close()

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from coord.errors import ErrorCode, Misuse, Unavailable
+from coord.errors import ErrorCode, Misuse, Unavailable, error_from
 from coord.recipes.presence import Presence
 from coord.requests import PutReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
@@ -124,3 +124,45 @@ async def test_a_value_that_can_be_none_is_refused_while_there_is_no_lease_too()
         await presence.update(bytes(2 << 20))
     async with presence:
         assert (await client.get("here")).kvs[0].value == b"first"
+
+
+@pytest.mark.parametrize("exclusive", [False, True])
+@in_loop
+async def test_a_deleted_key_comes_back_each_time_under_its_lease(exclusive: bool) -> None:
+    client = LocalCluster().client()
+    async with Presence(client, "p/me", exclusive=exclusive) as presence:
+        lease = presence.lease
+        for value in (b"1", b"2"):
+            assert await presence.update(value)
+            await client.delete("p/", prefix=True)
+            await settle()
+            (kv,) = (await client.get("p/me")).kvs
+            assert (kv.value, kv.lease) == (value, lease)
+    await settle()
+    assert (await client.get("p/me")).count == 0
+
+
+@in_loop
+async def test_a_living_owner_gets_its_key_back_when_a_later_one_stops() -> None:
+    client = LocalCluster().client()
+    async with Presence(client, "p/me", "1"):
+        async with Presence(client, "p/me", "2"):
+            await settle()
+            assert (await client.get("p/me")).kvs[0].value == b"2"
+        await settle()
+        assert (await client.get("p/me")).kvs[0].value == b"1"
+
+
+@pytest.mark.parametrize("code", [ErrorCode.PERMISSION_DENIED, ErrorCode.TIMED_OUT])
+@in_loop
+async def test_a_key_that_cannot_be_watched_stays(
+    code: ErrorCode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*args: object, **options: object) -> None:
+        raise error_from(code)
+
+    client = LocalCluster().client()
+    monkeypatch.setattr(client, "watch", refuse)
+    async with Presence(client, "p/me") as presence:
+        await settle()
+        assert ((await client.get("p/me")).count, presence.appearances) == (1, 1)

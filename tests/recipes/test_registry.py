@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from coord.errors import Misuse
-from coord.recipes.registry import Instance, Registry, check_address
+from coord.recipes.registry import Instance, Registry, check_address, encode
 from coord.requests import Compact
 from coord.testing.local import LocalCluster, in_loop, settle
 
@@ -139,3 +139,20 @@ def test_an_instance_no_lookup_would_see_is_refused_before_anything_is_sent(
     with pytest.raises(Misuse):
         Registry(cluster.client()).register("search", Instance(**{"address": "h:80", **fields}))
     assert cluster.applied == []
+
+
+@in_loop
+async def test_a_follower_decodes_only_what_changed() -> None:
+    client = LocalCluster().client()
+    registry = Registry(client)
+    for port in (5, 1, 3, 7):
+        await client.put(f"services/web/h:{port}", encode(Instance(f"h:{port}")))
+    async with registry.follow("web") as instances:
+        untouched = instances.living[0]
+        await client.put("services/web/h:4", encode(Instance("h:4")))
+        await client.put("services/web/h:3", encode(Instance("h:3", weight=2)))
+        await client.put("services/web/h:5", "no instance")
+        await client.delete("services/web/h:7")
+        await settle()
+        assert instances.living == (untouched, Instance("h:3", weight=2), Instance("h:4"))
+        assert instances.living[0] is untouched
