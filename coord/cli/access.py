@@ -33,6 +33,7 @@ ACCESS_PARAMETERS = ("as_user", "password_file", "cacert", "own_cert", "own_key"
 """Names of these options among a command's parameters."""
 
 _META = "coord.cli.access"
+_WITH_COLON = f"--password-file, or goes into {USER}"
 _WAYS = f"--password-file FILE, {PASSWORD_FILE}, {PASSWORD}, or type it at the terminal"
 
 
@@ -40,7 +41,7 @@ def access_options(command: Callable[..., R]) -> Callable[..., R]:
     """Add the options; `access()` returns their values while the command runs."""
 
     @click.option(
-        "--user", "as_user", metavar="NAME", callback=_user,
+        "--user", "as_user", metavar="NAME",
         help=f"User to log in as. Default: {USER}.",
     )  # fmt: skip
     @click.option("--password", is_flag=False, flag_value="", hidden=True, expose_value=False,
@@ -124,6 +125,9 @@ def _log_in(endpoints: str | None, as_user: str | None, password_file: str | Non
     password = read_password(password_file) if password_file else None
     user = as_user or os.environ.get(USER)
     is_told = password or os.environ.get(PASSWORD) or os.environ.get(PASSWORD_FILE)
+    if as_user and ":" in as_user and not is_told and _is_typed("as_user"):
+        # It is probably etcdctl's NAME:PASSWORD, which a prompt or an error would print.
+        _refuse_secret(f"--user takes only the name (one with a colon needs {_WITH_COLON})")
     if user and not is_told and _is_at_terminal() and endpoints_from(endpoints, os.environ):
         password = click.prompt(f"Password of {user}", hide_input=True, err=True)
     return Access(user=as_user, password=password)
@@ -133,11 +137,9 @@ def _is_at_terminal() -> bool:
     return sys.stdin.isatty()
 
 
-def _user(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
-    typed = context.get_parameter_source(str(parameter.name)) is ParameterSource.COMMANDLINE
-    if value is not None and typed and ":" in value:
-        _refuse_secret("--user takes only the name")
-    return value
+def _is_typed(parameter: str) -> bool:
+    source = click.get_current_context().get_parameter_source(parameter)
+    return source is ParameterSource.COMMANDLINE
 
 
 def _refuse_password(_context: click.Context, _parameter: click.Parameter, value: object) -> None:

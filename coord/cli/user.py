@@ -52,8 +52,11 @@ def add(client: coord.Client, name: str, roles: tuple[str, ...], **password: Any
         coord user add shop-worker --role worker --new-password-file worker.password
         coord user add backup.example.org --role root --no-password
     """
-    if ":" in name:
-        raise click.UsageError("a name has no colon, and a password is never an argument")
+    if ":" in name and not any(password.values()):  # etcdctl would read it as NAME:PASSWORD
+        raise click.UsageError(
+            "a password is never an argument. If the colon is part of the name, add "
+            "--new-password-file or --no-password"
+        )
     for role in roles:
         with near_names(client, role=role):
             client.auth.role(role)

@@ -1,6 +1,7 @@
 """What a command makes of the options by which it is let in."""
 
 import os
+from pathlib import Path
 
 import click
 import pytest
@@ -109,3 +110,12 @@ def test_what_a_command_was_told_is_handed_on_to_its_processes(tmp_path) -> None
     assert (child.user, child.password) == ("ann", "secret")
     assert tls_from({}, handed).key_file == "k.pem"
     assert not tls_from({}, handed).verifies
+
+
+def test_a_colon_is_part_of_the_name_if_the_password_comes_another_way(tmp_path: Path) -> None:
+    (tmp_path / "password").write_text("secret")
+    for done in (
+        run("--user", "ci:deploy", "--password-file", str(tmp_path / "password")),
+        run("--user", "ci:deploy", COORD_PASSWORD="secret"),
+    ):
+        assert "'ci:deploy' 'secret'" in done.output

@@ -163,3 +163,13 @@ def test_a_ready_made_role_allows_what_its_space_needs(run):
     assert "'shopqueue/'" in run("role add other --like viewer --space shop").stderr
     assert run("role add third --space shop/").exit_code == 2
     assert run("role add third --like viewer --queue mail").exit_code == 2
+
+
+def test_names_with_colons_are_told_from_a_name_and_a_password(run: Callable[..., Result]) -> None:
+    run("role add system:masters")
+    run("user add system:node:n1 --no-password --role system:masters")
+    run("user add ci:deploy --new-password-file -", stdin="secret\n")
+    refused = run("user add ann:secret")
+    assert "--no-password" in refused.output
+    assert "secret" not in refused.output
+    assert run("user list").output.split() == ["ci:deploy", "system:node:n1"]
