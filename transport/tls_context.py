@@ -109,7 +109,8 @@ def _load_own(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
     if mode & _OTHERS & ~_right_of_group(key_file):
         raise TransportError(
             f"cannot use the private key {key_file!r}: others on this machine may read it "
-            f"(mode {mode:04o}); chmod 600 {key_file}"
+            f"(mode {mode:04o}); chmod 600 {key_file}, or for a secret of Kubernetes set "
+            "defaultMode: 0400, with fsGroup unless the pod runs as root; of Docker, mode: 0400"
         )
 
     def refuse_to_ask() -> str:
@@ -134,7 +135,10 @@ def _load_own(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
 
 def _right_of_group(key_file: str) -> int:
     """Return the allowed group permission for a key owned by root, as used in containers."""
-    return stat.S_IRGRP if os.geteuid() != 0 == os.stat(key_file).st_uid else 0
+    found = os.stat(key_file)
+    # Kubernetes lets a pod's fsGroup read every secret, even if the pod runs as root.
+    is_handed = os.geteuid() != 0 or (found.st_gid != 0 and found.st_gid in os.getgroups())
+    return stat.S_IRGRP if found.st_uid == 0 and is_handed else 0
 
 
 def _load_authorities(context: ssl.SSLContext, ca_file: str) -> None:

@@ -44,6 +44,21 @@ def test_root_may_hand_a_private_key_to_a_service_by_its_group(
     assert "chmod 600" in _refused(files)
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="makes a file of root's")
+@pytest.mark.parametrize("user", [0, 1000])
+def test_the_advice_for_a_secret_volume_helps(
+    authority: Authority, monkeypatch: pytest.MonkeyPatch, user: int
+) -> None:
+    files = authority.member()
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    monkeypatch.setattr(os, "getgroups", lambda: [2000])
+    os.chmod(files.key_file, 0o644)
+    assert "defaultMode: 0400, with fsGroup" in _refused(files)
+    os.chown(files.key_file, 0, 2000)
+    os.chmod(files.key_file, 0o440)
+    TlsContext(files, listens=True).current()
+
+
 def test_every_fault_names_its_file(authority: Authority, tmp_path: Path) -> None:
     files = authority.member()
     nowhere = str(tmp_path / "nowhere")
