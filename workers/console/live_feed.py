@@ -26,7 +26,7 @@ BUSY_INTERVAL_S = 1.0  # the same, for topics that a busy cluster changes all th
 BUSY = ("all", "jobs")
 QUIET_S = 2.0  # time without events after which a request is sent
 ANSWER_S = 2.0  # timeout of that request
-LISTENERS_MAX = 500
+LISTENERS_MAX = 10_000
 LOG_IN = (ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
 TOPICS: dict[str, Callable[[Places], bytes]] = {
     "all": lambda places: places.space,

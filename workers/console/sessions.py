@@ -20,8 +20,8 @@ from coord.workers.store.jobs import JobStore
 
 AGE_S = 12 * 3600.0  # maximum length of a session
 IDLE_S = 3600.0  # a session ends after this time without a request; open pages send requests
-SESSIONS_MAX = 200  # each has its own connections
-LOG_INS_MAX = 8  # simultaneous log-ins
+SESSIONS_MAX = 2_000  # with those who wait to log in; each has its own connections
+LOG_INS_MAX = 8  # simultaneous log-ins; others wait
 WRONG_S = 1.0  # delay after a wrong password, against guessing
 
 OpenJobs = Callable[[str, str], AbstractAsyncContextManager[JobStore]]
@@ -45,6 +45,7 @@ class Sessions:
         self._connection = AsyncExitStack()
         self._sessions: dict[str, _Session] = {}
         self._log_ins = 0
+        self._turns = asyncio.Semaphore(LOG_INS_MAX)
         self._closing: set[asyncio.Task[None]] = set()
         self.anonymous: Console
         """The console for requests without a session."""
@@ -92,15 +93,22 @@ class Sessions:
         Raises:
             Misuse: the user or the password is empty.
             Refused: LOG_IN_FAILED; or the cluster has no users, or the user has no role.
-            Unavailable: there are too many sessions or log-ins, or the cluster does not answer.
+            Unavailable: there are too many sessions, or the cluster does not answer.
         """
         if not user or not password:
             raise Misuse("user and password are required", ErrorCode.INVALID_OPTION)
-        if len(self._sessions) + self._log_ins >= SESSIONS_MAX or self._log_ins >= LOG_INS_MAX:
+        if len(self._sessions) + self._log_ins >= SESSIONS_MAX:
             raise Unavailable(
-                "too many users are logging in; try again", ErrorCode.TOO_MANY_REQUESTS
+                f"at most {SESSIONS_MAX} users can be logged in", ErrorCode.TOO_MANY_REQUESTS
             )
         self._log_ins += 1
+        try:
+            async with self._turns:
+                return await self._check(user, password)
+        finally:
+            self._log_ins -= 1
+
+    async def _check(self, user: str, password: str) -> str:
         try:
             # With such a certificate, the cluster would not check the password.
             if owner := await _certificate_user(self.anonymous):
@@ -110,8 +118,6 @@ class Sessions:
             if error.code is ErrorCode.LOG_IN_FAILED:
                 await asyncio.sleep(WRONG_S)
             raise
-        finally:
-            self._log_ins -= 1
 
     async def _start(self, user: str, password: str) -> str:
         async with AsyncExitStack() as connection:

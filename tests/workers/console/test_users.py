@@ -1,5 +1,6 @@
 """Log-ins to a console on a cluster with users."""
 
+import asyncio
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -185,3 +186,14 @@ def enter(page: Page, user: str, password: str) -> None:
     page.type("[name=user]", user)
     page.type("[name=password]", password)
     page.click("button", "Log in")
+
+
+def test_many_log_ins_at_once_wait_for_their_turn(cluster: LocalProcesses) -> None:
+    from coord.workers.console.sessions import LOG_INS_MAX, Sessions
+
+    async def tokens() -> list[str]:
+        async with Sessions(reaching(cluster.endpoints, SPACE)) as sessions:
+            log_ins = [sessions.log_in("viewer", "viewer") for _ in range(3 * LOG_INS_MAX)]
+            return await asyncio.gather(*log_ins)
+
+    assert len(set(asyncio.run(tokens()))) == 3 * LOG_INS_MAX
