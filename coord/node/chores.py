@@ -14,6 +14,7 @@ from coord.store.once import INTERNAL_WRITER
 
 _COMPACTION_SLACK = 4  # compact only when the limit is exceeded by a quarter, not at each entry
 _ALARM_SHARE = 64  # share of the history that is kept while a disk is full
+_BULKY_KEPT_MS = 60_000  # time for watches to read a revision that alone exceeds the history
 _SPACE_CHECK_MS = 1000.0
 _RESEND_MS = 1000.0  # when to repeat an alarm that was not applied yet
 
@@ -30,6 +31,7 @@ class Chores:
         self._settings = settings
         self._compacting_to = 0
         self._ended_until_ms = -1
+        self._bulky = (0, 0)  # the last such revision, and until when it is kept in cluster time
         self._space_check_at_ms = 0.0
         self._alarm_sent_at_ms = -_RESEND_MS
         self._silent_since_ms: dict[int, float] = {}
@@ -78,8 +80,16 @@ class Chores:
         if most == 0 or store.footprint.past_bytes <= most:
             return 0
         target = store.footprint.compactable_to(most - most // _COMPACTION_SLACK)
+        if store.alarms:
+            return target
+        bulky = store.bulky_revision
+        if bulky <= target <= bulky + 1:
+            if self._bulky[0] != bulky:
+                self._bulky = (bulky, store.time_ms + _BULKY_KEPT_MS)
+            if store.time_ms < self._bulky[1]:
+                return bulky - 1
         # Always keep the newest revision, for watches that are about to read it.
-        return target if store.alarms else min(target, store.revision - 1)
+        return min(target, store.revision - 1)
 
     def alarm_to_set(
         self,

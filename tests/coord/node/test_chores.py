@@ -60,6 +60,17 @@ def test_a_revision_larger_than_the_bound_stays_until_another_follows() -> None:
     assert chores.compaction_due(feed.store) == Compact(large)
 
 
+def test_watches_get_a_minute_for_a_removal_larger_than_the_bound() -> None:
+    chores, feed = _chores(history_bytes=1_000_000), Feed()
+    feed.many(*(Put(b"k%d" % number, bytes(100)) for number in range(11_000)))
+    large = feed.do(DeleteRange(b"k", b"l")).revision
+    feed.many(Put(b"other"), Put(b"other"))
+    assert not all(feed.store.tidy(1) for _ in range(20))
+    assert chores.compaction_due(feed.store) == Compact(large - 1)
+    feed.at(60_000)
+    assert chores.compaction_due(feed.store) == Compact(large + 1)
+
+
 def test_without_a_bound_in_bytes_only_revisions_count() -> None:
     feed = Feed()
     assert _most_kept_bytes(_chores(history_bytes=0), feed, 600, 500_000) > 299_000_000
