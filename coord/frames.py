@@ -5,6 +5,7 @@ writer. Its bytes are copied into the log unchanged, so a put is encoded only on
 Answers are matched to requests by number, because frames may be lost, duplicated or late.
 """
 
+from collections.abc import Sequence
 from typing import Annotated
 
 import msgspec
@@ -12,7 +13,7 @@ from msgspec import Meta
 
 from coord import limits
 from coord.model import Event
-from coord.requests import Id, Key, RangeEnd, ReadOp, Reply, WriteOp
+from coord.requests import Id, Key, RangeEnd, ReadOp, Reply, Txn, TxnOp, WriteOp
 
 PROTOCOL_VERSION = 1
 
@@ -259,3 +260,13 @@ class Batch(msgspec.Struct, frozen=True, array_like=True):
 
     time_ms: int
     frames: tuple[WriteFrame, ...]
+
+
+def work_of(ops: Sequence[WriteOp | TxnOp], depth: int = 0) -> int:
+    """Estimate the work of applying writes: their number, with those inside transactions."""
+    work = len(ops)
+    if depth < limits.TXN_DEPTH_MAX and Txn in map(type, ops):
+        for op in ops:
+            if type(op) is Txn:
+                work += work_of((*op.success, *op.failure), depth + 1)
+    return work

@@ -38,7 +38,7 @@ SNAPSHOT_FETCHES_MAX = 2  # concurrent, per node; each keeps history from being 
 SNAPSHOT_FETCH_IDLE_MS = 30_000  # then a fetch counts as abandoned
 
 # --- watches ----------------------------------------------------------------------------------
-WATCHES_PER_CLIENT_MAX = 10_000
+WATCHES_PER_CLIENT_MAX = 1_000_000  # a gateway has those of all its clients
 WATCH_WINDOW_BYTES = 8 * MIB  # unconsumed events per connection; then the watch lags behind
 WATCH_BATCH_REVISIONS_MAX = 1000  # catch-up reads at most this many revisions at a time
 WATCH_BATCH_BYTES_MAX = 1 * MIB
@@ -50,7 +50,7 @@ HISTORY_REVISIONS = 100_000  # kept behind the newest by automatic compaction; 0
 HISTORY_BYTES = 256 * MIB  # maximum size of the history; 0 for no limit
 
 # --- the loop ---------------------------------------------------------------------------------
-CLIENTS_MAX = 10_000  # connections with active requests or watches on one node
+CLIENTS_MAX = 100_000  # connections with active requests or watches on one node
 CLIENT_QUEUE_MESSAGES = 10_000  # queued messages after which a client counts as slow
 PEER_QUEUE_MESSAGES = 4096  # queued messages per peer; more are dropped, and Raft repeats them
 # Client data read in one loop iteration: limits the size of an entry and the duration.

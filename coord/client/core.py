@@ -194,6 +194,7 @@ class ClientCore:
         """
         writes_ms = self.writes.flush(now_ms)
         reads_ms = self.reads.flush(now_ms)
+        self.watches.flush(now_ms)
         if writes_ms and reads_ms:
             return min(writes_ms, reads_ms)
         return writes_ms or reads_ms
@@ -235,4 +236,4 @@ class ClientCore:
         self.watches.close(error_from(ErrorCode.STOPPING, "the client was closed"))
 
     def _submit_renewal(self, op: LeaseKeepAlive, until_ms: float, renewal: Renewal) -> None:
-        self.writes.submit(op, _RENEWAL_BYTES, until_ms, renewal)
+        self.writes.submit_renewal(op, _RENEWAL_BYTES, until_ms, renewal)

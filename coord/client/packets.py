@@ -4,6 +4,7 @@ import math
 
 from coord.client.answers import Waiter, fail, late_error
 from coord.errors import ErrorCode
+from coord.frames import work_of
 from coord.requests import ErrorReply, ReadOp, Reply, WriteOp
 
 NEVER_MS = math.inf
@@ -127,7 +128,7 @@ class Packet:
 class WritePacket(Packet):
     """Consecutively numbered writes. A repeated packet has the same numbers and bytes."""
 
-    __slots__ = ("encoded", "first_seq", "ops", "writer")
+    __slots__ = ("encoded", "first_seq", "ops", "work", "writer")
 
     def __init__(
         self,
@@ -141,6 +142,7 @@ class WritePacket(Packet):
         self.writer = writer
         self.first_seq = first_seq
         self.ops = ops
+        self.work = work_of(ops)
         self.encoded = b""
 
     def keep(self, places: list[int]) -> "list[WritePacket]":

@@ -1,6 +1,9 @@
 """Packs, sends and repeats reads. Repeating them is always safe."""
 
+from collections import deque
+
 from coord.client.answers import (
+    BEHIND_OTHERS,
     Waiter,
     deliver,
     error_of,
@@ -20,6 +23,7 @@ from coord.requests import ErrorReply, ReadOp, Reply
 
 LINGER_MS = 0.5
 FRAME_OPS_MAX = 512  # answers may be large, and share a frame like the requests
+FLIGHT_OPS_MAX = 32 * FRAME_OPS_MAX  # while so many reads are unanswered, full frames wait
 
 Column = tuple[list[ReadOp], list[Waiter | None], list[float]]
 Kind = tuple[bool, str]
@@ -38,13 +42,14 @@ class ReadLane:
         self._queued_count = 0
         self._packets: dict[int, ReadPacket] = {}
         self._flight_count = 0
+        self._unsent: deque[ReadPacket] = deque()  # full frames
         self._flushed_ms = 0.0
         self._request = 0
 
     @property
     def is_busy(self) -> bool:
         """Whether any read is waiting or in progress."""
-        return bool(self._packets) or self._queued_count > 0
+        return bool(self._packets or self._unsent) or self._queued_count > 0
 
     def submit(
         self, op: ReadOp, serializable: bool, pinned: str, deadline_ms: float, waiter: Waiter
@@ -61,7 +66,8 @@ class ReadLane:
         Raises:
             Unavailable: too many reads are waiting; this one was not accepted.
         """
-        if self._queued_count + self._flight_count >= self._settings.pending_max:
+        unsent = self._queued_count + FRAME_OPS_MAX * len(self._unsent)
+        if unsent + self._flight_count >= self._settings.pending_max:
             raise error_from(ErrorCode.TOO_MANY_REQUESTS, "this client's queue is full")
         column = self._queued.get((serializable, pinned))
         if column is None:
@@ -73,6 +79,9 @@ class ReadLane:
 
     def flush(self, now_ms: float) -> float:
         """Send all reads that can be sent now; returns as `WriteLane.flush`."""
+        while self._unsent and self._flight_count < FLIGHT_OPS_MAX:
+            self._add(packet := self._unsent.popleft())
+            self._send(packet, now_ms)
         if not self._queued_count:
             return 0.0
         due_ms = self._flushed_ms + LINGER_MS
@@ -95,8 +104,11 @@ class ReadLane:
             )
             frame = ReadFrame(packet.request, serializable, tuple(packet.ops))
             packet.encoded = client_frames.encode(frame)
-            self._add(packet)
-            self._send(packet, now_ms)
+            if len(packet.ops) == FRAME_OPS_MAX and self._flight_count >= FLIGHT_OPS_MAX:
+                self._unsent.append(packet)
+            else:
+                self._add(packet)
+                self._send(packet, now_ms)
 
     def _send(self, packet: ReadPacket, now_ms: float) -> None:
         address = packet.pinned
@@ -204,6 +216,10 @@ class ReadLane:
 
     def tick(self, now_ms: float) -> None:
         """End expired reads, and repeat those that are late or due again."""
+        if late := [packet for packet in self._unsent if packet.soonest_ms <= now_ms]:
+            for packet in late:
+                packet.expire(now_ms, self._routes.explain(None, now_ms) or BEHIND_OTHERS)
+            self._unsent = deque(packet for packet in self._unsent if not packet.is_abandoned)
         for packet in list(self._packets.values()):
             shut_out = None if packet.address else self._routes.refusal(packet.pinned, now_ms)
             if shut_out is not None:
@@ -230,9 +246,10 @@ class ReadLane:
         for _, waiters, _ in self._queued.values():
             for waiter in waiters:
                 fail(waiter, error)
-        for packet in self._packets.values():
+        for packet in (*self._packets.values(), *self._unsent):
             for waiter in packet.waiters:
                 fail(waiter, error)
         self._queued.clear()
         self._packets.clear()
+        self._unsent.clear()
         self._queued_count = self._flight_count = 0

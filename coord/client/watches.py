@@ -6,6 +6,7 @@ The client reports the bytes consumed by the application, because a node sends o
 beyond them.
 """
 
+from collections import OrderedDict
 from typing import Protocol
 
 import attrs
@@ -30,6 +31,8 @@ from coord.model import Event
 
 # Consumed bytes are reported at least this often.
 CREDIT_STEP_BYTES = limits.WATCH_WINDOW_BYTES // 8
+# More watches wait to be created, so that they do not fill the connection ahead of renewals.
+UNCONFIRMED_MAX = 1024
 
 
 @attrs.define(eq=False)
@@ -120,6 +123,7 @@ class WatchTable:
         self._held: dict[int, HeldWatch] = {}  # by current number
         self._unconfirmed: dict[int, HeldWatch] = {}  # those not confirmed yet
         self._unplaced: list[HeldWatch] = []
+        self._queued: OrderedDict[HeldWatch, None] = OrderedDict()  # until others are confirmed
         self._meters: dict[str, Meter] = {}
         self._number = 0
         self._cancelled: list[tuple[str, WatchCancel]] = []  # messages to send with the next tick
@@ -129,13 +133,14 @@ class WatchTable:
         """Whether a watch is not confirmed, or messages must be sent with the next tick."""
         return (
             bool(self._unplaced)
+            or bool(self._queued)
             or bool(self._unconfirmed)
             or bool(self._cancelled)
             or any(meter.is_worth_telling for meter in self._meters.values())
         )
 
     def __len__(self) -> int:
-        return len(self._held) + len(self._unplaced)
+        return len(self._held) + len(self._unplaced) + len(self._queued)
 
     def lives_at(self, address: str) -> bool:
         """Whether there are watches on the current connection to `address`."""
@@ -157,6 +162,8 @@ class WatchTable:
         if held.number:
             self._displace(held)
             self._cancelled.append((held.address, WatchCancel(held.number)))
+        elif held in self._queued:
+            del self._queued[held]
         elif held in self._unplaced:
             self._unplaced.remove(held)
         self._drop_pieces(held)
@@ -339,16 +346,30 @@ class WatchTable:
 
     def close(self, error: CoordError) -> None:
         """End every watch."""
-        for held in (*self._held.values(), *self._unplaced):
+        for held in (*self._held.values(), *self._unplaced, *self._queued):
             held.sink.end(error)
         self._held.clear()
         self._unconfirmed.clear()
         self._unplaced.clear()
+        self._queued.clear()
         self._meters.clear()
 
     # --- placing ---
 
+    def flush(self, now_ms: float) -> None:
+        """Create the watches that had to wait for others."""
+        while self._queued and self._has_room:
+            self._place(self._queued.popitem(last=False)[0], now_ms)
+
+    @property
+    def _has_room(self) -> bool:
+        return len(self._unconfirmed) + len(self._unplaced) < UNCONFIRMED_MAX
+
     def _place(self, held: HeldWatch, now_ms: float) -> None:
+        if not self._has_room:
+            held.number, held.address = 0, ""
+            self._queued[held] = None
+            return
         address = self._routes.for_reads(now_ms, avoid=held.last_address)
         held.number = 0
         held.last_address = address

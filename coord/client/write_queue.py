@@ -7,9 +7,11 @@ from coord.client.answers import Waiter, fail, late_error
 from coord.client.packets import NEVER_MS
 from coord.client.settings import Settings
 from coord.errors import CoordError, ErrorCode, error_from
+from coord.frames import work_of
 from coord.requests import WriteOp
 
 FRAME_BYTES_AIM = limits.MIB  # smaller than allowed, so that the next frame can be sent meanwhile
+_FEW_BYTES = 32 * limits.KIB  # too few for more operations than a frame should have
 _UNSIZED_BYTES = 64  # size of a write that was put back, because it was already counted
 
 
@@ -62,6 +64,10 @@ class WriteQueue:
         count = min(most, len(self._ops))
         if self._size_bytes > FRAME_BYTES_AIM:
             count = self._count_within(FRAME_BYTES_AIM, count)
+        if self._size_bytes > _FEW_BYTES:
+            # A node applies a frame as a whole, while others wait.
+            while count > 1 and (work := work_of(self._ops[:count])) > limits.FRAME_OPS_MAX:
+                count = max(count * limits.FRAME_OPS_MAX // work, 1)
         taken = self._ops[:count], self._waiters[:count], self._deadlines_ms[:count]
         self._size_bytes -= sum(self._sizes[:count])
         del self._ops[:count], self._sizes[:count]

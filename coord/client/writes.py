@@ -4,10 +4,14 @@ A client registers as a writer before its first write. Requests of one loop iter
 while frames are unanswered, further requests are collected for half a millisecond. A packet keeps
 its numbers in every attempt, so the store applies each write at most once, however often its frame
 arrives.
+
+Only a limited amount is in flight, and further writes wait. Renewals of leases do not wait behind
+them: they have a queue, frames and a share of the numbers of their own.
 """
 
 from coord import limits
 from coord.client.answers import (
+    BEHIND_OTHERS,
     deliver,
     error_of,
     fail,
@@ -21,13 +25,14 @@ from coord.client.routes import Routes, Wire
 from coord.client.settings import Settings
 from coord.client.write_queue import WriteQueue
 from coord.codec import client_frames
-from coord.errors import ErrorCode, error_from
+from coord.errors import CoordError, ErrorCode, error_from
 from coord.frames import WriteFrame, WriteRejected, WriteReply
 from coord.requests import ErrorReply, OpenWriter, Reply, WriterReply
 
 LINGER_MS = 0.5
 LINGER_OPS = 512  # this many waiting writes are sent without delay
 FLIGHT_BYTES_MAX = 2 * limits.FRAME_BYTES_MAX
+FLIGHT_OPS_MAX = limits.WRITER_PENDING_MAX - limits.FRAME_OPS_MAX  # the rest is for renewals
 WRITER_RENEW_MS = limits.WRITER_TTL_MS / 2
 _UNSENT_RETRIES_AT_ONCE = 2
 
@@ -43,9 +48,12 @@ class WriteLane:
         self._queue = WriteQueue(settings)
         self.submit = self._queue.add
         """Accepts a write, which is sent with the next flush; see `WriteQueue.add`."""
+        self._renewals = WriteQueue(settings)
+        self.submit_renewal = self._renewals.add
+        """The same for a renewal, which may overtake other writes."""
         self._packets: dict[int, WritePacket] = {}  # by first number, ascending
         self._next_seq = 1
-        self._flight_bytes = 0
+        self._flight_bytes = self._flight_work = 0
         self._flushed_ms = 0.0
         self._hold_until_ms = 0.0
         self._writer = 0
@@ -56,7 +64,15 @@ class WriteLane:
     @property
     def is_busy(self) -> bool:
         """Whether any write is waiting or in progress."""
-        return bool(self._packets) or len(self._queue) > 0 or self._opening is not None
+        return bool(self._packets) or self._has_unsent or self._opening is not None
+
+    @property
+    def _has_unsent(self) -> bool:
+        return bool(self._queue or self._renewals)
+
+    @property
+    def _is_full(self) -> bool:
+        return self._flight_bytes >= FLIGHT_BYTES_MAX or self._flight_work >= FLIGHT_OPS_MAX
 
     @property
     def may_close_writer(self) -> bool:
@@ -77,25 +93,27 @@ class WriteLane:
         Returns:
             When to call again for writes that wait to share a frame; 0 if there are none.
         """
-        while len(self._queue) and self._may_number(now_ms):
+        while self._has_unsent and self._may_number(now_ms):
             if self._packets and not self._queue.is_large(LINGER_OPS):
                 due_ms = self._flushed_ms + LINGER_MS
-                if now_ms < due_ms:
+                if now_ms < due_ms and not self._renewals.is_large(LINGER_OPS):
                     return due_ms
-            if not self._pack(now_ms):
+            may_write = now_ms >= self._hold_until_ms and not self._is_full
+            wrote = may_write and self._pack(self._queue, FLIGHT_OPS_MAX, now_ms)
+            if not self._pack(self._renewals, limits.WRITER_PENDING_MAX, now_ms) and not wrote:
                 break
             self._flushed_ms = now_ms
         return 0.0
 
     def _may_number(self, now_ms: float) -> bool:
-        """Whether new writes may be numbered: the writer is registered, nothing is repeated."""
+        """Whether new writes may be numbered: the writer is registered."""
         if self._opening is not None:
             return False
         idle = not self._packets and now_ms - self._writer_proven_ms > WRITER_RENEW_MS
         if self._writer == 0 or idle:
             self._open_writer(now_ms)
             return False
-        return now_ms >= self._hold_until_ms and self._flight_bytes < FLIGHT_BYTES_MAX
+        return True
 
     def _open_writer(self, now_ms: float) -> None:
         self._writer = self._settings.draw(2, 2**63 - 1)
@@ -103,17 +121,21 @@ class WriteLane:
         self._encode(self._opening, 0)
         self._send(self._opening, now_ms)
 
-    def _pack(self, now_ms: float) -> bool:
+    def _pack(self, queue: WriteQueue, numbers_max: int, now_ms: float) -> bool:
+        """Send a frame from a queue, unless it is empty or `numbers_max` numbers are in use."""
+        if not queue:
+            return False
         unanswered_from = next(iter(self._packets), self._next_seq)
-        room = limits.WRITER_PENDING_MAX - (self._next_seq - unanswered_from)
+        room = numbers_max - (self._next_seq - unanswered_from)
         if room <= 0:
             return False
-        ops, waiters, deadlines_ms = self._queue.take(min(room, limits.FRAME_OPS_MAX))
+        ops, waiters, deadlines_ms = queue.take(min(room, limits.FRAME_OPS_MAX))
         packet = WritePacket(self._writer, self._next_seq, ops, waiters, deadlines_ms)
         self._next_seq += len(ops)
         self._encode(packet, unanswered_from)
         self._packets[packet.first_seq] = packet
         self._flight_bytes += len(packet.encoded)
+        self._flight_work += packet.work
         self._send(packet, now_ms)
         return True
 
@@ -168,7 +190,7 @@ class WriteLane:
             return
         self._writer = 0
         detail = reply if isinstance(reply, ErrorReply) else ErrorReply(ErrorCode.MALFORMED)
-        self._queue.fail_all(error_of(detail.code, detail.detail))
+        self._fail_unsent(error_of(detail.code, detail.detail))
 
     def _sort_out(self, packet: WritePacket, replies: tuple[Reply, ...], now_ms: float) -> None:
         """Deliver the final answers of a frame with errors; repeat the other writes."""
@@ -224,7 +246,7 @@ class WriteLane:
         error = late_error(True, refusal) if packet.maybe_done else error_of(*refusal)
         if packet is self._opening:
             self._opening, self._writer = None, 0
-            self._queue.fail_all(error)
+            self._fail_unsent(error)
             return
         self._remove(packet)
         for waiter in packet.waiters:
@@ -247,7 +269,9 @@ class WriteLane:
     def tick(self, now_ms: float) -> None:
         """End expired writes, and repeat those that are late or due again."""
         refusal = None if self._opening is None else self._opening.refusal
-        self._queue.expire(now_ms, lambda: self._routes.explain(refusal, now_ms))
+        behind = BEHIND_OTHERS if self._is_full else None
+        for queue in (self._queue, self._renewals):
+            queue.expire(now_ms, lambda: self._routes.explain(refusal, now_ms) or behind)
         shut_out = self._routes.refusal("", now_ms)
         for packet in self._under_way():
             if shut_out is not None and not packet.address:
@@ -262,12 +286,16 @@ class WriteLane:
 
     def close(self) -> None:
         """End all writes; those that never reached a node end as not done."""
-        self._queue.fail_all(error_from(ErrorCode.STOPPING, "the client was closed"))
+        self._fail_unsent(error_from(ErrorCode.STOPPING, "the client was closed"))
         for packet in list(self._packets.values()):
             for waiter in packet.waiters:
                 fail(waiter, late_error(packet.maybe_done, (ErrorCode.STOPPING, "client closed")))
         self._packets.clear()
         self._opening = None
+
+    def _fail_unsent(self, error: CoordError) -> None:
+        self._queue.fail_all(error)
+        self._renewals.fail_all(error)
 
     def _step(self, packet: WritePacket, now_ms: float) -> None:
         if packet.address:
@@ -277,7 +305,7 @@ class WriteLane:
 
     def _is_wanted(self, packet: WritePacket) -> bool:
         """Whether to continue: a writer is registered only while writes are waiting."""
-        return packet is not self._opening or len(self._queue) > 0
+        return packet is not self._opening or self._has_unsent
 
     def _trim(self, packet: WritePacket, now_ms: float) -> bool:
         """Update a packet after some writes ended; return False if it was replaced or is done.
@@ -308,6 +336,7 @@ class WriteLane:
     def _remove(self, packet: WritePacket) -> None:
         del self._packets[packet.first_seq]
         self._flight_bytes -= len(packet.encoded)
+        self._flight_work -= packet.work
 
     def _insert(self, parts: list[WritePacket], now_ms: float) -> None:
         for part in parts:
@@ -317,4 +346,5 @@ class WriteLane:
         for part in parts:
             self._encode(part, unanswered_from)
             self._flight_bytes += len(part.encoded)
+            self._flight_work += part.work
             part.step_at_ms = now_ms + self._pacing.pause_ms(part.attempts)

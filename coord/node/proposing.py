@@ -10,6 +10,7 @@ from coord.codec import client_frames
 from coord.errors import ErrorCode, ProtocolError
 from coord.frames import WriteFrame
 from coord.ids import LogIndex, NodeId
+from coord.node.admission import Admission
 from coord.node.applying import Applying
 from coord.node.cluster_time import ClusterTime
 from coord.node.consensus import Consensus
@@ -24,6 +25,7 @@ from coord.raft.messages import Propose, Role
 from coord.requests import DeleteRange, Put, Txn
 from coord.transport.base import PeerTransport
 
+_WINDOW_SLICES = 2  # bulk writes in the log: one slice to apply while the next is replicated
 _SEEN_MAX = 4096  # number of remembered forwards, to recognize duplicates
 
 
@@ -55,28 +57,34 @@ class Proposing:
         self._applying = applying
         self._directory = directory
         self.screening = Screening(guard)
+        window_ops = _WINDOW_SLICES * settings.apply_slice_ops
+        self._admission = Admission(window_ops, settings.proposals_bytes_max)
+        self._admitting_term = 0
+        self._unscreened = Drain()  # admitted frames that cannot be checked yet
 
     @property
     def can_go_on(self) -> bool:
-        """Whether send() can now check frames that had to wait."""
-        return (
-            bool(self._writes.drain.frames)
-            and self._consensus.serves
-            and (self.screening.is_open(self._applying.index))
+        """Whether send() can now go on with frames that had to wait."""
+        applied = self._applying.index
+        is_due = bool(self._writes.drain.frames or self._unscreened.frames) or (
+            self._admission.waiting_bytes > 0 and self._admission.has_room(applied)
         )
+        return is_due and self._consensus.serves and self.screening.is_open(applied)
 
     def send(self, now_ms: float) -> None:
         """Propose the collected writes, normally as one entry, or forward them to the leader."""
-        if not self._writes.drain.frames:
-            return
         standing = self._consensus.standing
-        if self._consensus.serves:
-            drain = self._writes.empty_drain()
-            if self.screening.is_needed(drain, self._applying.index):
-                self._screen(drain, now_ms)
-            else:
-                for part in drain.parts():
-                    self.propose(part, now_ms)
+        term = standing.term if self._consensus.serves else 0
+        if term != self._admitting_term:
+            self._admitting_term = term
+            self._reject(self._unscreened, ErrorCode.NOT_LEADER)
+            self._reject(self._admission.give_up(), ErrorCode.NOT_LEADER)
+            self._unscreened = Drain()
+        waiting_bytes = self._admission.waiting_bytes + self._unscreened.size_bytes
+        if not self._writes.drain.frames and not waiting_bytes:
+            return
+        if term:
+            self._admit(now_ms)
         elif standing.role is Role.LEADER:
             # Just elected, and the first entry is not applied yet: wait briefly, within limits.
             if self._writes.drain.size_bytes > self._settings.drain_bytes_max:
@@ -87,12 +95,29 @@ class Proposing:
         else:
             self._forward(self._writes.empty_drain(), standing.leader)
 
+    def _admit(self, now_ms: float) -> None:
+        applied = self._applying.index
+        drain, refused = self._admission.admit(self._writes.empty_drain(), applied)
+        if refused is not None:
+            self._reject(refused, ErrorCode.TOO_MANY_REQUESTS)
+        if self._unscreened.frames:
+            self._unscreened.extend(drain)
+            drain, self._unscreened = self._unscreened, Drain()
+        if not drain.frames:
+            return
+        if self.screening.is_needed(drain, applied):
+            self._screen(drain, now_ms)
+        else:
+            for part in drain.parts():
+                self.propose(part, now_ms)
+        self._admission.proposed(self._consensus.core.last_index)
+
     def _screen(self, drain: Drain, now_ms: float) -> None:
         """Propose the permitted writes; those that cannot be checked yet wait, within limits."""
         applying = self._applying
         for part in drain.parts():
-            if self._writes.drain.frames:  # later frames must wait too
-                self._writes.drain.extend(part)
+            if self._unscreened.frames:  # later frames must wait too
+                self._unscreened.extend(part)
                 continue
             outdated = self._directory.explain_outdated(self._directory.outdated(USERS_LEVEL))
             screened = self.screening.screen(part, applying.store, applying.index, outdated)
@@ -101,9 +126,10 @@ class Proposing:
             if index and self.screening.changes_users:
                 self._tell_who(screened.allowed)
             self.screening.proposed(index)
-            self._writes.drain = screened.held
-        if self._writes.drain.size_bytes > self._settings.proposals_bytes_max:
-            self._reject(self._writes.empty_drain(), ErrorCode.TOO_MANY_REQUESTS)
+            self._unscreened = screened.held
+        if self._unscreened.size_bytes > self._settings.proposals_bytes_max:
+            self._reject(self._unscreened, ErrorCode.TOO_MANY_REQUESTS)
+            self._unscreened = Drain()
 
     def _tell_who(self, drain: Drain) -> None:
         """Log changes of users and roles, which are in the last frame."""

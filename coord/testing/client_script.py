@@ -147,6 +147,7 @@ class Bench:
             timeout_ms=timeout_ms,
             read_from=read_from,
             credentials=credentials or Credentials(),
+            pending_max=65_536,  # quick to reach
         )
         self.core = ClientCore(self.settings, self.wire)
         self.core.start(self.now_ms)

@@ -3,7 +3,7 @@
 import pytest
 
 from coord import limits
-from coord.client.writes import LINGER_MS
+from coord.client.writes import FLIGHT_OPS_MAX, LINGER_MS
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.frames import WriteReply
 from coord.requests import ErrorReply, OpenWriter, Put, PutReply, WriterReply
@@ -103,10 +103,10 @@ def test_a_frame_holds_no_more_writes_than_allowed() -> None:
 
 def test_numbers_run_no_further_ahead_of_the_lowest_unanswered_than_is_kept() -> None:
     bench = writing(A)
-    bench.write(*puts(limits.WRITER_PENDING_MAX + 10))
+    bench.write(*puts(FLIGHT_OPS_MAX + 10))
     bench.pass_ms(10)
     frames = [frame for _, frame in bench.writes()]
-    assert sum(len(frame.ops) for frame in frames) == limits.WRITER_PENDING_MAX
+    assert sum(len(frame.ops) for frame in frames) == FLIGHT_OPS_MAX
     bench.acknowledge(A, frames[-1])
     assert bench.writes() == [], "a later answer frees nothing"
     bench.acknowledge(A, frames[0])
