@@ -35,6 +35,8 @@ ENDED = {pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED, pytest.ExitCode.NO_TE
 ASKS_FOR_REDIS = re.compile(r"""(if not [\w.]+\.startswith\()(['"]redis['"])\)""")
 UNKNOWN_HOST = "'amqp://guest:guest@foobar:1234//'"
 CLOSED_PORT = "'amqp://' + __import__('os').environ['TEST_CLOSED']"
+RESETS_LATE = re.compile(r"( +res = \w+\.delay\(\)\n)( +assertion_result = False\n)")
+"""These lines are swapped: on coord, a worker can set the flag before `delay` has returned."""
 SUBSCRIPTIONS = "counts subscriptions in Redis"
 HALF_OPEN = "tests a blocking read of the Redis transport"
 NOT_ON_COORD = {
@@ -101,6 +103,7 @@ def fetched(package: str, folder: Path) -> Path:
             archive.extractall(folder, filter="data")
         for file in (source / "t" / "integration").glob("*.py"):
             text = ASKS_FOR_REDIS.sub(r"\1(\2, 'coord'))", file.read_text())
+            text = RESETS_LATE.sub(r"\2\1", text)
             file.write_text(text.replace(UNKNOWN_HOST, CLOSED_PORT))
     return source
 
