@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-from _thread import RLock
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
@@ -16,6 +15,7 @@ from coord.client.greenlets import (
     under_gevent,
     wait_at,
 )
+from coord.client.loop_caller import LoopCaller
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 
 R = TypeVar("R")
@@ -88,11 +88,7 @@ class Portal:
         refuse_eventlet()
         self._pid = process.pid
         self._loop = new_event_loop()
-        self._calling = RLock()
-        """Held while a thread calls the loop, which is not closed meanwhile: the descriptor that
-        wakes it could by then belong to another file. The garbage collector may call again while a
-        call is made, and gevent does not replace this lock, as the loop has a real thread."""
-        self._accepts_calls = True
+        self._caller = LoopCaller(self._loop)
         if under_gevent():
             self._loop.set_default_executor(GreenletExecutor())
         self._join = start_thread(self._serve)
@@ -102,8 +98,7 @@ class Portal:
         try:
             self._loop.run_forever()
         finally:
-            with self._calling:
-                self._accepts_calls = False
+            self._caller.close()
             self._end_tasks()
             self._loop.close()
 
@@ -126,7 +121,7 @@ class Portal:
     @property
     def alive(self) -> bool:
         """Whether this process may still use it."""
-        return self._accepts_calls and process.pid == self._pid
+        return self._caller.is_open
 
     def run(self, work: Coroutine[Any, Any, R]) -> R:
         """Run `work` on the loop and wait for it; an interrupt cancels it."""
@@ -145,7 +140,7 @@ class Portal:
         except Misuse:
             work.close()
             raise
-        if not self._call_soon(errand.begin):
+        if not self._caller.call_soon(errand.begin):
             work.close()
             raise _closed()
         try:
@@ -154,7 +149,7 @@ class Portal:
                     log.warning(_LOOP_STOPPED, _LOOP_STOPPED_S, stack_info=True)
                 wait_at(errand.over)
         except BaseException:
-            self._call_soon(errand.cancel)
+            self._caller.call_soon(errand.cancel)
             raise
         try:
             return errand.outcome()
@@ -163,20 +158,11 @@ class Portal:
 
     def tell(self, callback: Callable[..., object], *args: object) -> None:
         """Have `callback` called on the loop, without waiting for it; ignored after the end."""
-        self._call_soon(callback, *args)
-
-    def _call_soon(self, callback: Callable[..., object], *args: object) -> bool:
-        """Have `callback` called on the loop; return False if it has ended or is not ours."""
-        if process.pid != self._pid:
-            return False  # a thread of the parent may hold the lock for ever
-        with self._calling:
-            if self._accepts_calls:
-                self._loop.call_soon_threadsafe(callback, *args)
-            return self._accepts_calls
+        self._caller.call_soon(callback, *args)
 
     def stop(self) -> None:
         """Stop the thread. No effect in a forked child or when called again."""
-        if self._call_soon(self._loop.stop):
+        if self._caller.call_soon(self._loop.stop):
             self._join()
 
 

@@ -11,8 +11,10 @@ import os
 import traceback
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from typing import NoReturn
 
+from coord.client.loop_caller import LoopCaller
 from coord.workers.child.attempt import (
     Attempt,
     CancelFlag,
@@ -79,6 +81,7 @@ class ConcurrentRunner:
     async def serve(self) -> None:
         """Run jobs until the channel is closed and all jobs have ended."""
         loop, probe = asyncio.get_running_loop(), LoopProbe()
+        caller = LoopCaller(loop)
 
         def take(messages: list[ToChild] | None) -> None:
             for message in messages or ():  # these must not wait for the loop
@@ -86,10 +89,11 @@ class ConcurrentRunner:
                     self._channel.send(self._probed(probe, loop))
                 elif isinstance(message, Stopping):
                     self._stopping.set()
-            loop.call_soon_threadsafe(self._take, messages)
+            caller.call_soon(self._take, messages)
 
         self._channel.listen(take)
-        await self._closed.wait()
+        with closing(caller):
+            await self._closed.wait()
         await asyncio.gather(*(task for _, task in self._running.values()), return_exceptions=True)
         self._threads.shutdown()
 

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Iterable
 
 import msgspec
 
+from coord.client.loop_caller import LoopCaller
 from coord.monitoring.echo import Echo
 from coord.recipes.parts.timer import Timer
 from coord.workers.child.attempt import Attempt, Functions, loaded
@@ -97,6 +98,7 @@ class InlineChild(ChildProcess):
         if self._over.done():
             return
         self._over.set_result(None)
+        self._channel.answers.close()  # threads of jobs can outlive the loop
         jobs = list(self.assigned.values())
         self.assigned.clear()
         self._owner.died(self, jobs, reason)
@@ -110,7 +112,7 @@ class InlineChannel(Channel):
     """Replaces the pipe between worker and child; answers may come from any thread."""
 
     def __init__(self, hear: Callable[[FromChild], None]) -> None:
-        self._loop = asyncio.get_running_loop()
+        self.answers = LoopCaller(asyncio.get_running_loop())
         self._hear = hear
         self._tell: Callable[[list[ToChild] | None], None] | None = None
         self._unheard: list[list[ToChild] | None] = []
@@ -125,8 +127,7 @@ class InlineChannel(Channel):
 
     def send(self, message: FromChild) -> None:
         """See Channel."""
-        if not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(self._hear, message)
+        self.answers.call_soon(self._hear, message)
 
     def listen(self, take: Callable[[list[ToChild] | None], None]) -> None:
         """See Channel."""
