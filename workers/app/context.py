@@ -170,7 +170,8 @@ class Context:
             position: numbers, texts, lists and dicts; at most 4,000 bytes as JSON.
 
         Raises:
-            Misuse: the position is anything else; the previous one remains.
+            Misuse: the position is anything else, or this run has called `spawn`, whose jobs would
+                be lost if it were interrupted. The previous position remains.
         """
         self._running.checkpoint(position)
 

@@ -35,7 +35,7 @@ class Validator:
         try:
             return self._adapter.validate_python(plain, **self._options)
         except ValueError as error:
-            faults = getattr(error, "errors", tuple)()
+            faults: Any = getattr(error, "errors", tuple)()
             raise msgspec.ValidationError("; ".join(map(_told, faults)) or str(error)) from None
 
     def schema(self) -> object:

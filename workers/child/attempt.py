@@ -127,8 +127,12 @@ class JobContext:
         """Give the worker the position from which the next run continues.
 
         Raises:
-            Misuse: it is not JSON of at most POSITION_BYTES_MAX bytes; the last one remains.
+            Misuse: it is not JSON of at most POSITION_BYTES_MAX bytes, or the job has spawned
+                others; the last position remains.
         """
+        if self.spawned:
+            detail = "a checkpoint after spawn would lose the spawned jobs; enqueue them instead"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
         try:
             encoded = _json.encode(position)
             is_exact = msgspec.json.decode(encoded) == position

@@ -17,6 +17,8 @@ class _Running:
 
     id, name, queue, attempt, tags, deadline_unix_ms = "q:1", "parent", "q", 1, (), 0
     cancelled: Any = None
+    stopping: Any = None
+    position = ""
 
     def __init__(self) -> None:
         self.said: list[tuple[int, int, str]] = []
@@ -26,6 +28,8 @@ class _Running:
 
     @property
     def unhooked(self) -> None: ...
+
+    def checkpoint(self, position: object) -> None: ...
 
     def enqueue_when_done(self, *args: object) -> None: ...
 

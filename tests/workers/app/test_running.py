@@ -33,6 +33,8 @@ class Attempt:
     tags: tuple[str, ...] = ("a",)
     deadline_unix_ms: int = 7
     cancelled: CancelFlag = attrs.field(factory=CancelFlag)
+    stopping: CancelFlag = attrs.field(factory=CancelFlag)
+    position: str = ""
     reports: list[tuple[int, int, str]] = attrs.field(factory=list)
     spawned: list[tuple[str, int, Job]] = attrs.field(factory=list)
 
@@ -41,6 +43,8 @@ class Attempt:
 
     @property
     def unhooked(self) -> None: ...
+
+    def checkpoint(self, position: object) -> None: ...
 
     def enqueue_when_done(self, queue: str, priority: int, job: Job, stage: str = "") -> None:
         self.spawned.append((queue, priority, job))

@@ -24,7 +24,8 @@ class Collected:
         self.reports: list[Report] = []
         self._news = threading.Condition()
 
-    def __call__(self, report: Report) -> None:
+    def __call__(self, report: object) -> None:
+        assert isinstance(report, Report)
         with self._news:
             self.reports.append(report)
             self._news.notify_all()

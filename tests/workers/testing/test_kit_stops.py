@@ -37,6 +37,17 @@ def test_a_job_continues_from_its_position_after_a_stop_or_a_failure() -> None:
         assert (failed.result(), failed.status().attempt) == ([4], 2)
 
 
+@app.job(attempts_max=1)
+def fan_out(ctx: Context) -> None:
+    ctx.spawn(count.call())
+    ctx.checkpoint(1)
+
+
+def test_a_checkpoint_cannot_skip_spawned_jobs() -> None:
+    with Kit(app):
+        assert "enqueue them instead" in fan_out.enqueue().wait().cause
+
+
 @pytest.mark.parametrize("which", range(4))
 def test_a_position_that_would_not_come_back_equal_is_refused(which: int) -> None:
     with Kit(app):

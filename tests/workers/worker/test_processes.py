@@ -212,6 +212,7 @@ def test_the_job_of_a_killed_worker_is_done_by_another_as_the_second_attempt(
     pipe.write_text("once")
     ending = shop.ending(item)
     assert (ending.state, ending.attempt, ending.worker) == (State.DONE, 2, "second")
+    assert [(each.number, each.cause) for each in ending.history] == [(1, "its worker was lost")]
     assert not runs(child)
     assert shop.client.get(f"{shop.space}queue/default/done/", prefix=True).count == 1
 

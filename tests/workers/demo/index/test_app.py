@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -21,13 +22,6 @@ from coord.workers.pipelines.checks import check
 from coord.workers.worker.telemetry import Tally
 
 
-class Context:
-    """Takes no notice of progress."""
-
-    def progress(self, done: int, total: int = 0, message: str = "") -> None:
-        """Take no notice."""
-
-
 @pytest.fixture
 def roots(tmp_path: Path) -> list[Root]:
     """Two folders that share a file's name."""
@@ -41,8 +35,8 @@ def roots(tmp_path: Path) -> list[Root]:
 def build(roots: list[Root], directory: Path) -> Published:
     """Do what the pipeline's jobs do, here."""
     batches = scan(roots, str(directory), "b1")
-    partials = [parse(Context(), batch, str(directory)) for batch in batches]
-    published = merge(Context(), list(reversed(partials)), str(directory), "b1")
+    partials = [parse(Mock(), batch, str(directory)) for batch in batches]
+    published = merge(Mock(), list(reversed(partials)), str(directory), "b1")
     assert isinstance(published, Published)
     return published
 
@@ -60,10 +54,10 @@ def test_the_index_of_two_roots_is_what_a_direct_count_says(
 def test_a_partial_that_is_not_what_its_job_recorded_is_refused(
     roots: list[Root], tmp_path: Path
 ) -> None:
-    partial = parse(Context(), scan(roots, str(tmp_path), "b1")[0], str(tmp_path))
+    partial = parse(Mock(), scan(roots, str(tmp_path), "b1")[0], str(tmp_path))
     Path(partial.path).write_bytes(b"damaged")
     with pytest.raises(ValueError, match="is not what its job recorded"):
-        merge(Context(), [partial], str(tmp_path), "b1")
+        merge(Mock(), [partial], str(tmp_path), "b1")
 
 
 def test_the_pipeline_can_run_and_every_job_it_names_is_declared(roots: list[Root]) -> None:
