@@ -180,6 +180,7 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: Found) -> J
     job = debounced(new.job, new.wait_max_ms, found.job)
     has_same_id = (found.id.queue, found.id.priority) == (new.queue, new.priority)
     if not (has_same_id and can_join(new.queue, found.job, job)):
+        job = msgspec.structs.replace(job, limits=new.job.limits)  # those that are checked
         return await _replace(site, msgspec.structs.replace(new, job=job), taken, found)
     move = join(site.places, found.id, found.kv, found.job, job, site.timer.now_unix_ms())
     reply = await site.client.txn(move.compare, move.ops, [ops.get(found.kv.key)])

@@ -9,6 +9,7 @@ import pytest
 from coord.errors import Misuse
 from coord.testing.local import in_loop, settle
 from coord.workers import Job, JobId, JobStore, Limit, LimitStore, NewJob, State, WhenTaken
+from coord.workers.errors import DuplicateJob
 from coord.workers.steward.admission import AdmissionChore
 from coord.workers.steward.due import DueChore
 from coord.workers.testing.faulty_client import FaultyClient
@@ -150,3 +151,22 @@ async def test_options_that_do_not_fit_the_policy_are_refused() -> None:
         await world.call(0, unique_until_unix_ms=world.in_ms(5))
     with pytest.raises(Misuse, match="needs the policy"):
         await world.store.enqueue("q", Job("f", unique="k"), wait_max_ms=5)
+
+
+@in_loop
+async def test_a_later_call_does_not_take_away_the_ending_that_an_earlier_one_waits_for() -> None:
+    world = _World()
+    first = await world.call(0)
+    await world.call(1, result_ttl_ms=0)
+    async with at_work(world, AdmissionChore):
+        await world.run()
+    assert (await world.store.wait(first)).state is State.DONE
+
+
+@in_loop
+async def test_a_running_job_of_another_policy_keeps_its_key() -> None:
+    world = _World()
+    await world.enqueue(Job("f", unique="k"))
+    await world.claim()
+    with pytest.raises(DuplicateJob):
+        await world.call(1)
