@@ -94,6 +94,7 @@ def _limit(view: LimitView) -> dict[str, Any]:
         "name": view.name,
         "rule": plain(view.rule),
         "text": str(view.rule or "no rule"),
+        "pattern": view.pattern,
         "admitted": view.admitted,
         "waiting": view.waiting_count,
         "full": view.room == 0,

@@ -39,11 +39,11 @@ export function view({ queues, count, limits, celery }, route, { refresh }) {
     section("Limits",
       limits.length ? table("How many jobs run at the same time, and start per period", [
         ["limit", (limit) => limit.name],
-        ["rule", (limit) => limitText(limit.rule)],
+        ["rule", (limit) => limitText(limit.rule) + (limit.pattern ? `, from ${limit.pattern}` : "")],
         ["admitted", (limit) => formatNumber(limit.admitted), "number"],
         ["waiting", (limit) => formatNumber(limit.waiting), "number"],
         ["", (limit) => limit.full ? badge("full") : ""],
-        ["", (limit) => limit.rule ? actionButton("Remove", `/api/limits/${limit.name}/remove`, {}, { question: `Remove the rule of ${limit.name}? All jobs that wait for it can then start.`, then: refresh }) : null, "acts"],
+        ["", (limit) => limit.rule && !limit.pattern ? actionButton("Remove", `/api/limits/${limit.name}/remove`, {}, { question: `Remove the rule of ${limit.name}? All jobs that wait for it can then start, unless a pattern applies.`, then: refresh }) : null, "acts"],
       ], limits) : emptyText("There are no limits."),
       isAllowed("/api/limits/set") ? form(queues, refresh) : null),
   ];
