@@ -63,6 +63,8 @@ def check_call(what: str, call: Call, awaited: Collection[str] = ()) -> None:
     """
     if not 1 <= len(call.name) <= JOB_NAME_CHARS_MAX:
         raise _wrong(f"{what}: a job's name has 1 to {JOB_NAME_CHARS_MAX} characters")
+    if call.name != call.name.strip():
+        raise _wrong(f"{what}: name {call.name!r} begins or ends with a blank")
     check_name(f"{what}: queue", call.queue)
     rank(call.priority)
     check_whole(f"{what}: expires_after_ms", call.expires_after_ms, 0, TIME_MS_MAX)

@@ -8,11 +8,12 @@ The job counts come from a watch and may be outdated, but only in one direction:
 ended may still count as open. For the other direction, the transaction has a condition.
 """
 
+import math
 from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
 import msgspec
-from attrs import frozen
+from attrs import field, frozen
 
 from coord.workers.gates.conditions import (
     AllOf,
@@ -56,12 +57,19 @@ class Facts:
         signals: the given signals, by name.
         cancel: why it is to be cancelled; None if that was not requested.
         now_unix_ms: the current time.
+        reviving: for each stage that is stored as reviving, the revision of that run.
     """
 
     tally: Callable[[str], Tally]
     signals: Mapping[str, Given]
     cancel: str | None
     now_unix_ms: int
+    reviving: Mapping[str, int] = field(factory=dict, kw_only=True)
+
+    def to_revive(self, stage: str) -> list[str]:
+        """Return the failed jobs of a stage, without those that have failed again in this round."""
+        tally, since = self.tally(stage), self.reviving.get(stage, math.inf)
+        return [job for job in tally.failed if tally.failed_at.get(job, 0) < since]
 
     def size(self, leaf: Size) -> int:
         """Return the number of jobs that count for a condition."""
@@ -256,7 +264,7 @@ def _settle(spec: Pipeline, run: Run, facts: Facts) -> Run:
         if stage.name in stopped:
             after = _stop_stage(before, facts.tally(stage.name))
         elif before.state is not StageState.WAITING:
-            after = _run_stage(stage, before, facts.tally(stage.name))
+            after = _run_stage(stage, before, facts)
         elif any(facts.tally(name).open for name in stopped):
             continue  # what cleans up after a failure must not overlap with the stopped jobs
         else:
@@ -309,9 +317,10 @@ def _open_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
     )
 
 
-def _run_stage(stage: Stage, at: StageRun, tally: Tally) -> StageRun:
+def _run_stage(stage: Stage, at: StageRun, facts: Facts) -> StageRun:
+    tally = facts.tally(stage.name)
     if at.reviving:
-        return at if tally.failed else msgspec.structs.replace(at, reviving=False)
+        return at if facts.to_revive(stage.name) else msgspec.structs.replace(at, reviving=False)
     if tally.failed and _is_final(stage, at):
         return at  # for `_fail`
     if at.state is StageState.OPEN or tally.open or len(tally.ended) < at.released:

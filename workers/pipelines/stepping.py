@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import msgspec
 import structlog
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.errors import Misuse
@@ -104,7 +104,10 @@ class Stepper:
             return
         tallies = await self._view.tallies(at.id)
         now_unix_ms = self._site.timer.now_unix_ms()
-        facts = self._view.facts(at.id, spec, tallies, now_unix_ms)
+        reviving = {
+            name: at.kv.mod_revision for name, each in at.run.stages.items() if each.reviving
+        }
+        facts = evolve(self._view.facts(at.id, spec, tallies, now_unix_ms), reviving=reviving)
         after = advance(spec, at.run, facts)
         if at.run.state is RunState.RUNNING:
             self.ask_again(at.id)  # those asked before the pipeline was retried
@@ -117,7 +120,7 @@ class Stepper:
             case _ if after != at.run:
                 await self._commit(at, after)
             case Revive(stage):
-                failed = sorted(facts.tally(stage).failed)
+                failed = sorted(facts.to_revive(stage))
                 await self._revive(at, stage, failed[:JOBS_A_STEP])
             case EndJobs():
                 await self._end_jobs(at, facts)

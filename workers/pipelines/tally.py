@@ -17,6 +17,8 @@ class Tally:
     ended: dict[str, State] = field(factory=dict)
     failed: set[str] = field(factory=set)
     """The ended jobs that did not succeed."""
+    failed_at: dict[str, int] = field(factory=dict)
+    """The revisions of their endings."""
 
     @property
     def done(self) -> int:
@@ -32,6 +34,7 @@ class Tally:
         """Count a job no longer as ended."""
         self.ended.pop(job, None)
         self.failed.discard(job)
+        self.failed_at.pop(job, None)
 
 
 EMPTY = Tally()
@@ -70,6 +73,7 @@ class Tallies:
                 tally.failed.discard(job)
             else:
                 tally.failed.add(job)
+                tally.failed_at[job] = kv.mod_revision
 
     def _delete(self, key: bytes) -> None:
         name, kind, job = self._parse(key)

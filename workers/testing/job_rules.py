@@ -126,9 +126,11 @@ class JobRules:
         elif ending is not None:
             state = ending.state
         job = decode_job(self._keys[standing[0][0]].value) if standing else None
+        before = self.jobs.get(job_id)
+        was_over = before is not None and (before.state in ENDED or before.state is Gone.GONE)
         entry = self._move(job_id, state, job, changes)
         if entry is not None:
-            self._check_index(job_id, entry)
+            self._check_index(job_id, entry, was_over=was_over)
 
     def _ending(self, job_id: JobId) -> Ending | None:
         at = self._places.queue(job_id.queue)
@@ -181,7 +183,7 @@ class JobRules:
         if was_over and state in (State.READY, State.PARKED):
             entry.replays += 1
 
-    def _check_index(self, job_id: JobId, entry: Entry) -> None:
+    def _check_index(self, job_id: JobId, entry: Entry, *, was_over: bool) -> None:
         """Compare the index entries of a job with those it must have in its place."""
         job, state = entry.job, entry.state
         found: dict[Kind, set[str]] = defaultdict(set)
@@ -198,6 +200,8 @@ class JobRules:
         }
         if state is Gone.GONE and not job.is_staged:
             del wanted[Kind.GROUP_ENDED]  # stored for a while, like the ending
+        elif job.is_staged and was_over and is_over:
+            del wanted[Kind.GROUP_ENDED]  # deleted when its stage runs anew
         for kind, expected in wanted.items():
             if found[kind] != expected:
                 self._fail(job_id, f"is {state.value}; {kind.value}: {found[kind]}, not {expected}")

@@ -248,3 +248,39 @@ def test_what_cannot_be_is_told(
     result = coord_command("pipeline", *args)
     assert result.exit_code == code, result.output
     assert said in result.stderr
+
+
+def test_a_successful_stage_runs_again_only_with_again(coord_command: JobCommands) -> None:
+    source = """
+        name: nightly
+        stages:
+        - {name: load, jobs: [{name: load}]}
+        - {name: alert, when: failure, collect: {stages: [load], call: {name: f}, failures_arg: x}}
+        - {name: tidy, when: always, after: [load], jobs: [{name: tidy}]}
+    """
+    made = coord_command("pipeline", "start", "-", given=source).output.strip()
+    assert _At(coord_command).work() == 2
+    assert "stage alert is skipped" in coord_command("pipeline", "show", made).output
+    refused = coord_command("pipeline", "retry", made, "--stage", "load")
+    assert (refused.exit_code, "--again" in refused.output) == (1, True)
+    assert coord_command("pipeline", "retry", made, "--again").exit_code == 2
+    assert coord_command("pipeline", "retry", made, "--stage", "load", "--again").exit_code == 0
+    assert _At(coord_command).work() == 2
+
+
+@pytest.mark.parametrize(
+    ("name", "call", "words"),
+    [
+        ("", {"name": "f"}, "pipeline ''"),
+        ("p", {"name": "f", "queue": " io "}, "stage 's', job 0: queue ' io '"),
+        ("p", {"name": " f "}, "stage 's', job 0: name ' f '"),
+        ("p", {"name": "f", "limits": ["disk "]}, "limit 'disk '"),
+    ],
+)
+def test_empty_names_and_names_with_blanks_are_refused(
+    coord_command: JobCommands, name: str, call: dict[str, object], words: str
+) -> None:
+    source = json.dumps({"name": name, "stages": [{"name": "s", "jobs": [call]}]})
+    refused = coord_command("pipeline", "start", "-", given=source)
+    assert refused.exit_code == 2
+    assert words in refused.output

@@ -247,3 +247,19 @@ def test_what_is_not_there_is_not_done(schedule: Schedules, act: str) -> None:
     result = schedule(act, "nothing")
     assert (result.exit_code, result.stdout) == (1, "")
     assert result.stderr == "coord: no schedule 'nothing'\n"
+
+
+def test_a_schedule_changes_between_a_job_and_a_pipeline(
+    schedule: Schedules, tmp_path: Path
+) -> None:
+    source = tmp_path / "nightly.yaml"
+    source.write_text("name: nightly\nstages: [{name: load, jobs: [{name: load}]}]")
+    schedule(*SET, *JOB, "--queue", "mail", "--jitter", "5")
+    assert "pipeline nightly" in schedule("set", "report", "--pipeline", str(source)).stdout
+    after = schedule.json("set", "report", "--every", "60")
+    assert (after["pipeline"]["name"], after["jitter_ms"]) == ("nightly", 5_000)
+    assert schedule("set", "report", "--attempts", "2").exit_code == 2
+    made = schedule("run", "report").stdout.strip()
+    assert f"not ended {made}" in schedule("show", "report").stdout
+    assert "nightly (stages load;" in schedule("history", "report").stdout
+    assert schedule.json("set", "report", *JOB)["pipeline"] is None

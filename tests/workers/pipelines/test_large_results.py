@@ -4,14 +4,18 @@ from typing import Any
 
 import pytest
 
+from coord.testing.local import in_loop
 from coord.workers import (
     App,
     Pipeline,
+    Size,
     Stage,
+    State,
     listed,
 )
-from coord.workers.model.job import RESULT_BYTES_MAX
+from coord.workers.model.job import RESULT_BYTES_MAX, Ending, encode_ending
 from coord.workers.testing.kit import Kit
+from coord.workers.testing.pipeline_world import PipelineWorld
 
 app = App()
 
@@ -51,3 +55,22 @@ def test_more_large_results_than_one_answer_holds_are_read() -> None:
         made = kit.pipelines.start(Pipeline("p", (Stage("s", listed(scan.call(900_000)) * 40),)))
         kit.pipelines.wait(made)
         assert sum(1 for _ in kit.pipelines.results(made, "s")) == 40
+
+
+@in_loop
+async def test_an_ending_written_ahead_of_a_verdict_that_never_came_does_not_count() -> None:
+    world, jobs = PipelineWorld(), listed(scan.call(1))
+    async with world.steward():
+        made = await world.store.start(
+            Pipeline("p", (Stage("a", jobs), Stage("b", jobs, gate=Size("a", 1))))
+        )
+        worker = await world.worker()
+        (held,) = await world.take(worker)
+        key = world.places.group_ended(held.job.group) + held.id.encode()
+        await world.client.put(key, encode_ending(Ending(State.DONE, "scan")))
+        assert await world.take(worker) == []
+    async with world.steward():
+        assert await world.take(worker) == []
+        await worker.complete(held, "second")
+        assert len(await world.take(worker)) == 1
+    assert [each async for each in world.store.results(made, "a")] == ["second"]

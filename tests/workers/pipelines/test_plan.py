@@ -2,6 +2,7 @@
 
 import msgspec
 import pytest
+from attrs import evolve
 
 from coord.workers.gates.conditions import AnyOf, Ended, Signal, Size, Time
 from coord.workers.gates.given import Given
@@ -183,3 +184,16 @@ def test_only_what_just_ended_is_guarded_against_jobs_that_are_still_open() -> N
     stopped = advance(TWO, before, _facts(cancel="x"))
     assert stopped.state is RunState.CANCELLED
     assert newly_ended(before, stopped) == ("one",)
+
+
+@pytest.mark.parametrize(("revision", "state"), [(9, P), (11, F)])
+def test_a_job_that_fails_again_while_others_are_put_back_has_had_its_round(
+    revision: int, state: StageState
+) -> None:
+    spec = Pipeline("p", (Stage("s", A, on_failure="retry", retries=1),))
+    run = _run(s=P).with_stage("s", StageRun(P, reviving=True, rounds=1, opened_unix_ms=1))
+    tally = evolve(_tally(3, 0, 1), failed_at={"q:0": revision})
+    assert (
+        advance(spec, run, evolve(_facts({"s": tally}), reviving={"s": 10})).stages["s"].state
+        is state
+    )
