@@ -55,13 +55,14 @@ class Semaphore:
         self._folder = folder + b"permits/"
         self._holds = Holds(client)
         self._agreed = False
+        self._wanted = str(limit)
         # Sent with every new place, since the limit may change whenever the line is empty. The
         # conditions see the line without that place.
-        store = [ops.put(self._limit_key, str(limit))]
+        store = [ops.put(self._limit_key, self._wanted)]
         is_empty = replace(ops.missing(self._folder), range_end=ops.prefix_end(self._folder))
         change = ops.txn([is_empty], store, [ops.txn([ops.missing(self._limit_key)], store)])
         self._settling: list[TxnOp] = [
-            ops.txn([ops.value(self._limit_key, "==", str(limit))], [], [change]),
+            ops.txn([ops.value(self._limit_key, "==", self._wanted)], [], [change]),
             ops.get(self._limit_key),
         ]
 
@@ -117,7 +118,7 @@ class Semaphore:
     def _check_limit(self, stored: Reply) -> None:
         assert isinstance(stored, RangeReply)
         found = stored.kvs[0].value.decode(errors="replace")
-        self._agreed = found == str(self.limit)
+        self._agreed = found == self._wanted
         if not self._agreed:
             raise LimitMismatch(
                 f"the limit is {found}, not {self.limit}; it can change once no permit is held"

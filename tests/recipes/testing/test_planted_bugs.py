@@ -15,12 +15,10 @@ import coord.recipes.config
 import coord.recipes.election
 import coord.recipes.gates.gate
 import coord.recipes.lock
-import coord.recipes.mirror
 import coord.recipes.multilock
 import coord.recipes.partitioner
 import coord.recipes.parts.claims
 import coord.recipes.parts.line
-import coord.recipes.registry
 import coord.recipes.rwlock
 import coord.recipes.semaphore
 from coord.client import ops
@@ -30,6 +28,7 @@ from coord.recipes.monitor import Monitor, What
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.line import Place
+from coord.recipes.parts.listing import Listing
 from coord.recipes.progress import Reporter
 from coord.recipes.queue import Claimed, Queue
 from coord.recipes.registry import Instance
@@ -234,12 +233,8 @@ def test_work_begun_before_it_is_free_is_noticed(monkeypatch: pytest.MonkeyPatch
 def test_a_copy_that_skips_changes_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    apply = coord.recipes.mirror.Mirror._apply
-
-    def forget(self: coord.recipes.mirror.Mirror, events: tuple[Any, ...]) -> None:
-        apply(self, events[:1])
-
-    monkeypatch.setattr(coord.recipes.mirror.Mirror, "_apply", forget)
+    take = Listing.take
+    monkeypatch.setattr(Listing, "take", lambda self, events: take(self, events[:1]))
     failure = _first_failure("group", 10)
     assert "group: Listing" in failure or "liveness" in failure
 
@@ -252,15 +247,12 @@ def test_passing_a_barrier_that_is_shut_is_noticed(monkeypatch: pytest.MonkeyPat
 def test_a_list_of_instances_that_keeps_those_who_left_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    read = coord.recipes.registry.Instances._read
+    take = Listing.take
 
-    def keep(self: coord.recipes.registry.Instances) -> None:
-        known = {each.address: each for each in self._living}
-        read(self)
-        known.update((each.address, each) for each in self._living)
-        self._living = tuple(each for _, each in sorted(known.items()))
+    def keep(self: Listing[Any], events: Any) -> None:
+        take(self, [event for event in events if event.kv.version])
 
-    monkeypatch.setattr(coord.recipes.registry.Instances, "_read", keep)
+    monkeypatch.setattr(Listing, "take", keep)
     failure = _first_failure("service", 5)
     assert "registry: " in failure or "liveness" in failure
 
