@@ -236,4 +236,4 @@ class ClientCore:
         self.watches.close(error_from(ErrorCode.STOPPING, "the client was closed"))
 
     def _submit_renewal(self, op: LeaseKeepAlive, until_ms: float, renewal: Renewal) -> None:
-        self.writes.submit_renewal(op, _RENEWAL_BYTES, until_ms, renewal)
+        self.writes.submit(op, _RENEWAL_BYTES, until_ms, renewal)

@@ -65,8 +65,8 @@ class Settings:
     retry_ms_max: float = 500.0
     heartbeat_ms: float = 1_000.0
     silence_ms: float = 3_000.0
-    pending_max: int = 4 * limits.WRITER_PENDING_MAX
-    pending_bytes_max: int = limits.PROPOSALS_BYTES_MAX
+    pending_max: int = 1_000_000
+    pending_bytes_max: int = 1024 * limits.MIB
     credentials: Credentials = attrs.field(factory=Credentials)
     always_logs_in: bool = False
     make_dialer: Callable[[], LoopDialer] = new_dialer

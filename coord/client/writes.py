@@ -12,6 +12,7 @@ them: they have a queue, frames and a share of the numbers of their own.
 from coord import limits
 from coord.client.answers import (
     BEHIND_OTHERS,
+    Waiter,
     deliver,
     error_of,
     fail,
@@ -27,7 +28,7 @@ from coord.client.write_queue import WriteQueue
 from coord.codec import client_frames
 from coord.errors import CoordError, ErrorCode, error_from
 from coord.frames import WriteFrame, WriteRejected, WriteReply
-from coord.requests import ErrorReply, OpenWriter, Reply, WriterReply
+from coord.requests import ErrorReply, LeaseKeepAlive, OpenWriter, Reply, WriteOp, WriterReply
 
 LINGER_MS = 0.5
 LINGER_OPS = 512  # this many waiting writes are sent without delay
@@ -46,11 +47,7 @@ class WriteLane:
         self._wire = wire
         self._pacing = Pacing(settings)
         self._queue = WriteQueue(settings)
-        self.submit = self._queue.add
-        """Accepts a write, which is sent with the next flush; see `WriteQueue.add`."""
         self._renewals = WriteQueue(settings)
-        self.submit_renewal = self._renewals.add
-        """The same for a renewal, which may overtake other writes."""
         self._packets: dict[int, WritePacket] = {}  # by first number, ascending
         self._next_seq = 1
         self._flight_bytes = self._flight_work = 0
@@ -86,6 +83,11 @@ class WriteLane:
         return self._writer != 0 and self._opening is None and self._was_opened_once
 
     # --- out ---
+
+    def submit(self, op: WriteOp, size_bytes: int, deadline_ms: float, waiter: Waiter) -> None:
+        """Accept a write, which is sent with the next flush; see `WriteQueue.add`."""
+        queue = self._renewals if type(op) is LeaseKeepAlive else self._queue
+        queue.add(op, size_bytes, deadline_ms, waiter)
 
     def flush(self, now_ms: float) -> float:
         """Send all writes that can be sent now.

@@ -44,8 +44,8 @@ def test_a_leader_that_is_replaced_refuses_what_waits() -> None:
 
 def test_what_waits_is_bounded_and_does_not_shut_out_small_writes() -> None:
     drain = Drain()
-    for writer, ops in enumerate((BULK, BULK, BULK, (Put(b"k"),)), 2):
-        frame = WriteFrame(writer, 0, 1, ops)
+    for writer in (2, 3, 4, 5):
+        frame = WriteFrame(writer, 0, 1, puts(1) if writer == 5 else BULK)
         drain.add(client_frames.encode(frame), frame, OWN)
     admitted, refused = Admission(4096, 2 * len(drain.encoded[0])).admit(drain, 0)
     assert refused is not None
