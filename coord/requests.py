@@ -484,6 +484,8 @@ class PeerStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Round-trip time of packets; 0: unknown."""
     resent_share: float = 0.0
     """Share of the packets in the last half minute that had to be sent again."""
+    ending: str = ""
+    """Why it has ended and what helps, if it said so."""
 
 
 class MachineStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -500,6 +502,9 @@ class MachineStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Memory of the process; 0: unknown."""
     memory_left_bytes: int = -1
     """Memory that it can still get; -1: unknown."""
+    troubles: tuple[tuple[str, int], ...] = ()
+    """Why it steps back, and for how many ms: low_space, no_space, slow_disk, crowded, low_memory.
+    """
 
 
 class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22):

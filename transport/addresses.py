@@ -107,9 +107,17 @@ def bound_address(listening: network.socket, address: Address) -> str:
     return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
 
 
-def let_go(listening: network.socket, address: Address) -> None:
-    """Stop listening, and remove a local path."""
+def inode_of(address: Address) -> int:
+    """Return which file is at the path of a local address; 0 for none."""
     if address.is_local and not address.path.startswith("@"):
+        with contextlib.suppress(OSError):
+            return os.stat(address.path).st_ino
+    return 0
+
+
+def let_go(listening: network.socket, address: Address, inode: int = 0) -> None:
+    """Stop listening, and remove a local path, unless it has become another file than `inode`."""
+    if (found := inode_of(address)) and inode in (0, found):
         # Before closing: from then on the path may be another's.
         with contextlib.suppress(OSError):
             os.unlink(address.path)

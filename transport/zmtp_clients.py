@@ -44,6 +44,15 @@ class ZmtpListener:
         """Bytes received from clients and sent to them."""
         return self._listener.traffic.received_bytes, self._listener.traffic.sent_bytes
 
+    @property
+    def accepts(self) -> bool:
+        """Whether new clients are accepted, and do not wait for resources."""
+        return self._listener.accepts
+
+    def limit_connections(self, most: int) -> None:
+        """Let new clients wait while so many are connected."""
+        self._listener.connections_max = most
+
     def receive(self, max_messages: int, max_bytes: int) -> list[tuple[bytes, bytes]]:
         """Return received (route, payload) pairs; never blocks.
 

@@ -11,11 +11,20 @@ import errno
 import os
 import socket as network
 import struct
+import sys
 from collections import deque
 from collections.abc import Callable
 
 from coord.transport import tls_identity
-from coord.transport.addresses import bound_address, let_go, listen, parse, prepare, reason_of
+from coord.transport.addresses import (
+    bound_address,
+    inode_of,
+    let_go,
+    listen,
+    parse,
+    prepare,
+    reason_of,
+)
 from coord.transport.base import OnRefused, Refusal, TransportError
 from coord.transport.framing import HEADER_BYTES, Channel, find_fault, header, size_fault
 from coord.transport.refusal_report import RefusalReport
@@ -80,6 +89,7 @@ class Listener:
         self._is_for_members = channel is Channel.PEER
         self._tls = self._new_tls(on_refused) if self._written.is_tls else None
         self._listening = listen(self._written)
+        self._inode = inode_of(self._written)
         self.address = bound_address(self._listening, self._written)
         self._poller = poller
         self._strangers = RefusalReport(channel.name.lower(), on_refused)
@@ -88,6 +98,8 @@ class Listener:
         )
         self._scratch = memoryview(bytearray(SCRATCH_BYTES if self._tls else READ_BYTES))
         self._connections: dict[int, Connection] = {}
+        self.connections_max = sys.maxsize
+        """With so many, new connections wait."""
         self.routes: dict[bytes, Connection] = {}
         """Connections that have completed the ZMTP handshake, by route."""
         self._route_prefix = os.urandom(_ROUTE_RANDOM_BYTES)
@@ -120,6 +132,11 @@ class Listener:
         """Whether there is something in the inbox."""
         return bool(self.inbox)
 
+    @property
+    def accepts(self) -> bool:
+        """Whether new connections are accepted, and do not wait for resources."""
+        return not self._accepts_from_ms
+
     def take(self) -> tuple[bytes, bytes]:
         """Remove and return the oldest (route, payload) of the inbox, which must not be empty."""
         taken = self.inbox.popleft()
@@ -150,7 +167,7 @@ class Listener:
         self._is_closed = True
         self._accepts_from_ms = 0.0
         self._poller.remove(self._listening.fileno())
-        let_go(self._listening, self._written)
+        let_go(self._listening, self._written, self._inode)
         until_ms = monotonic_ms() + linger_ms
         self.flush()
         while linger_ms and monotonic_ms() < until_ms:
@@ -169,22 +186,25 @@ class Listener:
     def _on_knock(self, _state: int) -> None:
         now_ms = monotonic_ms()
         for _ in range(_ACCEPTS_PER_TURN):
+            if len(self._connections) >= self.connections_max:
+                self._pause_accepting("file descriptors", now_ms)
+                return
             try:
                 stream, peer_name = self._listening.accept()
             except BlockingIOError:
                 return
             except OSError as error:
                 if error.errno in _SHORTAGES:
-                    # The connection stays in the system's queue. Trying again without a pause would
-                    # be a busy loop.
-                    self._strangers.tell(
-                        f"not accepted: {_shortage_of(error)} exhausted", "unknown"
-                    )
-                    self._accepts_from_ms = now_ms + _ACCEPT_PAUSE_MS
-                    self._poller.remove(self._listening.fileno())
+                    self._pause_accepting(_shortage_of(error), now_ms)
                     return
                 continue  # it disconnected before it was accepted
             self._let_in(stream, peer_name, now_ms)
+
+    def _pause_accepting(self, lacking: str, now_ms: float) -> None:
+        """Leave connections in the system's queue; trying again at once would be a busy loop."""
+        self._strangers.tell(f"not accepted: {lacking} exhausted", "unknown")
+        self._accepts_from_ms = now_ms + _ACCEPT_PAUSE_MS
+        self._poller.remove(self._listening.fileno())
 
     def _let_in(self, stream: network.socket, peer_name: object, now_ms: float) -> None:
         try:

@@ -81,24 +81,25 @@ def _check(client: coord.Client, endpoint: str) -> Health:
     except CoordError as error:
         took_ms = took_ms or 1000 * (time.monotonic() - began_s)
         why = str(error) or type(error).__name__
-        return Health(endpoint or "embedded", took_ms, why + _alone(client, endpoint or None))
+        return Health(endpoint or "embedded", took_ms, why + _causes(client, endpoint or None))
     alarms = f"Active Alarm(s): {', '.join(status.alarms)}" if status.alarms else ""
     own = [member.client for member in status.members if member.node == status.node]
     warnings = tuple(f"{status.name} {warning}" for warning in member_warnings(status))
     return Health(endpoint or next(iter(own), "embedded"), took_ms, alarms, warnings)
 
 
-def _alone(client: coord.Client, endpoint: str | None) -> str:
-    """Return since when a member that fails reads has had no leader, if it still says so."""
+def _causes(client: coord.Client, endpoint: str | None) -> str:
+    """Return what a member that fails reads says about its machine and its leader."""
     try:
         status = client.status(endpoint, timeout_ms=_EXPLAIN_MS)
     except CoordError:
         return ""
+    told = "".join(f"; {status.name} {warning}" for warning in member_warnings(status))
     if status.leader or status.standing_ms < 0:
-        return ""
+        return told
     others = [peer for peer in status.peers if 0 <= peer.silent_ms < SILENT_MS]
     hears = "" if others or not status.peers else " and hears no other member"
-    return f"; {status.name} has known no leader for {span_text(status.standing_ms)}{hears}"
+    return f"{told}; {status.name} has known no leader for {span_text(status.standing_ms)}{hears}"
 
 
 def _read(client: coord.Client, endpoint: str | None) -> None:

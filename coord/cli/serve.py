@@ -15,7 +15,7 @@ from coord.cli.node_options import tls_options, tuning_options
 from coord.cli.parent_death import die_with_parent
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.config import NodeConfig, parse_initial_cluster
-from coord.errors import CoordError, Misuse, Refused
+from coord.errors import CoordError, Corruption, Misuse, Refused
 from coord.monitoring.echo import end_if_unread
 from coord.transport.base import TransportError
 
@@ -165,6 +165,9 @@ def _run(config: NodeConfig, etcd_urls: Callable[[], tuple[str, ...]]) -> int:
         log.info("settings read", file=found.file, variables=found.variables)
     try:
         return serve_node(config, etcd_urls=etcd_urls)
+    except Corruption as error:
+        # This exit code tells a service manager that another start would not help.
+        raise Misuse(str(error)) from error
     except (TransportError, OSError) as error:
         raise CoordError(f"{config.name}: {error}") from error
     except KeyboardInterrupt:

@@ -12,7 +12,13 @@ from coord.auth.records import ROOT
 from coord.cli.connection import with_client
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.cli.snapshot_file import read_pieces, save_pieces
-from coord.cli.snapshot_folder import check_alone, print_offline, read_folder, what_is_taken
+from coord.cli.snapshot_folder import (
+    check_alone,
+    print_offline,
+    read_folder,
+    what_is_lost,
+    what_is_taken,
+)
 from coord.client.auth import kept_password
 from coord.client.credentials import read_password
 from coord.config import NodeConfig, parse_initial_cluster
@@ -111,6 +117,11 @@ def status(file: Path, form: Format) -> None:
     "folder of a member.",
 )
 @click.option(
+    "--salvage",
+    is_flag=True,
+    help="FILE is a damaged data folder: take everything up to the first lost entry.",
+)
+@click.option(
     "--new-root-password-file",
     metavar="FILE",
     help="Set the password of root to the one in this file, if it is lost.",
@@ -123,6 +134,7 @@ def restore(
     cluster_token: str,
     bump_revision: int,
     majority_lost: bool,
+    salvage: bool,
     new_root_password_file: str | None,
 ) -> None:
     """Create the data folder of one member of a new cluster from FILE.
@@ -134,7 +146,7 @@ def restore(
 
     If a majority of the members is lost for good, FILE is the data folder of a remaining member,
     which must be stopped. The folder is not changed. All entries of its log are used, and the
-    command prints what may be missing.
+    command prints what may be missing. A damaged folder needs --salvage.
 
     The history is compacted and the revision is raised, so that clients with revisions of the old
     cluster notice, and read again.
@@ -155,14 +167,15 @@ def restore(
 
     members = parse_initial_cluster(initial_cluster)
     config = _config(name, data_dir, members, cluster_token)
-    offline = read_folder(file) if file.is_dir() else None
+    offline = read_folder(file, salvage) if file.is_dir() else None
     pieces: Iterator[bytes]
     if offline is None:
         found = _survey(file, cluster_token)
         pieces, revision, index = read_pieces(file), found.revision, found.applied_index
         lineage = found.lineage
     else:
-        if not majority_lost:
+        # A damaged folder may not name its members any more.
+        if not majority_lost and (offline.voters or not salvage):
             check_alone(offline, file)
         store = offline.store
         pieces, revision, index = store.snapshot(), int(store.revision), offline.last_index
@@ -179,7 +192,9 @@ def restore(
     except OSError as error:
         raise coord.CoordError(f"{data_dir}: {error}") from error
     click.echo(f"{name} starts at revision {revision + bump_revision} in {data_dir}")
-    if offline is not None:
+    if offline is not None and salvage:
+        click.echo(what_is_lost(offline))
+    if offline is not None and (majority_lost or not salvage):
         click.echo(what_is_taken(offline))
 
 

@@ -13,20 +13,21 @@ if TYPE_CHECKING:
     from coord.node.offline import OfflineMember
 
 
-def read_folder(folder: Path) -> "OfflineMember":
-    """Read a stopped member's data folder without changing it.
+def read_folder(folder: Path, salvage: bool = False) -> "OfflineMember":
+    """Read a stopped member's data folder without changing it; with `salvage`, a damaged one.
 
     Raises:
         CoordError: those of coord.node.offline.read_offline; for damage, the message also names the
             folder.
     """
     # Imported here, so that other snapshot commands need not load a node.
-    from coord.node.offline import read_offline
+    from coord.node.offline import read_offline, salvage_offline
 
     try:
-        return read_offline(folder)
+        return salvage_offline(folder) if salvage else read_offline(folder)
     except Corruption as error:
-        raise Corruption(f"{folder}: {error}") from error
+        helps = "" if salvage else "; `coord snapshot restore --salvage` takes what is readable"
+        raise Corruption(f"{folder}: {error}{helps}") from error
 
 
 def check_alone(found: "OfflineMember", folder: Path) -> None:
@@ -54,6 +55,17 @@ def what_is_taken(found: "OfflineMember") -> str:
         f"{uncertain} of them may never have been acknowledged\nmissing: writes that the "
         "others acknowledged after that entry without this member, whose log was last "
         f"written at {_written(found)}"
+    )
+
+
+def what_is_lost(found: "OfflineMember") -> str:
+    """Describe what the damage of a folder has cost."""
+    if not found.lost_entries:
+        return f"salvaged: all entries up to {found.last_index}; there is no trace of later ones"
+    last = found.last_index + found.lost_entries
+    return (
+        f"salvaged: all entries up to {found.last_index}\n"
+        f"lost: entries {found.last_index + 1} to {last}, with writes that were acknowledged"
     )
 
 

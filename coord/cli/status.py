@@ -166,6 +166,7 @@ def _machine(answer: StatusReply) -> dict[str, Any]:
         "filesMax": machine.files_max,
         "memoryBytes": machine.memory_bytes,
         "memoryLeftBytes": machine.memory_left_bytes,
+        "troubles": [{"kind": kind, "sinceMs": ms} for kind, ms in machine.troubles],
         "peers": [
             {
                 "ID": peer.node,
@@ -175,6 +176,7 @@ def _machine(answer: StatusReply) -> dict[str, Any]:
                 "fault": peer.fault,
                 "roundTripMs": peer.round_trip_ms,
                 "resentShare": peer.resent_share,
+                "ending": peer.ending,
             }
             for peer in answer.peers
         ],

@@ -238,13 +238,15 @@ class _Cluster:
 
     def _node_died(self, plan: NodePlan, status: int) -> None:
         self._say(f"{plan.name} ended by itself: {_how(status)}")
-        if not self._leader or (not self._processes.running_count and not self._restart):
+        restarts = self._restart and status != ExitCode.MISUSE  # that one needs a repair first
+        is_last = not self._processes.running_count and not self._restarts
+        if not self._leader or (is_last and not restarts):
             # Before the first leader, an exit means a faulty setup: a port in use, a damaged
             # folder.
             self._fail()
             return
         self._write_ready_file()
-        if self._restart:
+        if restarts:
             task = asyncio.create_task(self._start_again(plan))
             self._restarts.add(task)
             task.add_done_callback(self._restarts.discard)

@@ -52,6 +52,7 @@ class Driver:
         self._tasks: set[asyncio.Task[None]] = set()
         self._embedded: EmbeddedPlace | None = None
         self._restarting: asyncio.Task[None] | None = None
+        self._restart_fault = ""
         self._closed = False
         self._flushing_pid = 0  # the process in which a flush is scheduled
         self._linger: asyncio.TimerHandle | None = None
@@ -107,9 +108,8 @@ class Driver:
         while self._core.is_stranded:
             try:
                 await asyncio.to_thread(start_if_gone, place)
-            except (CoordError, OSError):
-                # Its log has the reason. Waiting requests end at their deadline because no node
-                # answers.
+            except (CoordError, OSError) as error:
+                self._restart_fault = str(error)  # waiting requests report it at their deadline
                 pause_s = min(4 * pause_s, _RESTART_PAUSE_S_MAX)
             except RuntimeError as error:
                 if "shutdown" not in str(error):
@@ -376,7 +376,7 @@ class Driver:
     def fault(self, address: str) -> str:
         """Return why an address is not connected, if known."""
         channel = self._channels.get(address)
-        return "" if channel is None else channel.fault
+        return self._restart_fault or ("" if channel is None else channel.fault)
 
     def hash_password(self, salt: bytes, iterations: int) -> None:
         """Compute the hash on another thread, because it takes about 0.2 s."""
@@ -475,4 +475,4 @@ class Driver:
             self._restarting.add_done_callback(self._restarted)
 
     def _restarted(self, _restarting: asyncio.Task[None]) -> None:
-        self._restarting = None
+        self._restarting, self._restart_fault = None, ""

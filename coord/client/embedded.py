@@ -10,6 +10,7 @@ import contextlib
 import fcntl
 import hashlib
 import os
+import socket
 import subprocess
 import sys
 import tempfile
@@ -21,13 +22,15 @@ import attrs
 
 from coord.client.settings import embedded_home
 from coord.errors import ErrorCode, Misuse, Unavailable
+from coord.transport.zmtp_wire import GREETING, ready
 
 NAME = "n1"
 SOCKET_PATH_BYTES_MAX = 107  # maximum length of a local socket's address
 START_MS_MAX = 10_000.0
 _PAUSE_MS_MAX = 50.0
 _ENDING_PAUSE_MS = 2.0
-_LOG_TAIL_BYTES = 2_000
+_LOG_TAIL_BYTES = 4_000
+_GREETING_BYTES_MAX = 1_024
 
 
 @attrs.frozen
@@ -222,10 +225,10 @@ def _module_folders() -> list[str]:
 
 
 def _wait(place: EmbeddedPlace, node: "subprocess.Popen[bytes]") -> None:
-    """Wait until the node listens, checking at increasing intervals."""
+    """Wait until the node serves, checking at increasing intervals whether it listens."""
     give_up_s = time.monotonic() + START_MS_MAX / 1000.0
     pause_ms = 2.0
-    while not place.client_socket.exists():
+    while not _greets(place, give_up_s):
         if node.poll() is not None:
             raise Unavailable(f"the embedded store exited during its start: {_log_tail(place)}")
         if time.monotonic() > give_up_s:
@@ -234,6 +237,20 @@ def _wait(place: EmbeddedPlace, node: "subprocess.Popen[bytes]") -> None:
         pause_ms = min(pause_ms * 1.5, _PAUSE_MS_MAX)
     # The node keeps running without us. This prevents Python's warning about an unfinished process.
     node.returncode = 0
+
+
+def _greets(place: EmbeddedPlace, give_up_s: float) -> bool:
+    """Whether the node greets a connection. It listens before it has read and checked its data."""
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.settimeout(max(give_up_s - time.monotonic(), _PAUSE_MS_MAX / 1000.0))
+        try:
+            probe.connect(os.fspath(place.client_socket))
+            probe.sendall(GREETING + ready(b"DEALER"))
+            return bool(probe.recv(_GREETING_BYTES_MAX))
+        except TimeoutError:
+            return True  # a large store takes longer, and requests wait for it
+        except OSError:
+            return False
 
 
 def _log_tail(place: EmbeddedPlace) -> str:

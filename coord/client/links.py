@@ -40,6 +40,7 @@ class Links:
         members: the members by node.
         rows: by answering node, what it reports of the others; none for older versions.
         alive: the nodes that answer this machine, or are heard by another member.
+        endings: by node, why a member has ended and what helps, if it told the others.
         broken: the links between living members on which at least one does not hear the other.
         groups: living members that hear each other, at least through others; the working group,
             with the leader, first.
@@ -71,6 +72,12 @@ class Links:
                 for state in listed
                 if not state.client and 0 <= state.silent_ms < SILENT_MS
             }
+        self.endings = {
+            node: peer.ending
+            for row in self.rows.values()
+            for node, peer in row.items()
+            if peer.ending and node not in self.alive
+        }
         self.broken = list(self._find_broken())
         leaders = [(status.term, status.leader) for status in ours if status.leader]
         self.leader = max(leaders, default=(0, 0))[1]
@@ -89,6 +96,10 @@ class Links:
     def describe(self, node: int) -> str:
         """Return what is known of a member that does not answer: "n1 leads, and n2 hears it"."""
         name, hearers = self.name(node), self.hearers(node)
+        silent_ms = self.silent_ms(node)
+        if node in self.endings:
+            ago = f" {span_text(silent_ms)} ago" if silent_ms and silent_ms > 0 else ""
+            return f"{name} ended{ago}: {self.endings[node]}"
         hears = (
             f"{joined(hearers)} {'hears' if len(hearers) == 1 else 'hear'} it" if hearers else ""
         )
@@ -96,7 +107,6 @@ class Links:
             return f"{name} leads" + (f", and {hears}" if hears else "")
         if hears:
             return f"{name} runs, as {hears}"
-        silent_ms = self.silent_ms(node)
         if silent_ms is None:
             return f"this is {name}"
         since = "never" if silent_ms < 0 else f"{span_text(silent_ms)} ago"
@@ -160,7 +170,7 @@ class Links:
 
 
 def _is_heard(peer: PeerStatus) -> bool:
-    return 0 <= peer.silent_ms < SILENT_MS
+    return 0 <= peer.silent_ms < SILENT_MS and not peer.ending
 
 
 def joined(names: Iterable[str]) -> str:

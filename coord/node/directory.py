@@ -44,8 +44,10 @@ class Directory:
         self._versions = {self._own: VERSION}
         self.troubles: dict[int, Trouble] = {}
         """What the other members report."""
+        self.endings: dict[int, str] = {}
+        """Why members have ended, if they said so and have not returned."""
         self.spared_by = 0
-        """The leader that sends this node no entries, because its disk is full; 0: none."""
+        """The leader that has found that this node cannot keep up; 0: none."""
         self.edition = 0
         """Increases whenever clients should be informed."""
 
@@ -105,6 +107,7 @@ class Directory:
         if has_moved and now_ms - self.spoke_ms.get(node, -self._silence_ms) < self._silence_ms:
             return False
         self.spoke_ms[node] = now_ms
+        self.endings.pop(node, None)
         self._levels[node] = introduce.level
         self._versions[node] = introduce.version
         self.troubles[node] = Trouble(introduce.troubles)

@@ -218,7 +218,7 @@ class Node:
 
     @property
     def is_spared(self) -> bool:
-        """Whether this node gets no entries because its disk is full, and so cannot answer."""
+        """Whether this node does not keep up with the leader, so that clients should avoid it."""
         return self._directory.spared_by == self.leader != 0
 
     @property
@@ -390,7 +390,7 @@ class Node:
                 frame = Introduce(
                     own.cluster, max(peer, 0), own.node, self._consensus.standing.term, own.name,
                     own.client_address, own.peer_address, FEATURE_LEVEL, VERSION,
-                    self._is_followed, self._troubles.now, peer in self._duties.spared, etcd_urls,
+                    self._is_followed, self._troubles.now, peer in self._duties.lagging, etcd_urls,
                 )  # fmt: skip
                 self._peers.send(peer, peer_frames.encode(frame))
 
@@ -428,21 +428,29 @@ class Node:
 
     def _heed_troubles(self, now_ms: float) -> None:
         """Notice the troubles of this member, tell the others, and step back if necessary."""
-        troubles = self._troubles
+        troubles, vitals = self._troubles, self.parts.vitals
         if self._chores.space_check_due(now_ms):
             free_bytes = self._storage.free_bytes()
-            self.parts.vitals.note(now_ms, free_bytes)
+            self._storage.check()
+            vitals.note(now_ms, free_bytes)
+            machine = vitals.machine()
+            troubles.note_memory(machine.memory_bytes, machine.memory_left_bytes)
             troubles.note_space(free_bytes)
             self._saving.is_short_of_space = Trouble.LOW_SPACE in troubles.now
         troubles.note_writes(*self.core.writes, now_ms)
         troubles.note_connections(self.accepts(), now_ms)
-        spared = self._duties.spared
+        lagging = self._duties.lagging
         self._duties.look(troubles.now, now_ms)
         if troubles.now != self._troubles_told:
             self._troubles_told = troubles.now
-            self._report("troubles", {"now": describe(troubles.now) or "none"})
+            vitals.note_troubles(troubles.now, now_ms)
+            fields = {
+                "now": describe(troubles.now) or "none",
+                "data_dir": vitals.machine().data_dir,
+            }
+            self._report("troubles", fields)
             self._introduce()
-        elif spared != self._duties.spared:
+        elif lagging != self._duties.lagging:
             self._introduce()
 
     def _apply(self, now_ms: float) -> None:

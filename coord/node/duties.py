@@ -2,6 +2,7 @@
 
 - A member in trouble hands over its leadership, and lets others stand for election first.
 - A member with a full disk gets no entries while the others are a quorum, and catches up later.
+- A member that does not keep up, for whatever reason, is told to send its clients to others.
 - Only if too few voters have space, the leader raises space alarms, and the store refuses to grow.
 
 The troubles are reported by each member itself (coord.node.troubles).
@@ -25,6 +26,7 @@ _PAUSE_MS_MAX = 120_000.0
 # While members are only silent, those with full disks fill in for them this long without an alarm:
 # they may just be restarting. The log's own reserve is enough for this time.
 _ALARM_DELAY_MS = 3_000.0
+_STALL_TIMEOUTS = 3
 
 
 class Duties:
@@ -35,6 +37,9 @@ class Duties:
     ) -> None:
         self.spared: frozenset[int] = frozenset()
         """The followers to which this leader sends no entries."""
+        self.lagging: frozenset[int] = frozenset()
+        """The followers whose clients would wait: those spared, and others that do not keep up."""
+        self._awaited: dict[int, tuple[int, float]] = {}  # by follower: a commit index, its time
         self.short_of_space: frozenset[int] = frozenset()
         """The members that must have a space alarm, as far as this leader knows."""
         self._own = int(settings.node)
@@ -63,7 +68,8 @@ class Duties:
         if self._consensus.leads:
             self._lead(troubles, now_ms)
         else:
-            self.spared = self.short_of_space = frozenset()
+            self.spared = self.lagging = self.short_of_space = frozenset()
+            self._awaited.clear()
             self._lacking_since_ms = None
             self._heard_ms.clear()
         self._last_leader = self._consensus.standing.leader or self._last_leader
@@ -99,10 +105,28 @@ class Duties:
             spared = full.difference(all_voters(members))
             self._note_lack(members, full - spared, now_ms)
         self._spare(spared - {self._own})
-        if troubles[self._own] and now_ms >= self._hand_over_from_ms:
-            fit = {node for node in alive if not troubles.get(node)}
-            if has_quorum(members, fit):
+        self.lagging = self.spared | self._stalled(now_ms)
+        if not any(troubles.values()):
+            return
+        fit = {node for node in alive if not troubles.get(node)}
+        if has_quorum(members, fit):
+            self.lagging |= {node for node, its in troubles.items() if Trouble.SLOW_DISK in its}
+            if troubles[self._own] and now_ms >= self._hand_over_from_ms:
                 self._hand_over(troubles[self._own], fit, now_ms)
+
+    def _stalled(self, now_ms: float) -> set[int]:
+        """Return the followers that have not confirmed what was committed a while ago.
+
+        They cannot know that themselves: heartbeats arrive also if their own messages do not.
+        """
+        core, before = self._consensus.core, self._awaited
+        self._awaited = {}
+        for progress in core.followers:
+            index, since_ms = before.get(progress.node, (0, now_ms))
+            is_there = progress.match >= index
+            self._awaited[progress.node] = (core.commit, now_ms) if is_there else (index, since_ms)
+        late_ms = now_ms - _STALL_TIMEOUTS * self._patience_ms
+        return {node for node, (_, since_ms) in self._awaited.items() if since_ms < late_ms}
 
     def _alive(self, now_ms: float) -> frozenset[int]:
         for progress in self._consensus.core.followers:
@@ -167,6 +191,7 @@ _TEXTS = {
     Trouble.LOW_SPACE: "its disk is nearly full",
     Trouble.SLOW_DISK: "its disk is slow",
     Trouble.CROWDED: "it cannot accept connections",
+    Trouble.LOW_MEMORY: "its memory is nearly used up",
 }
 
 

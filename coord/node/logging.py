@@ -16,6 +16,10 @@ from coord.node.intake import Report
 
 _NOISY = frozenset({"frame refused", "stranger refused", "peer message refused"})
 _NOISY_PER_SECOND_MAX = 5
+_WARNINGS = frozenset({
+    "troubles", "disk is slow", "space alarm", "snapshot not saved", "log repaired",
+    "member has ended", "member not reached",
+})  # fmt: skip
 
 
 echo = Echo()
@@ -64,7 +68,7 @@ def report_to(log: structlog.typing.FilteringBoundLogger, clock: Clock) -> Repor
     def report(event: str, fields: Mapping[str, object]) -> None:
         nonlocal window_ms, count
         if event not in _NOISY:
-            log.info(event, **fields)
+            (log.warning if event in _WARNINGS else log.info)(event, **fields)
             return
         now_ms = clock.now_ms()
         if now_ms - window_ms >= 1000:

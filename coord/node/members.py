@@ -20,6 +20,7 @@ from coord.node.intake import Report
 from coord.node.member_changes import Health
 from coord.node.peers import (
     Dismissal,
+    Ending,
     Introduce,
     Knock,
     KnockReply,
@@ -385,6 +386,14 @@ class Members:
             self._hear_knock(frame, now_ms)
         elif isinstance(frame, Dismissal):
             self._hear_dismissal(frame, now_ms)
+        elif isinstance(frame, Ending) and frame.cluster == self._settings.cluster:
+            self._hear_ending(frame)
+
+    def _hear_ending(self, frame: Ending) -> None:
+        if frame.sender in self._directory.members:
+            self._directory.endings[frame.sender] = frame.reason
+            name = self._directory.name_of(frame.sender)
+            self._report("member has ended", {"member": name, "reason": frame.reason})
 
     def _hear_introduction(self, frame: Introduce, now_ms: float) -> None:
         own = self._settings

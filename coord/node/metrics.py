@@ -18,6 +18,7 @@ from coord.monitoring.metrics import Kind, Metric, Value, metrics_page, read_met
 from coord.monitoring.server import Page
 from coord.node.driver import Node
 from coord.node.parts import NodeParts
+from coord.node.peers import Trouble
 from coord.node.round_trips import RoundTrips
 from coord.transport.zmtp import NodeTransport
 from coord.version import VERSION
@@ -194,6 +195,9 @@ METRICS: tuple[Metric[Watched], ...] = (
            lambda it: it.transport.listener.traffic[1],
            etcd="etcd_network_client_grpc_sent_bytes_total"),
     # --- the process ---
+    Metric("coord_trouble", GAUGE, "Whether this member steps back because of a trouble.",
+           lambda it: {each.label: each in it.parts.vitals.troubles_since_ms for each in Trouble},
+           labels=("kind",)),
     Metric("coord_longest_turn_seconds", GAUGE,
            "The longest time in the last one to two minutes in which the node answered no request.",
            lambda it: it.parts.turns.longest_ms / 1000),

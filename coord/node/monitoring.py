@@ -4,7 +4,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
 
+from coord.clock import SystemClock
 from coord.errors import ERROR_TEXT, ErrorCode
+from coord.member_warnings import machine_warnings
 from coord.monitoring.health import check_pages, health_page
 from coord.monitoring.server import HttpServer, Page, Query, version_page
 from coord.node.driver import Node
@@ -75,6 +77,8 @@ def health_pages(node: Node, storage: ThreadedStorage) -> dict[str, Page]:
         serializable = query.get("serializable", [""])[0] == "true"
         if not serializable and not node.leader:
             return "RAFT NO LEADER"
+        if not serializable and node.is_spared:
+            return f"RANGE ERROR:{find_warning() or 'it does not keep up with the leader'}"
         why = read(linearizable=not serializable)
         return f"RANGE ERROR:{why}" if why else ""
 
@@ -83,10 +87,9 @@ def health_pages(node: Node, storage: ThreadedStorage) -> dict[str, Page]:
 
     def find_warning() -> str:
         vitals = node.parts.vitals
-        if vitals.slow_since_ms is None:
-            return ""
-        where = f"the disk of {node.parts.settings.name} ({vitals.machine().data_dir})"
-        return f"{where} is slow: half of the log writes take {vitals.sync_ms() / 2:.0f} ms or more"
+        machine = vitals.describe(SystemClock().now_ms())
+        found = machine_warnings(machine, vitals.sync_ms())
+        return "; ".join(f"{node.parts.settings.name} {text}" for text in found)
 
     def is_learner() -> bool:
         return node.parts.settings.node in node.core.membership.learners

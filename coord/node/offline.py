@@ -15,16 +15,18 @@ from coord.codec import decode_batch
 from coord.config import member_id
 from coord.errors import Corruption, ErrorCode, Misuse, ProtocolError
 from coord.ids import LogIndex
+from coord.node.driver import load_store
+from coord.node.rescue import check_not_rescued
 from coord.raft.membership import decode_membership
 from coord.raft.messages import EntryKind, Membership, SnapshotMeta
 from coord.store.machine import Store
-from coord.store.restore import SnapshotLoader
 from coord.wal.disk import ReadOnlyDisk
-from coord.wal.identity import Identity, read_identity
+from coord.wal.identity import read_identity
 from coord.wal.image import LogImage
 from coord.wal.origin import Origin, read_origin
 from coord.wal.reading import read_log
-from coord.wal.segment import segment_name, segment_number
+from coord.wal.salvage import salvage
+from coord.wal.segment import segment_name, segment_numbers
 from coord.wal.snapshot_files import open_chunks
 
 
@@ -48,6 +50,8 @@ class OfflineMember:
     """The voters as of the last entry; ids if names are unknown, empty if there are none."""
     store: Store
     """The store after applying every entry."""
+    lost_entries: int = 0
+    """In a damaged folder: how many later entries are known to have been there."""
 
 
 def read_offline(folder: Path) -> OfflineMember:
@@ -61,26 +65,42 @@ def read_offline(folder: Path) -> OfflineMember:
     """
     with contextlib.closing(ReadOnlyDisk(str(folder))) as disk:
         origin, stored = read_origin(disk), read_identity(disk)
+        check_not_rescued(disk, origin)
         if stored is None:
             what = "holds no data yet" if origin is not None else "is no member's data folder"
             raise Misuse(f"{folder} {what}", ErrorCode.INVALID_OPTION)
         identity, log = stored
-        numbers = sorted(n for name in disk.list() if (n := segment_number(name)) is not None)
+        numbers = segment_numbers(disk)
         if not numbers:
             raise Corruption(f"{segment_name(1)}: the log is missing")
         image = read_log(disk, identity, log, numbers).image
-        loader = SnapshotLoader()
-        if image.mark is not None:
-            for chunk in open_chunks(disk, image.mark):
-                loader.feed(chunk)
-        store = loader.finish() if image.mark is not None else Store()
         written_s = (folder / segment_name(numbers[-1])).stat().st_mtime
-    return _described(identity, origin, image, store, written_s)
+        return _described(disk, identity.cluster, origin, image, written_s)
+
+
+def salvage_offline(folder: Path) -> OfflineMember:
+    """Read as much of a damaged data folder as is left without a gap; see coord.wal.salvage.
+
+    Raises:
+        Unavailable: the member runs.
+        Corruption: nothing is left.
+        OSError: the disk failed.
+    """
+    with contextlib.closing(ReadOnlyDisk(str(folder))) as disk:
+        found = salvage(disk)
+        try:
+            origin = read_origin(disk)
+        except Corruption:
+            origin = None  # it has only names, no data
+        written_s = max((folder / name).stat().st_mtime for name in disk.list())
+        member = _described(disk, found.cluster, origin, found.image, written_s)
+    return attrs.evolve(member, lost_entries=found.reached_index - member.last_index)
 
 
 def _described(
-    identity: Identity, origin: Origin | None, image: LogImage, store: Store, written_s: float
+    disk: ReadOnlyDisk, cluster: int, origin: Origin | None, image: LogImage, written_s: float
 ) -> OfflineMember:
+    store = load_store(open_chunks(disk, image.mark)) if image.mark is not None else Store()
     meta = image.mark.meta if image.mark is not None else SnapshotMeta(0, 0, Membership(()))
     members = meta.membership
     for entry in image.entries:
@@ -99,7 +119,7 @@ def _described(
         last_index=image.last_index,
         commit_index=min(max(image.hard_state.commit, meta.index), image.last_index),
         written_s=written_s,
-        lineage=(origin.lineage if origin is not None else 0) or identity.cluster,
+        lineage=(origin.lineage if origin is not None else 0) or cluster,
         voters=_voters(members, origin),
         store=store,
     )

@@ -56,6 +56,12 @@ class Trouble(IntFlag):
     NO_SPACE = 2  #: nearly: it should store nothing more
     SLOW_DISK = 4  #: each write takes so long that it should not lead
     CROWDED = 8  #: it cannot accept connections, so it should not lead
+    LOW_MEMORY = 16  #: the system may soon end it, so it should not lead
+
+    @property
+    def label(self) -> str:
+        """Its name in a status and in metrics."""
+        return str(self.name).lower()
 
 
 class Introduce(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=103):
@@ -76,7 +82,7 @@ class Introduce(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=103)
     troubles: int = 0
     """The sender's; see Trouble."""
     is_spared: bool = False
-    """Whether the sender leads and sends the receiver no entries, because its disk is full."""
+    """Whether the sender leads, and the receiver cannot keep up, so that clients avoid it."""
     etcd_urls: tuple[str, ...] = ()
     """Where clients of etcd reach the gateways beside the sender."""
 
@@ -139,7 +145,17 @@ class Dismissal(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=106)
     name: str
 
 
-NodeFrame = Forward | ForwardRejected | Introduce | Knock | KnockReply | Dismissal
+class Ending(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=107):
+    """The sender ends, because it cannot use its data folder. Older versions ignore this."""
+
+    cluster: int
+    to: int
+    sender: int
+    term: int
+    reason: str
+
+
+NodeFrame = Forward | ForwardRejected | Introduce | Knock | KnockReply | Dismissal | Ending
 PeerFrame = Message | NodeFrame
 
 peer_frames: Codec[PeerFrame] = Codec(PeerFrame)

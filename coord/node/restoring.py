@@ -15,15 +15,12 @@ from coord.errors import ErrorCode, Misuse
 from coord.node.starting import identity_of
 from coord.raft.messages import HardState, Membership, SnapshotMeta, Write
 from coord.wal.disk import Disk, RealDisk
-from coord.wal.identity import IDENTITY_NAME
 from coord.wal.interfaces import SnapshotSaved
 from coord.wal.items import SnapshotMark
 from coord.wal.jobs import PutMark, put_mark
 from coord.wal.origin import Origin, write_origin
-from coord.wal.segment import segment_number
 from coord.wal.snapshot import SnapshotWriter, read_chunks, read_head
-from coord.wal.snapshot_files import is_snapshot_name
-from coord.wal.wal import Wal
+from coord.wal.wal import Wal, is_log_file
 
 SEED_NAME = "seed"
 _TERM = 1
@@ -94,7 +91,7 @@ def begin_log(disk: Disk, origin: Origin) -> None:
     if not origin.seed:
         return
     for name in disk.list():
-        if segment_number(name) is not None or is_snapshot_name(name) or name == IDENTITY_NAME:
+        if is_log_file(name):
             disk.remove(name)
     voters = tuple(sorted(member.node for member in origin.members))
     wal = Wal.open(disk, identity_of(origin))

@@ -1,7 +1,8 @@
 """Runs a node as a process, with sockets, disk, signals and the loop's thread.
 
-The first TERM or INT hands over leadership and exits within one to two seconds. A second one, or a
-failed disk, ends the process at once. Acknowledged writes are safe in any case.
+The first TERM or INT hands over leadership and exits within one to two seconds. So does a failed
+disk or a damaged folder. A second signal ends the process at once. Acknowledged writes are safe in
+any case.
 """
 
 import gc
@@ -10,34 +11,38 @@ import random
 import signal
 import sys
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import closing
 from types import FrameType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NoReturn
 
-from coord.clock import Clock, SystemClock, unix_ms
+from coord.clock import SystemClock, unix_ms
 from coord.config import NodeConfig
-from coord.errors import ErrorCode, Misuse
+from coord.errors import CoordError, Corruption, ErrorCode, Misuse
 from coord.ids import ClusterId, NodeId
 from coord.node.affinity import Affinity
 from coord.node.arrival import Arrival, Newcomer
 from coord.node.driver import Node
+from coord.node.ending import tell_ending
 from coord.node.exposure import exposure, without_users
 from coord.node.folder import Folder
-from coord.node.intake import Report
 from coord.node.links import CLIENT_LINK as CLIENT_LINK
 from coord.node.links import PEER_LINK as PEER_LINK
 from coord.node.links import Links, links_of
-from coord.node.logging import make_log, report_to
+from coord.node.logging import echo, make_log, report_to
 from coord.node.refusals import rejection
+from coord.node.repairs import explained
+from coord.node.rescue import Rescue
 from coord.node.resources import Resources
 from coord.node.round_trips import RoundTrips
 from coord.node.settings import NodeSettings
+from coord.raft.messages import SnapshotMeta
 from coord.transport.base import Refusal
-from coord.transport.zmtp import NodeTransport, open_node_transport, raise_file_limit
+from coord.transport.zmtp import open_node_transport, raise_file_limit
 from coord.wal.disk import RealDisk
 from coord.wal.identity import Identity
 from coord.wal.origin import Origin
-from coord.wal.threaded import ThreadedStorage, open_storage
+from coord.wal.threaded import ThreadedStorage, exit_at_once, open_storage
 
 if TYPE_CHECKING:
     from coord.node.monitoring import NodeHttp
@@ -53,6 +58,7 @@ _SWITCH_S = 50e-6
 # sleeping. The next step usually follows within this time, and waking a sleeping processor would
 # delay it.
 _LOOK_MS = 1.0
+_OWN_FILES = 64  # descriptors that clients may not take: the log and the other members need them
 _STALL_MS = 30.0  # longer loop iterations are logged
 
 
@@ -115,93 +121,235 @@ def serve(
 
     Raises:
         TransportError: an address is in use or invalid.
-        Corruption: the data folder is damaged; the message says where.
-        Misuse: the data folder belongs to another member, or the cluster refuses this one; the
-            message says what to do.
-        Unavailable: another process uses the data folder.
+        Corruption: the data folder is damaged; the message says where, and what helps.
+        Misuse: the data folder cannot be written or belongs to another member, or the cluster
+            refuses this one; the message says what to do.
+        Unavailable: another process uses the data folder, or its disk is full.
     """
     assert __debug__, "coord relies on its assertions; do not run it under python -O"
     links = links_of(config)
     if not config.listen_http:
-        return _serve(config, links, None, on_ready, etcd_urls)
+        return _Process(config, links, None).run(on_ready, etcd_urls)
     # Imported here, because nodes without it need neither the HTTP server nor the metrics library.
     from coord.node.monitoring import NodeHttp
 
     http = NodeHttp(config.listen_http, links.client.tls)
     try:
-        return _serve(config, links, http, on_ready, etcd_urls)
+        return _Process(config, links, http).run(on_ready, etcd_urls)
     finally:
         http.close()
 
 
-def _serve(
-    config: NodeConfig,
-    links: Links,
-    http: "NodeHttp | None",
-    on_ready: Callable[[], None] | None,
-    etcd_urls: Callable[[], tuple[str, ...]],
-) -> int:
-    raise_file_limit()
-    clock = SystemClock()
-    refusals: deque[Refusal] = deque(maxlen=_REFUSALS_MAX)
-    round_trips = RoundTrips()
-    log = make_log(config.name, config.log_level, config.log_format)
-    report = report_to(log, clock)
-    for warning in exposure(config):
-        log.warning(warning)
-    affinity = Affinity(lambda error: report("runs on any processor", {"reason": str(error)}))
-    if config.affinity == "auto":
-        affinity.start(clock.now_ms())  # before starting the threads that inherit it
-    disk = RealDisk(str(config.data_dir))
-    folder = _take_folder(config, disk)
-    transport = open_node_transport(
-        config.listen_peer,
-        config.listen_client,
-        peer_settings=links.peer,
-        client_settings=links.client,
-        on_refused=refusals.append,
-        on_round_trip=round_trips.note,
-    )
-    draw = random.SystemRandom().randint
-    stop = _Stop()
-    stop.install(transport.poller.wake)
-    if not folder.belongs:
-        found = _arrive(config, folder.origin, transport, clock, draw, stop, report, refusals, http)
-        if found is None:
-            transport.close()
-            disk.close()
-            return 0
-        folder.join(found)
-    storage = folder.open(lambda identity: open_storage(disk, identity, transport.poller.wake))
-    settings = folder.identify(settings_from(config))
-    node = Node(settings, storage, transport.peers, transport.listener, clock, draw, report)
-    node.etcd_urls = etcd_urls
-    node.parts.vitals.unix_ms = unix_ms
-    node.parts.vitals.syncs = storage.sync_times
-    node.parts.vitals.syncing_ms = storage.syncing_ms
-    node.parts.vitals.report = report
-    node.parts.vitals.links.read = lambda: transport.peers.links
-    node.parts.vitals.machine = Resources(config.data_dir.absolute())
-    if http is not None:
-        http.answer_for(node, storage, transport, round_trips, config.data_dir)
-    fields = {"clients": config.listen_client, "peers": config.listen_peer, "cpu": affinity.cpu}
-    report("serving", fields)
-    _quiet_collector()
-    sys.setswitchinterval(_SWITCH_S)
-    warning = without_users(config)
+class _Process:
+    """The life of one member's process: take the folder, join, serve, leave."""
 
-    def settled() -> None:
-        if warning and not node.wants_log_ins:
-            log.warning(warning)
+    def __init__(self, config: NodeConfig, links: Links, http: "NodeHttp | None") -> None:
+        """Lock the folder, and open the two ports."""
+        self._config, self._http = config, http
+        files_max = raise_file_limit()
+        self._clock = SystemClock()
+        self._draw = random.SystemRandom().randint
+        self._log = make_log(config.name, config.log_level, config.log_format)
+        report = self._report = report_to(self._log, self._clock)
+        for warning in exposure(config):
+            self._log.warning(warning)
+        self._affinity = Affinity(lambda why: report("runs on any processor", {"reason": str(why)}))
+        if config.affinity == "auto":
+            self._affinity.start(self._clock.now_ms())  # before the threads that inherit it
+        self._refusals: deque[Refusal] = deque(maxlen=_REFUSALS_MAX)
+        self._round_trips = RoundTrips()
+        self._failure: BaseException | None = None  # the first one of the storage
+        # The folder before the ports: for a second start of a member, its error says more.
+        try:
+            self._disk = RealDisk(str(config.data_dir))
+            self._rescue = Rescue(config.data_dir)
+            self._folder = _take_folder(config, self._disk)
+        except (Corruption, OSError) as error:
+            is_alone = len(config.initial_cluster) < 2 and not config.join
+            raise explained(config, error, is_alone) from error
+        self._transport = open_node_transport(
+            config.listen_peer,
+            config.listen_client,
+            peer_settings=links.peer,
+            client_settings=links.client,
+            on_refused=self._refusals.append,
+            on_round_trip=self._round_trips.note,
+        )
+        if files_max > 0:
+            self._transport.listener.limit_connections(max(files_max - _OWN_FILES, files_max // 2))
+        self._stop = _Stop()
+        self._stop.install(self._transport.poller.wake)
 
-    _run(node, transport, clock, stop, report, refusals, affinity, on_ready, settled)
-    if node.departure:
-        folder.end(node.departure)
-    _leave(node, transport, storage, clock)
-    report("stopped", {"applied_index": node.applied_index})
-    if node.departure:
-        raise Misuse(node.departure, ErrorCode.INVALID_OPTION)
-    return 0
+    def run(
+        self, on_ready: Callable[[], None] | None, etcd_urls: Callable[[], tuple[str, ...]]
+    ) -> int:
+        """See serve."""
+        with closing(self._disk), closing(self._transport):
+            origin = self._folder.origin if self._folder.belongs else self._arrive()
+            if origin is None:
+                return 0
+            try:
+                if not self._folder.belongs:
+                    self._folder.join(origin)
+                node, storage = self._open()
+            except (Corruption, OSError) as error:
+                members = self._folder.identify(settings_from(self._config)).members
+                addresses = {member: address for member, (_, address) in members.items()}
+                raise self._announce(error, addresses) from error
+            node.etcd_urls = etcd_urls
+            try:
+                self._loop(node, on_ready)
+                if node.departure:
+                    self._folder.end(node.departure)
+                self._hand_over(node)
+            except (Corruption, OSError) as error:  # of a snapshot that was being loaded
+                self._fail(error)
+            if self._failure is None or isinstance(self._failure, Corruption):
+                storage.close()
+            if self._failure is not None:
+                self._end_failed(node, self._failure)
+        self._report("stopped", {"applied_index": node.applied_index})
+        if node.departure:
+            raise Misuse(node.departure, ErrorCode.INVALID_OPTION)
+        return 0
+
+    # --- starting ---------------------------------------------------------------------------
+
+    def _arrive(self) -> Origin | None:
+        """Wait until this member belongs to a cluster; None if it was stopped before that."""
+        config, clock, transport = self._config, self._clock, self._transport
+        is_quick = config.at_once or config.listen_peer.startswith("ipc:")
+        newcomer = Newcomer(
+            name=config.name,
+            address=config.advertise_peer,
+            token=config.cluster_token,
+            first_members=config.initial_cluster,
+            join=config.join,
+            is_observer=config.learner,
+            listen_ms=0.0 if is_quick else _LISTEN_MS,
+        )
+        origin = self._folder.origin
+        arrival = Arrival(newcomer, origin, transport.peers, clock, self._draw, self._report)
+        while arrival.origin is None and not self._stop.asked:
+            if arrival.refusal:
+                raise Misuse(arrival.refusal, ErrorCode.INVALID_OPTION)
+            transport.poller.wait(arrival.next_wake_ms() - clock.now_ms())
+            arrival.turn()
+            self._turn_away()
+            if self._http is not None:
+                self._http.waits_for = arrival.waits_for
+        if self._http is not None:
+            self._http.waits_for = "its data"
+        return arrival.origin
+
+    def _open(self) -> tuple[Node, ThreadedStorage]:
+        """Read the data, and connect the node to its machine."""
+        config, transport, report = self._config, self._transport, self._report
+        storage = self._folder.open(
+            lambda identity: open_storage(self._disk, identity, transport.poller.wake, self._fail)
+        )
+        settings = self._folder.identify(settings_from(config))
+        peers, clients = transport.peers, transport.listener
+        node = Node(settings, storage, peers, clients, self._clock, self._draw, report)
+        node.listen = lambda: transport.poller.wait(0.0)
+        node.accepts = lambda: clients.accepts
+        vitals = node.parts.vitals
+        vitals.unix_ms = unix_ms
+        vitals.syncs = storage.sync_times
+        vitals.syncing_ms = storage.syncing_ms
+        vitals.report = report
+        vitals.links.read = lambda: peers.links
+        vitals.machine = Resources(config.data_dir.absolute())
+        if self._http is not None:
+            self._http.answer_for(node, storage, transport, self._round_trips, config.data_dir)
+        addresses = {"clients": config.listen_client, "peers": config.listen_peer}
+        report("serving", {**addresses, "cpu": self._affinity.cpu})
+        _quiet_collector()
+        sys.setswitchinterval(_SWITCH_S)
+        return node, storage
+
+    # --- serving ----------------------------------------------------------------------------
+
+    def _loop(self, node: Node, on_ready: Callable[[], None] | None) -> None:
+        wait, clock, affinity = self._transport.poller.wait, self._clock, self._affinity
+        warning = without_users(self._config)
+        look_until_ms = 0.0
+        while not self._stop.asked and not node.departure and self._failure is None:
+            now_ms = clock.now_ms()
+            wait(node.next_wake_ms() - now_ms, look_until_ms - now_ms if affinity.is_calm else 0.0)
+            began_ms = clock.now_ms()
+            node.turn()
+            ended_ms = clock.now_ms()
+            if node.expects_more:
+                look_until_ms = ended_ms + _LOOK_MS
+            took_ms = ended_ms - began_ms
+            if took_ms > _STALL_MS:
+                self._report("slow turn", {"took_ms": round(took_ms, 1)})
+            affinity.check(began_ms)
+            self._turn_away()
+            if on_ready is not None and node.leader:
+                on_ready()
+                on_ready = None
+            if warning and node.is_current:
+                if not node.wants_log_ins:
+                    self._log.warning(warning)
+                warning = ""
+
+    def _turn_away(self) -> None:
+        """Log refused messages, and answer if possible."""
+        while self._refusals:
+            refusal = self._refusals.popleft()
+            fields = {"port": refusal.port, "reason": refusal.reason, "remote": refusal.remote}
+            self._report("stranger refused", fields)
+            if refusal.route:
+                answer = rejection(ErrorCode.MALFORMED, refusal.reason)
+                self._transport.listener.send(refusal.route, answer)
+
+    # --- ending -----------------------------------------------------------------------------
+
+    def _hand_over(self, node: Node) -> None:
+        """Let another member lead. A failed storage confirms nothing, so this is always safe."""
+        node.stop()
+        until_ms = self._clock.now_ms() + _LEAVE_MS
+        while node.core.is_leader and len(node.core.membership.voters) > 1:
+            now_ms = self._clock.now_ms()
+            if now_ms >= until_ms:
+                break
+            self._transport.poller.wait(min(until_ms, node.next_wake_ms()) - now_ms)
+            node.turn()
+
+    def _fail(self, error: BaseException) -> None:
+        """End the loop because the storage has failed; called from any thread."""
+        if isinstance(error, FileNotFoundError):
+            error = Corruption(f"{error.filename}: it or its folder is missing")
+        if self._failure is None:
+            self._failure = error
+        self._transport.poller.wake()
+
+    def _end_failed(self, node: Node, failure: BaseException) -> NoReturn:
+        self._transport.listener.close()  # so that clients do not wait here meanwhile
+        addresses = node.parts.directory.peer_addresses
+        if isinstance(failure, Corruption):
+            applying = node.parts.applying
+            meta = SnapshotMeta(applying.index, applying.term, applying.membership)
+            self._disk.close()
+            rescue = self._rescue.save(self._folder.origin, meta, node.store)
+            raise self._announce(failure, addresses, rescue) from failure
+        if isinstance(failure, OSError):
+            failure = self._announce(failure, addresses)
+        echo.finish()
+        exit_at_once(failure)
+
+    def _announce(
+        self, error: Corruption | OSError, addresses: Mapping[int, str], rescue: str = ""
+    ) -> CoordError:
+        """Tell the other members why this one cannot use its folder; return that as an error."""
+        origin = self._folder.origin
+        others = {node: address for node, address in addresses.items() if node != origin.node}
+        told = explained(self._config, error, not others, rescue)
+        self._transport.listener.close()
+        tell_ending(self._transport, self._clock, origin, others, str(told))
+        return told
 
 
 def _take_folder(config: NodeConfig, disk: RealDisk) -> Folder:
@@ -220,42 +368,6 @@ def _take_folder(config: NodeConfig, disk: RealDisk) -> Folder:
     return folder
 
 
-def _arrive(
-    config: NodeConfig,
-    origin: Origin,
-    transport: NodeTransport,
-    clock: Clock,
-    draw: Callable[[int, int], int],
-    stop: _Stop,
-    report: Report,
-    refusals: deque[Refusal],
-    http: "NodeHttp | None",
-) -> Origin | None:
-    """Wait until this member belongs to a cluster; None if it was stopped before that."""
-    newcomer = Newcomer(
-        name=config.name,
-        address=config.advertise_peer,
-        token=config.cluster_token,
-        first_members=config.initial_cluster,
-        join=config.join,
-        is_observer=config.learner,
-        listen_ms=0.0 if config.at_once or config.listen_peer.startswith("ipc:") else _LISTEN_MS,
-    )
-    arrival = Arrival(newcomer, origin, transport.peers, clock, draw, report)
-    while arrival.origin is None and not stop.asked:
-        if arrival.refusal:
-            transport.close()
-            raise Misuse(arrival.refusal, ErrorCode.INVALID_OPTION)
-        transport.poller.wait(arrival.next_wake_ms() - clock.now_ms())
-        arrival.turn()
-        _turn_away(refusals, transport, report)
-        if http is not None:
-            http.waits_for = arrival.waits_for
-    if http is not None:
-        http.waits_for = "its data"
-    return arrival.origin
-
-
 def _quiet_collector() -> None:
     """Prevent the garbage collector from scanning millions of keys.
 
@@ -265,61 +377,3 @@ def _quiet_collector() -> None:
     gc.collect()
     gc.freeze()
     gc.set_threshold(50_000, 1_000, 1_000_000)
-
-
-def _run(
-    node: Node,
-    transport: NodeTransport,
-    clock: Clock,
-    stop: _Stop,
-    report: Report,
-    refusals: deque[Refusal],
-    affinity: Affinity,
-    on_ready: Callable[[], None] | None,
-    on_current: Callable[[], None] | None,
-) -> None:
-    wait = transport.poller.wait
-    node.listen = lambda: wait(0.0)
-    look_until_ms = 0.0
-    while not stop.asked and not node.departure:
-        now_ms = clock.now_ms()
-        wait(node.next_wake_ms() - now_ms, look_until_ms - now_ms if affinity.is_calm else 0.0)
-        began_ms = clock.now_ms()
-        node.turn()
-        ended_ms = clock.now_ms()
-        if node.expects_more:
-            look_until_ms = ended_ms + _LOOK_MS
-        took_ms = ended_ms - began_ms
-        if took_ms > _STALL_MS:
-            report("slow turn", {"took_ms": round(took_ms, 1)})
-        affinity.check(began_ms)
-        _turn_away(refusals, transport, report)
-        if on_ready is not None and node.leader:
-            on_ready()
-            on_ready = None
-        if on_current is not None and node.is_current:
-            on_current()
-            on_current = None
-
-
-def _turn_away(refusals: deque[Refusal], transport: NodeTransport, report: Report) -> None:
-    """Log refused messages, and answer if possible."""
-    while refusals:
-        refusal = refusals.popleft()
-        fields = {"port": refusal.port, "reason": refusal.reason, "remote": refusal.remote}
-        report("stranger refused", fields)
-        if refusal.route:
-            transport.listener.send(refusal.route, rejection(ErrorCode.MALFORMED, refusal.reason))
-
-
-def _leave(node: Node, transport: NodeTransport, storage: ThreadedStorage, clock: Clock) -> None:
-    node.stop()
-    until_ms = clock.now_ms() + _LEAVE_MS
-    while node.core.is_leader and len(node.core.membership.voters) > 1:
-        left_ms = until_ms - clock.now_ms()
-        if left_ms <= 0:
-            break
-        transport.poller.wait(min(left_ms, node.next_wake_ms() - clock.now_ms()))
-        node.turn()
-    storage.close()
-    transport.close()

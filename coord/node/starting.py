@@ -5,11 +5,14 @@ from collections.abc import Mapping
 
 from coord.errors import Corruption, ErrorCode, Misuse
 from coord.ids import ClusterId, NodeId
+from coord.node.repairs import replace_text
+from coord.node.rescue import check_not_rescued
 from coord.raft.messages import Member
 from coord.wal.disk import Disk
-from coord.wal.identity import IDENTITY_NAME, Identity, check_identity, read_identity
+from coord.wal.identity import IDENTITY_NAME, Identity, read_identity
 from coord.wal.origin import ORIGIN_NAME, Origin, read_origin, write_origin
-from coord.wal.segment import segment_number
+from coord.wal.wal import is_log_file
+from coord.wal.watermark import WATERMARK_NAME
 
 
 def take_folder(
@@ -35,16 +38,18 @@ def take_folder(
     """
     disk.lock()
     origin, stored = read_origin(disk), read_identity(disk)
+    check_not_rescued(disk, origin)
     if origin is None:
-        is_new = stored is None and not any(
-            segment_number(file) is not None for file in disk.list()
-        )
-        if is_new:
+        if not any(map(is_log_file, disk.list())):
             origin = Origin(disk.token(), name, token)
+        elif WATERMARK_NAME in disk.list() and (stored is None or stored[0] != derived):
+            raise Corruption(f"{ORIGIN_NAME}: missing")  # version 0.1.0 wrote neither file
         else:
             origin = _origin_of_old(stored, name, token, derived, first_members)
         write_origin(disk, origin)
         return origin
+    if stored is not None and stored[0] != identity_of(origin):
+        raise Corruption(f"{ORIGIN_NAME} and {IDENTITY_NAME}: of different folders")
     if (origin.name, origin.token) != (name, token):
         # The token must not be readable here, because it admits members to the cluster.
         first = [f"--name {shlex.quote(origin.name)}"] if origin.name != name else []
@@ -58,7 +63,9 @@ def take_folder(
     if origin.ended:
         raise Misuse(origin.ended, ErrorCode.INVALID_OPTION)
     if origin.is_ready and stored is None:
-        raise Corruption(f"{IDENTITY_NAME}: the log is missing, {ORIGIN_NAME} is there")
+        raise Corruption(
+            f"{IDENTITY_NAME}: missing, though {ORIGIN_NAME} says that there was a log"
+        )
     return origin
 
 
@@ -70,14 +77,14 @@ def _origin_of_old(
     first_members: Mapping[str, str],
 ) -> Origin:
     """Return the origin for a folder of version 0.1.0, which has none."""
-    if derived is None:
+    if derived is None or (stored is not None and stored[0] != derived):
         raise Misuse(
-            "this data folder was created by version 0.1.0: start it once more with its "
-            "original --initial-cluster",
+            f"this data folder has no file {ORIGIN_NAME}. If it was created by version 0.1.0, "
+            "start it once more with its original --initial-cluster, --name and --cluster-token. "
+            f"If the file was lost, {replace_text(name)}; without other members, see "
+            "`coord snapshot restore --help`",
             ErrorCode.INVALID_OPTION,
         )
-    if stored is not None:
-        check_identity(stored[0], derived)
     members = tuple(Member(0, each, address) for each, address in sorted(first_members.items()))
     return Origin(
         node=derived.node,

@@ -1,6 +1,6 @@
 """Reports the state of a node."""
 
-import msgspec
+from msgspec.structs import replace
 
 from coord.node.applying import Applying
 from coord.node.consensus import Consensus
@@ -27,7 +27,6 @@ def describe(
     """Build the answer to a Status request."""
     store = applying.store
     standing = consensus.standing
-    slow_ms = 0.0 if vitals.slow_since_ms is None else max(1.0, now_ms - vitals.slow_since_ms)
     others = [node for node in directory.members if node != settings.node]
     return StatusReply(
         cluster=settings.cluster,
@@ -44,7 +43,7 @@ def describe(
         leases=store.lease_count,
         watches=watches,
         cluster_time_ms=cluster_time_ms,
-        alarms=tuple(f"no space on member {member:x}" for member in store.alarms),
+        alarms=tuple(f"no space on member {directory.name_of(node)}" for node in store.alarms),
         members=directory.for_status(applying.membership.voters),
         version=VERSION,
         longest_turn_ms=round(longest_turn_ms, 3),
@@ -57,7 +56,10 @@ def describe(
         sync_ms=vitals.sync_ms(),
         short_of_space=store.alarms,
         callers=callers,
-        peers=vitals.links.describe(others, directory.spoke_ms, now_ms),
+        peers=tuple(
+            replace(peer, ending=directory.endings.get(peer.node, ""))
+            for peer in vitals.links.describe(others, directory.spoke_ms, now_ms)
+        ),
         standing_ms=round(standing_ms),
-        machine=msgspec.structs.replace(vitals.machine(), slow_disk_ms=round(slow_ms)),
+        machine=vitals.describe(now_ms),
     )

@@ -1,9 +1,10 @@
-"""Notices what keeps this member from some of its work: disk space, disk speed, connections.
+"""Notices what keeps this member from some of its work: its disk, connections, memory.
 
 Each trouble ends later than it begins, so that a value near its limit does not move the leadership
 to and fro.
 """
 
+from coord.member_warnings import MEMORY_SHARE
 from coord.node.peers import Trouble
 from coord.node.settings import NodeSettings
 
@@ -67,6 +68,11 @@ class Troubles:
         if not accepts:
             self._crowded_at_ms = now_ms
         self._set(Trouble.CROWDED, now_ms - self._crowded_at_ms < _CROWDED_MS)
+
+    def note_memory(self, used_bytes: int, left_bytes: int) -> None:
+        """Compare the memory that this process can still get (-1: unknown) with what it uses."""
+        share = MEMORY_SHARE * (2 if Trouble.LOW_MEMORY in self.now else 1)
+        self._set(Trouble.LOW_MEMORY, 0 <= left_bytes < share * used_bytes)
 
     def _set(self, trouble: Trouble, is_present: bool) -> None:
         self.now = self.now | trouble if is_present else self.now & ~trouble

@@ -8,9 +8,12 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from itertools import accumulate
 
+from msgspec.structs import replace
+
 from coord import limits
 from coord.monitoring.histogram import Histogram
 from coord.node.peer_links import PeerLinks
+from coord.node.peers import Trouble
 from coord.requests import MachineStatus
 
 _SAMPLE_MS = 60_000.0
@@ -30,7 +33,7 @@ class Vitals:
         self.syncing_ms: Callable[[], float] = lambda: 0.0
         """How long the log write in progress has taken; 0 without one."""
         self.machine: Callable[[], MachineStatus] = MachineStatus
-        """The resources of the process, without `slow_disk_ms`."""
+        """The resources of the process, without `slow_disk_ms` and `troubles`."""
         self.report: Callable[[str, Mapping[str, object]], None] = lambda _event, _fields: None
         """Takes changes for the log."""
         self.links = PeerLinks()
@@ -39,6 +42,8 @@ class Vitals:
         """Free disk space; -1 before the first check."""
         self.slow_since_ms: float | None = None
         """Since when the disk has been slow; None: it is not."""
+        self.troubles_since_ms: Mapping[Trouble, float] = {}
+        """When each present trouble began."""
         self._free: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
         self._counts: deque[tuple[float, list[int]]] = deque()
 
@@ -53,6 +58,18 @@ class Vitals:
             while now_ms - self._counts[0][0] > _SYNC_MS:
                 self._counts.popleft()
         self._note_speed(now_ms)
+
+    def note_troubles(self, troubles: Trouble, now_ms: float) -> None:
+        """Record a change of the troubles."""
+        before = self.troubles_since_ms
+        self.troubles_since_ms = {each: before.get(each, now_ms) for each in troubles}
+
+    def describe(self, now_ms: float) -> MachineStatus:
+        """Return the state for a status."""
+        slow_ms = 0.0 if self.slow_since_ms is None else max(1.0, now_ms - self.slow_since_ms)
+        since_ms = self.troubles_since_ms.items()
+        troubles = tuple((each.label, round(now_ms - ms)) for each, ms in since_ms)
+        return replace(self.machine(), slow_disk_ms=round(slow_ms), troubles=troubles)
 
     def _note_speed(self, now_ms: float) -> None:
         sync_ms, since_ms = self.sync_ms(), self.slow_since_ms

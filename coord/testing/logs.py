@@ -10,6 +10,7 @@ from coord.wal.interfaces import Recovered
 from coord.wal.jobs import PutMark, SaveChunk, do_file_job, put_mark
 from coord.wal.log import LogSettings
 from coord.wal.wal import Wal
+from coord.wal.watermark import WATERMARK_NAME, decode_watermark, encode_watermark
 
 OWNER = Identity(ClusterId(11), NodeId(22))
 TINY_FILES = LogSettings(segment_bytes=2048, fill_bytes=512, reserve_bytes=1024)
@@ -44,6 +45,13 @@ def reopen(disk: SimulatedDisk, settings: LogSettings = TINY_FILES) -> Recovered
     wal = Wal.open(disk, OWNER, settings)
     wal.close()
     return wal.recovered
+
+
+def tear(disk: SimulatedDisk, name: str, data: bytes) -> None:
+    """Leave only `data` of a segment, as if the rest had never been durable."""
+    disk.poke(name, data)
+    mark = decode_watermark(disk.peek(WATERMARK_NAME))
+    disk.poke(WATERMARK_NAME, encode_watermark(mark._replace(sequence=0)))
 
 
 @attrs.define

@@ -82,6 +82,9 @@ class InstantStorage:
         """Return nothing: no snapshot was saved before the start."""
         return iter(())
 
+    def check(self) -> None:
+        """Do nothing: there are no files."""
+
     def free_bytes(self) -> int:
         """Return the value set by the test."""
         return self.free

@@ -209,6 +209,9 @@ class PlainStorage:
         """See Storage."""
         return iter([self._machine.durable.content])
 
+    def check(self) -> None:
+        """Do nothing: there are no files."""
+
     def free_bytes(self) -> int:
         """See Storage."""
         return 1 << 40

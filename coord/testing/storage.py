@@ -15,6 +15,7 @@ from coord.wal.identity import Identity
 from coord.wal.interfaces import Completion, Recovered
 from coord.wal.jobs import (
     AbandonSave,
+    CheckFolder,
     FileJob,
     LogJob,
     PutMark,
@@ -116,6 +117,10 @@ class SimulatedStorage:
         """Read the newest durable snapshot in chunks; nothing if there is none."""
         mark = self._wal.log.mark
         return open_chunks(self._disk, mark) if mark is not None else iter(())
+
+    def check(self) -> None:
+        """Check the files; the step raises Corruption if they are damaged."""
+        self._add_file_job(CheckFolder())
 
     def free_bytes(self) -> int:
         """Free space on the disk of the log."""

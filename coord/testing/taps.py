@@ -222,6 +222,10 @@ class TappedStorage:
         """See Storage."""
         return self._inner.open_snapshot()
 
+    def check(self) -> None:
+        """See Storage."""
+        self._inner.check()
+
     def free_bytes(self) -> int:
         """See Storage."""
         return 0 if self.full else self._inner.free_bytes()

@@ -11,6 +11,7 @@ import fcntl
 import os
 import secrets
 from collections.abc import Sequence
+from contextlib import closing
 from typing import Protocol
 
 from coord.directory_sync import sync_directory, sync_directory_at
@@ -25,6 +26,11 @@ _IOVECS_MAX = 1024  # IOV_MAX on Linux
 def is_full(error: OSError) -> bool:
     """Whether an error means that the disk or the user's quota is full."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT)
+
+
+def is_shortage(error: OSError) -> bool:
+    """Whether an error means a lack of descriptors or memory, and says nothing about the disk."""
+    return error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 
 class ReadableFile(Protocol):
@@ -124,6 +130,23 @@ class Disk(ReadableDisk, Protocol):
         ...
 
 
+def read_file(disk: ReadableDisk, name: str) -> bytes:
+    """Return all bytes of a file."""
+    with closing(disk.open(name)) as file:
+        return file.read(0, file.size_bytes)
+
+
+def replace_file(disk: Disk, name: str, data: bytes) -> None:
+    """Create or replace a small file, durably and atomically."""
+    temporary = f"{name}.tmp"
+    if temporary in disk.list():
+        disk.remove(temporary)  # left by a crash, or by an attempt on a full disk
+    with closing(disk.create(temporary)) as file:
+        file.write_durable(0, [data])
+    disk.rename(temporary, name)
+    disk.sync_directory()
+
+
 class RealFile:
     """A file of the operating system."""
 
@@ -216,6 +239,10 @@ class RealDisk:
         self._fd = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
         self._lock_fd = -1
 
+    def by_path(self) -> "PathDisk":
+        """Return what is at the path of this directory, also after it was moved or replaced."""
+        return PathDisk(self._path)
+
     def create(self, name: str) -> RealFile:
         """Create an empty file and open it for writing."""
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
@@ -275,9 +302,13 @@ class RealDisk:
         except BaseException:
             os.close(fd)
             raise
-        os.ftruncate(fd, 0)
-        os.pwrite(fd, b"%d\n" % os.getpid(), 0)
         self._lock_fd = fd
+        try:
+            os.ftruncate(fd, os.pwrite(fd, b"%d\n" % os.getpid(), 0))
+        except OSError as error:
+            # The process id is only for messages, and a member must start on a full disk.
+            if not is_full(error):
+                raise
 
     def token(self) -> int:
         """A random number from 1 to 2**63 - 1."""
@@ -293,7 +324,22 @@ class RealDisk:
             self._fd = -1
 
 
-class ReadOnlyDisk:
+class PathDisk:
+    """Whatever directory is at a path at the time of each call, read-only."""
+
+    def __init__(self, directory: str) -> None:
+        self._path = directory
+
+    def open(self, name: str) -> RealFile:
+        """Open an existing file for reading."""
+        return RealFile(os.open(os.path.join(self._path, name), os.O_RDONLY | os.O_CLOEXEC))
+
+    def list(self) -> list[str]:
+        """All names, sorted."""
+        return sorted(os.listdir(self._path))
+
+
+class ReadOnlyDisk(PathDisk):
     """The directory of a stopped member, read-only.
 
     It may be on a file system that is mounted read-only.
@@ -306,7 +352,7 @@ class ReadOnlyDisk:
             Unavailable: a member is using it; the message has its pid.
             OSError: it cannot be read.
         """
-        self._path = directory
+        super().__init__(directory)
         self._lock_fd = -1
         if LOCK_NAME not in os.listdir(directory):
             return  # a copy without the lock file, in which no member was ever started
@@ -318,14 +364,6 @@ class ReadOnlyDisk:
             os.close(fd)
             raise
         self._lock_fd = fd
-
-    def open(self, name: str) -> RealFile:
-        """Open an existing file for reading."""
-        return RealFile(os.open(os.path.join(self._path, name), os.O_RDONLY | os.O_CLOEXEC))
-
-    def list(self) -> list[str]:
-        """All names, sorted."""
-        return sorted(os.listdir(self._path))
 
     def close(self) -> None:
         """Release the lock, so that a member can start."""

@@ -14,7 +14,7 @@ import attrs
 
 from coord.errors import Corruption, Misuse
 from coord.ids import ClusterId, NodeId
-from coord.wal.disk import Buffer, Disk, ReadableDisk
+from coord.wal.disk import Buffer, Disk, ReadableDisk, replace_file
 
 IDENTITY_NAME = "identity"
 IDENTITY_BYTES = 48
@@ -76,14 +76,7 @@ def read_identity(disk: ReadableDisk) -> tuple[Identity, int] | None:
 
 def write_identity(disk: Disk, identity: Identity, log: int) -> None:
     """Write a folder's identity durably and atomically."""
-    temporary = f"{IDENTITY_NAME}.tmp"
-    file = disk.create(temporary)
-    try:
-        file.write_durable(0, [encode_identity(identity, log)])
-    finally:
-        file.close()
-    disk.rename(temporary, IDENTITY_NAME)
-    disk.sync_directory()
+    replace_file(disk, IDENTITY_NAME, encode_identity(identity, log))
 
 
 def check_identity(found: Identity, wanted: Identity) -> None:

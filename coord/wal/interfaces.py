@@ -111,6 +111,10 @@ class Storage(Protocol):
         """
         ...
 
+    def check(self) -> None:
+        """Queue a check of the files, about once a second; damage counts as a failed write."""
+        ...
+
     def free_bytes(self) -> int:
         """Free space on the disk of the log."""
         ...

@@ -48,8 +48,15 @@ class RegainReserve:
     """Create the reserve file again that was removed on a full disk, if there is space."""
 
 
+@attrs.frozen
+class CheckFolder:
+    """Check that the files are still there and whole."""
+
+
 LogJob = Write | PutMark
-FileJob = SaveChunk | AbandonSave | ChunkWanted | ChunkReceived | Release | RegainReserve
+FileJob = (
+    SaveChunk | AbandonSave | ChunkWanted | ChunkReceived | Release | RegainReserve | CheckFolder
+)
 
 
 def put_mark(wal: Wal, job: PutMark) -> Release:
@@ -69,6 +76,7 @@ def do_file_job(wal: Wal, job: FileJob) -> PutMark | Completion | None:
         The log job that must follow, or the answer, or None.
 
     Raises:
+        Corruption: a check has found damage.
         OSError: the disk failed.
     """
     if isinstance(job, SaveChunk):
@@ -87,6 +95,8 @@ def do_file_job(wal: Wal, job: FileJob) -> PutMark | Completion | None:
         wal.release(job.mark, job.obsolete)
     elif isinstance(job, RegainReserve):
         wal.regain_reserve()
+    elif isinstance(job, CheckFolder):
+        wal.check()
     else:
         wal.snapshot_files.abandon_save()
     return None

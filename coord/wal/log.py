@@ -8,6 +8,7 @@ deleted, and the write is tried once more.
 
 from collections import deque
 from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 import attrs
 
@@ -20,6 +21,7 @@ from coord.wal.identity import Identity
 from coord.wal.items import SnapshotMark
 from coord.wal.record import Link
 from coord.wal.segment import HEAD_BYTES, SegmentHead, encode_head, segment_name
+from coord.wal.watermark import Watermark, WatermarkFile
 
 RESERVE_NAME = "reserve"
 _ROOM_BYTES = 1 * limits.KIB  # space for a hard state in a record of entries
@@ -44,6 +46,17 @@ class OpenSegment:
     end: int
     filled: int
     """Length of the file; it contains zero bytes from `end` on."""
+    last_record: int = HEAD_BYTES
+    """Offset of the record that ends at `end`."""
+
+
+class LogEnd(NamedTuple):
+    """Where the durable log ends."""
+
+    segment: int
+    last_record: int
+    offset: int
+    link: Link
 
 
 @attrs.frozen
@@ -82,7 +95,7 @@ class Log:
             sizes: (index, payload bytes) of the entries that no snapshot covers.
         """
         self._disk = disk
-        self._identity = identity
+        self.identity = identity
         self._settings = settings
         self._state = state
         self._segment = segment
@@ -97,6 +110,11 @@ class Log:
         self._growth = Growth()
         for last_index, size_bytes in sizes:
             self._growth.add(last_index, size_bytes)
+        self.first_segment = finished[0][0] if finished else segment.number
+        """Number of the oldest segment that is needed; other threads may read it."""
+        self.end = self._end()
+        """The durable end; other threads may read it."""
+        self.watermark = WatermarkFile(disk, self._watermark())
 
     @property
     def mark(self) -> SnapshotMark | None:
@@ -185,11 +203,21 @@ class Log:
         mark = self._state.mark
         while mark is not None and self._finished and self._finished[0][1] <= mark.meta.index:
             names.append(segment_name(self._finished.popleft()[0]))
+        self.first_segment += len(names)
         return names
 
     def close(self) -> None:
         """Close the files; everything is already durable."""
         self._segment.file.close()
+        self.watermark.close()
+
+    def _end(self) -> LogEnd:
+        segment = self._segment
+        return LogEnd(segment.number, segment.last_record, segment.end, self._state.link)
+
+    def _watermark(self) -> Watermark:
+        link = self._state.link
+        return Watermark(link.log, self._segment.number, link.sequence - 1, self._state.last_index)
 
     def _put(self, body: list[Buffer], hard_state: HardState, last_index: int) -> None:
         """Write one record durably, and update the hard state and last index."""
@@ -201,6 +229,8 @@ class Log:
         self._write_record(buffers, size)
         self._state = LogState(link, hard_state, self._state.mark, last_index)
         self._growth.add(last_index, size)
+        self.end = self._end()
+        self.watermark.advance(self._watermark())
 
     def _write_record(self, buffers: list[Buffer], size: int) -> None:
         try:
@@ -224,7 +254,7 @@ class Log:
             filled = -(-end // step) * step
             buffers = [*buffers, self._zeros[: filled - end]]
         segment.file.write_durable(segment.end, buffers)
-        segment.end, segment.filled = end, filled
+        segment.last_record, segment.end, segment.filled = segment.end, end, filled
 
     def _cut_to_end(self) -> None:
         """Remove a partially written record, so that no later one follows it."""
@@ -253,7 +283,7 @@ class Log:
         old = self._segment
         self._segment, link = start_segment(
             self._disk,
-            self._identity,
+            self.identity,
             self._settings,
             self._state,
             old.number + 1,

@@ -14,7 +14,7 @@ import msgspec
 
 from coord.errors import Corruption
 from coord.raft.messages import Member
-from coord.wal.disk import Buffer, Disk, ReadableDisk
+from coord.wal.disk import Buffer, Disk, ReadableDisk, replace_file
 
 ORIGIN_NAME = "origin"
 MAGIC = b"coordorg"
@@ -101,13 +101,4 @@ def read_origin(disk: ReadableDisk) -> Origin | None:
 
 def write_origin(disk: Disk, origin: Origin) -> None:
     """Write a folder's origin durably and atomically."""
-    temporary = f"{ORIGIN_NAME}.tmp"
-    if temporary in disk.list():
-        disk.remove(temporary)
-    file = disk.create(temporary)
-    try:
-        file.write_durable(0, [encode_origin(origin)])
-    finally:
-        file.close()
-    disk.rename(temporary, ORIGIN_NAME)
-    disk.sync_directory()
+    replace_file(disk, ORIGIN_NAME, encode_origin(origin))

@@ -1,7 +1,8 @@
 """Reads a log, segment by segment, and detects damage. It does not change the disk.
 
 Only the end of the last segment may be unreadable, and only as an unfinished write leaves it
-(segment.is_torn). Anything else raises Corruption naming file and offset.
+(segment.is_torn), beyond the high-water mark. Anything else raises Corruption naming file and
+offset.
 """
 
 from collections.abc import Sequence
@@ -10,7 +11,7 @@ import attrs
 
 from coord.errors import Corruption
 from coord.wal import record
-from coord.wal.disk import ReadableDisk
+from coord.wal.disk import ReadableDisk, read_file
 from coord.wal.identity import Identity
 from coord.wal.image import LogImage
 from coord.wal.items import decode_items
@@ -23,6 +24,7 @@ from coord.wal.segment import (
     is_torn,
     segment_name,
 )
+from coord.wal.watermark import Watermark, read_watermark
 
 
 @attrs.frozen
@@ -42,6 +44,8 @@ class LogRead:
     """End of that record."""
     is_torn: bool
     """Whether a partial write follows it."""
+    is_confirmed: bool = False
+    """Whether a high-water mark confirms that nothing is missing at the end."""
 
 
 @attrs.frozen
@@ -75,7 +79,7 @@ def read_log(disk: ReadableDisk, identity: Identity, log: int, numbers: Sequence
         name = segment_name(number)
         if number != numbers[0] + position:
             raise Corruption(f"{segment_name(number - 1)}: segment is missing")
-        previous_data, data = data, _read_segment(disk, name)
+        previous_data, data = data, read_file(disk, name)
         head = _read_head(name, data, identity, log, number)
         if scanned is None:
             image.base = head.base_index
@@ -89,14 +93,19 @@ def read_log(disk: ReadableDisk, identity: Identity, log: int, numbers: Sequence
     name = segment_name(numbers[-1])
     if image.sealed:
         raise Corruption(f"{segment_name(numbers[-1] + 1)}: segment is missing")
-    _check_whole(name, scanned, image)
     try:
         torn = is_torn(data, scanned.end, scanned.link)
     except Corruption as error:
         raise Corruption(f"{name} at {scanned.end}: {error}") from error
+    watermark = read_watermark(disk, log)
+    if watermark is not None:
+        _check_end(numbers[-1], scanned, image, watermark)
+    # Last, because after damage, entries also seem missing: the snapshot's mark was not reached.
+    _check_whole(name, scanned, image)
     return LogRead(
-        image, scanned.link, tuple(finished), data, scanned.last_start, scanned.end, torn
-    )
+        image, scanned.link, tuple(finished), data, scanned.last_start, scanned.end, torn,
+        is_confirmed=watermark is not None,
+    )  # fmt: skip
 
 
 def read_first_head(disk: ReadableDisk, number: int) -> SegmentHead:
@@ -106,19 +115,11 @@ def read_first_head(disk: ReadableDisk, number: int) -> SegmentHead:
         Corruption: it is damaged.
     """
     name = segment_name(number)
-    data = _read_segment(disk, name)
+    data = read_file(disk, name)
     try:
         return decode_head(data)
     except Corruption as error:
         raise Corruption(f"{name}: {error}") from error
-
-
-def _read_segment(disk: ReadableDisk, name: str) -> bytes:
-    file = disk.open(name)
-    try:
-        return file.read(0, file.size_bytes)
-    finally:
-        file.close()
 
 
 def _read_head(name: str, data: bytes, identity: Identity, log: int, number: int) -> SegmentHead:
@@ -150,6 +151,17 @@ def _check_base(name: str, image: LogImage, head: SegmentHead) -> None:
         raise Corruption(
             f"{name}: starts after entry {head.base_index}, the log before it ends at "
             f"{image.last_index}"
+        )
+
+
+def _check_end(number: int, scanned: _Scanned, image: LogImage, watermark: Watermark) -> None:
+    if number < watermark.segment:
+        raise Corruption(f"{segment_name(number + 1)}: segment is missing")
+    if scanned.link.sequence <= watermark.sequence:
+        raise Corruption(
+            f"{segment_name(number)} at {scanned.end}: cut short, zeroed or an older copy: it ends "
+            f"at record {scanned.link.sequence - 1} (entry {image.last_index}), but was durable up "
+            f"to record {watermark.sequence} (entry {watermark.last_index})"
         )
 
 

@@ -9,7 +9,8 @@ from collections.abc import Sequence
 
 import attrs
 
-from coord.wal.disk import Disk, File
+from coord.errors import Corruption
+from coord.wal.disk import Disk, File, replace_file
 from coord.wal.identity import Identity
 from coord.wal.image import LogImage
 from coord.wal.log import OpenSegment
@@ -17,6 +18,7 @@ from coord.wal.reading import LogRead, read_log
 from coord.wal.reading import read_first_head as read_first_head
 from coord.wal.record import Link
 from coord.wal.segment import segment_name
+from coord.wal.watermark import WATERMARK_NAME
 
 
 @attrs.frozen
@@ -48,9 +50,15 @@ def recover_log(
     """
     found = read_log(disk, identity, log, numbers)
     name = segment_name(numbers[-1])
+    if found.is_torn and not found.is_confirmed and len(found.last_data) < fill_bytes:
+        # A folder of an older version has no high-water mark, but a new segment is longer.
+        raise Corruption(f"{name} at {found.end}: cut short")
     file = disk.open(name)
     note = _mend_end(disk, name, file, found, fill_bytes)
-    segment = OpenSegment(file, numbers[-1], found.end, file.size_bytes)
+    if not found.is_confirmed and WATERMARK_NAME in disk.list():
+        unchecked = f"{WATERMARK_NAME}: damaged, so the end of the log could not be checked"
+        note = f"{note}; {unchecked}" if note else unchecked
+    segment = OpenSegment(file, numbers[-1], found.end, file.size_bytes, found.last_record)
     return RecoveredLog(found.image, found.link, segment, found.finished, note)
 
 
@@ -63,22 +71,8 @@ def _mend_end(disk: Disk, name: str, file: File, found: LogRead, fill_bytes: int
             f"{name} at {found.end}: cut {len(rest)} bytes of a write that never finished; "
             f"kept in {name}.torn"
         )
-        _keep_torn(disk, f"{name}.torn", rest)
+        replace_file(disk, f"{name}.torn", rest)
     filled = -(-max(found.end, len(found.last_data)) // fill_bytes) * fill_bytes
     last = found.last_data[found.last_record : found.end]
     file.write_durable(found.last_record, [last, bytes(filled - found.end)])
     return note
-
-
-def _keep_torn(disk: Disk, name: str, rest: bytes) -> None:
-    """Save the removed bytes for analysis, replacing an older copy."""
-    temporary = f"{name}.tmp"
-    if temporary in disk.list():
-        disk.remove(temporary)  # left by an attempt on a full disk
-    copy = disk.create(temporary)
-    try:
-        copy.write_durable(0, [rest])
-    finally:
-        copy.close()
-    disk.rename(temporary, name)
-    disk.sync_directory()

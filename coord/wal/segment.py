@@ -21,12 +21,13 @@ A finished segment ends with a seal record, written once its successor is durabl
 
 import struct
 import zlib
+from collections.abc import Iterator
 
 import attrs
 
 from coord.errors import Corruption
 from coord.wal import record
-from coord.wal.disk import Buffer
+from coord.wal.disk import Buffer, ReadableDisk
 from coord.wal.record import Link
 
 MAGIC = b"coordlog"
@@ -69,6 +70,11 @@ def segment_number(name: str) -> int | None:
     if len(digits) != 16 or not set(digits) <= set("0123456789abcdef"):
         return None
     return int(digits, 16) if name == segment_name(int(digits, 16)) else None
+
+
+def segment_numbers(disk: ReadableDisk) -> list[int]:
+    """Return the numbers of all segments in a folder, ascending."""
+    return sorted(number for name in disk.list() if (number := segment_number(name)) is not None)
 
 
 def encode_head(head: SegmentHead) -> bytes:
@@ -137,17 +143,18 @@ def is_torn(data: Buffer, offset: int, link: Link) -> bool:
 
 def _find_later_record(data: Buffer, offset: int, link: Link) -> int | None:
     """Return the position of a newer record of this log after `offset`; None without one."""
-    whole = bytes(data)
-    log = link.log.to_bytes(8, "little")
-    at = offset + record.LOG_FIELD_OFFSET
-    while (at := whole.find(log, at + 1)) >= 0:
+    later = find_records(bytes(data), offset + 1, link.log)
+    return next((start for start, header in later if header.sequence >= link.sequence), None)
+
+
+def find_records(data: bytes, offset: int, log: int) -> Iterator[tuple[int, record.Header]]:
+    """Yield position and header of each record of `log` from `offset` on, also after damage."""
+    field = log.to_bytes(8, "little")
+    at = offset + record.LOG_FIELD_OFFSET - 1
+    while (at := data.find(field, at + 1)) >= 0:
         start = at - record.LOG_FIELD_OFFSET
-        if start % record.ALIGN_BYTES:
-            continue
-        header = record.decode_header(whole, start)
-        if header is not None and header.sequence >= link.sequence:
-            return start
-    return None
+        if start % record.ALIGN_BYTES == 0 and (header := record.decode_header(data, start)):
+            yield start, header
 
 
 def _has_missing_sector(data: Buffer, offset: int, extent: int) -> bool:

@@ -13,10 +13,12 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from queue import SimpleQueue
+from typing import NoReturn
 
 import attrs
 
 from coord import limits
+from coord.errors import CoordError
 from coord.monitoring.echo import say_if_read
 from coord.monitoring.histogram import Histogram, doubling
 from coord.raft.messages import ChunkReceived, ChunkWanted, SnapshotMeta, Write, Written
@@ -25,6 +27,7 @@ from coord.wal.identity import Identity
 from coord.wal.interfaces import Completion, Recovered
 from coord.wal.jobs import (
     AbandonSave,
+    CheckFolder,
     FileJob,
     LogJob,
     PutMark,
@@ -40,7 +43,7 @@ from coord.wal.wal import Wal
 QUEUED_BYTES_MAX = 4 * limits.PROPOSALS_BYTES_MAX
 EXIT_STORAGE_FAILED = 70
 INLINE_BYTES_MAX = 4 * limits.KIB  # size of a few small writes; more are passed to the thread
-SLOW_SYNC_S = 0.02  # if a sync on the node's own thread took longer than this...
+SLOW_SYNC_S = 0.02  # if such a small write took longer than this...
 SLOW_DISK_S = 10.0  # ...the log thread does all writes for this time
 
 Wake = Callable[[], None]
@@ -52,9 +55,10 @@ class _Stop:
     """The last job of a queue."""
 
 
-def exit_at_once(error: BaseException) -> None:
+def exit_at_once(error: BaseException) -> NoReturn:
     """End the process without clean-up, because the state of the disk is unknown."""
-    say_if_read(f"coord: storage failed, ending the process: {error!r}\n".encode())
+    reason = str(error) if isinstance(error, CoordError) else repr(error)
+    say_if_read(f"coord: storage failed, ending the process: {reason}\n".encode())
     os._exit(EXIT_STORAGE_FAILED)
 
 
@@ -72,7 +76,8 @@ def open_storage(
             with the storage.
         identity: the identity of the folder.
         wake: called from a storage thread after answers became ready; must not block.
-        on_fatal: called from a storage thread when the disk failed; must end the process.
+        on_fatal: called from a storage thread when the disk failed or a file was found damaged.
+            Nothing is written to the log or answered from then on; the process must end.
         settings: file sizes; the defaults are for a real node.
 
     Raises:
@@ -112,6 +117,7 @@ class ThreadedStorage:
         """Duration of each log write with its sync, in seconds."""
         self._writing_since_s = 0.0  # 0: no write is in progress
         self._inline_from_s = 0.0
+        self._is_checking = False
         self._queued_writes = self._served_writes = 0
         # Each counter is written by one thread; the differences are the work in progress.
         self._written_in_bytes = self._written_out_bytes = 0
@@ -191,13 +197,9 @@ class ThreadedStorage:
         )
 
     def _commit_here(self, writes: list[Write]) -> None:
-        began_s = time.monotonic()
         answers = self._make_durable(writes)
         if not self._failed.is_set():
             self._answers.extend(answers)
-        ended_s = time.monotonic()
-        if ended_s - began_s > SLOW_SYNC_S:
-            self._inline_from_s = ended_s + SLOW_DISK_S
 
     def save_chunk(self, meta: SnapshotMeta, chunk: bytes, last: bool) -> None:
         """Append to the node's own new snapshot; with `last`, answered by SnapshotSaved."""
@@ -239,9 +241,15 @@ class ThreadedStorage:
                     raise
         return iter(())
 
+    def check(self) -> None:
+        """Queue a check of the files, unless the last one still waits; damage is fatal."""
+        if not self._is_checking:
+            self._is_checking = True
+            self._file_jobs.put(CheckFolder())
+
     def free_bytes(self) -> int:
         """Free disk space of the log, without its reserve; 0 while the reserve is missing."""
-        if self._wal.log.is_out_of_space:
+        if self._wal.log.is_out_of_space and self._file_jobs.empty():
             self._file_jobs.put(RegainReserve())
         return self._wal.free_bytes()
 
@@ -252,7 +260,9 @@ class ThreadedStorage:
         self._file_thread.join()
         self._log_jobs.put(_Stop())
         self._log_thread.join()
-        self._wal.close()
+        if not self._failed.is_set():
+            self._run(self._wal.check)  # the last chance to notice a loss while memory has the data
+        self._run(self._wal.close)
 
     def _thread(self, name: str, work: Callable[[], None]) -> threading.Thread:
         return threading.Thread(target=self._run, args=(work,), name=name, daemon=True)
@@ -270,8 +280,10 @@ class ThreadedStorage:
         while True:
             batch = [jobs.get()]
             batch.extend(jobs.get_nowait() for _ in range(jobs.qsize()))
-            with self._log_free:
-                is_over = self._serve_log_batch(batch)
+            # Never released after an error, so that the node's own thread writes nothing more.
+            self._log_free.acquire()
+            is_over = self._serve_log_batch(batch)
+            self._log_free.release()
             if is_over:
                 return
 
@@ -301,8 +313,11 @@ class ThreadedStorage:
         began_s = self._writing_since_s = time.monotonic()
         self._wal.log.append(writes)
         self._writing_since_s = 0.0
-        self.sync_times.observe(time.monotonic() - began_s)
-        self._written_out_bytes += sum(map(_payload_bytes, writes))
+        ended_s, size_bytes = time.monotonic(), sum(map(_payload_bytes, writes))
+        self.sync_times.observe(ended_s - began_s)
+        if ended_s - began_s > SLOW_SYNC_S and size_bytes <= INLINE_BYTES_MAX:
+            self._inline_from_s = ended_s + SLOW_DISK_S
+        self._written_out_bytes += size_bytes
         return [Written(write.ticket) for write in writes]
 
     def _put_mark(self, job: PutMark) -> None:
@@ -315,6 +330,8 @@ class ThreadedStorage:
             result = do_file_job(self._wal, job)
             if isinstance(job, SaveChunk):
                 self._saved_out_bytes += len(job.chunk)
+            elif isinstance(job, CheckFolder):
+                self._is_checking = False
             if isinstance(result, PutMark):
                 self._log_jobs.put(result)
             elif result is not None:

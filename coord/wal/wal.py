@@ -13,7 +13,7 @@ import attrs
 
 from coord.errors import Corruption
 from coord.raft.messages import HardState
-from coord.wal.disk import Disk, is_full
+from coord.wal.disk import Disk, RealDisk, is_full
 from coord.wal.identity import (
     IDENTITY_NAME,
     Identity,
@@ -28,8 +28,10 @@ from coord.wal.log import RESERVE_NAME, Log, LogSettings, LogState, start_segmen
 from coord.wal.reading import read_first_head
 from coord.wal.record import Link
 from coord.wal.recovery import RecoveredLog, recover_log
-from coord.wal.segment import segment_name, segment_number
+from coord.wal.scrub import Scrubber
+from coord.wal.segment import segment_name, segment_number, segment_numbers
 from coord.wal.snapshot_files import SnapshotFiles, is_snapshot_name
+from coord.wal.watermark import WATERMARK_NAME
 
 _TEMPORARY_SUFFIX = ".tmp"
 _TORN_SUFFIX = ".torn"
@@ -44,6 +46,12 @@ class Wal:
     log: Log
     snapshot_files: SnapshotFiles
     recovered: Recovered
+    _scrubber: Scrubber = attrs.field(init=False)
+
+    @_scrubber.default
+    def _new_scrubber(self) -> Scrubber:
+        folder = self.disk.by_path() if isinstance(self.disk, RealDisk) else self.disk
+        return Scrubber(folder, self.log.identity)
 
     @staticmethod
     def open(disk: Disk, identity: Identity, settings: LogSettings | None = None) -> "Wal":
@@ -73,10 +81,21 @@ class Wal:
         Each removal is durable before the next one, because a gap between segments would look like
         damage.
         """
+        self._scrubber.end_pass()
         self.snapshot_files.adopt(mark)
         for name in obsolete:
             self.disk.remove(name)
             self.disk.sync_directory()
+
+    def check(self) -> None:
+        """Sync the high-water mark, and check the files; for the thread of `snapshot_files`.
+
+        Raises:
+            Corruption: the next start would not find everything; names the file.
+            OSError: the disk failed.
+        """
+        self.log.watermark.sync()
+        self._scrubber.check(self.log.first_segment, self.log.end, self.snapshot_files.current)
 
     def free_bytes(self) -> int:
         """Free space for this process; 0 while the log's reserve is missing."""
@@ -89,9 +108,16 @@ class Wal:
 
     def close(self) -> None:
         """Close all files and release the directory."""
+        self._scrubber.end_pass()
         self.log.close()
         self.snapshot_files.close()
         self.disk.close()
+
+
+def is_log_file(name: str) -> bool:
+    """Whether an opened folder keeps its data in a file of this name."""
+    is_segment = segment_number(name) is not None
+    return is_segment or is_snapshot_name(name) or name in (IDENTITY_NAME, WATERMARK_NAME)
 
 
 def _open(disk: Disk, identity: Identity, settings: LogSettings) -> Wal:
@@ -100,7 +126,7 @@ def _open(disk: Disk, identity: Identity, settings: LogSettings) -> Wal:
     for name in disk.list():
         if name.endswith(_TEMPORARY_SUFFIX):
             disk.remove(name)
-    numbers = sorted(number for name in disk.list() if (number := segment_number(name)) is not None)
+    numbers = segment_numbers(disk)
     log_id = _settle_identity(disk, identity, settings, numbers)
     if not numbers:
         numbers = [1]
@@ -140,7 +166,8 @@ def _settle_identity(
         if not numbers:
             raise Corruption(f"{segment_name(1)}: the log is missing, {IDENTITY_NAME} is there")
         return stored[1]
-    if any(is_snapshot_name(name) for name in disk.list()) or numbers not in ([], [1]):
+    was_used = any(is_snapshot_name(name) or name == WATERMARK_NAME for name in disk.list())
+    if was_used or numbers not in ([], [1]):
         raise Corruption(f"{IDENTITY_NAME}: missing beside a log or snapshot")
     if numbers:
         # After a crash between creating the first segment and the identity, nothing was written

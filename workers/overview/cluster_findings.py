@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from coord.client.clusters import foreigners, own_cluster
 from coord.client.links import SILENT_MS, Links
 from coord.client.links import joined as _and
-from coord.member_warnings import member_warnings
+from coord.member_warnings import is_held_up, member_warnings
 from coord.requests import Caller, MemberState, MemberStatus, StatusReply
 from coord.version import VERSION
 from coord.workers.overview.cluster_facts import ClockReading, ClusterFacts
@@ -143,11 +143,16 @@ def _silent(
     known = {member.client: member for status in ours for member in status.members}
     states = {state.name: state for state in listed if state.node}
     told = {status.name for status in ours} | set(strangers)
+    for node in links.endings:
+        told.add(links.name(node))
+        yield error(f"member {links.name(node)}", links.describe(node))
     for member in members:
         if member.status is not None:
             continue
         text = f"does not answer: {member.error}"
         found = known.get(member.endpoint)
+        if found is not None and found.node in links.endings:
+            continue
         if found is not None and links.hearers(found.node):
             told.add(found.name)
             yield _out_of_reach(member, found, links)
@@ -273,7 +278,7 @@ def _progress(
             continue
         if last.installs_snapshot or status.name in receiving:
             yield note(about, f"is installing a snapshot from the leader, {entries}")
-        elif facts.later and last.applied_index == status.applied_index:
+        elif facts.later and last.applied_index == status.applied_index and not is_held_up(last):
             text = f"is stuck, {entries}: it answers, and applies nothing. Restart it; if that does"
             helps = f"not help, stop it, run coord member replace {status.name}, empty its data"
             yield error(about, f"{text} {helps} folder and start it again")
@@ -330,13 +335,14 @@ def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
         if not status.short_of_space:
             for alarm in status.alarms:
                 yield error(about, f"raises the alarm {alarm}: nothing that grows is accepted")
+        is_full = "no_space" in dict(status.machine.troubles)
         room = status.disk_free_bytes - status.disk_reserve_bytes
         left_s = room / status.disk_shrinks_bytes_s if status.disk_shrinks_bytes_s > 0 else None
-        if status.disk_free_bytes < 0 or status.node in short:
+        if status.disk_free_bytes < 0 or status.node in short or is_full:
             pass
         elif room < status.disk_reserve_bytes:
             free, reserve = _mib(status.disk_free_bytes), _mib(status.disk_reserve_bytes)
-            text = f"has {free} of disk space left; below {reserve} the cluster takes nothing more"
+            text = f"has {free} of disk space left; below {reserve} it stores nothing more"
             yield warning(about, text)
         elif left_s is not None and left_s < FULL_SOON_S:
             free, left = _mib(status.disk_free_bytes), span_text(int(1000 * left_s))

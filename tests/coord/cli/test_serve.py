@@ -30,7 +30,7 @@ def served(monkeypatch: pytest.MonkeyPatch) -> list[NodeConfig]:
     """Take the place of the node; remember what it was told."""
     configs: list[NodeConfig] = []
 
-    def run(config: NodeConfig) -> int:
+    def run(config: NodeConfig, **_: object) -> int:
         configs.append(config)
         return 0
 
@@ -84,7 +84,7 @@ def test_a_bad_flag_is_misuse_and_says_what_is_allowed(
     [
         (TransportError("tcp://127.0.0.1:7411 is taken"), 1),
         (PermissionError(13, "Permission denied"), 1),
-        (Corruption("wal/1.log at 17: checksum"), 1),
+        (Corruption("wal/1.log at 17: checksum"), 2),
         (Misuse("data folder of another member", ErrorCode.INVALID_OPTION), 2),
         (KeyboardInterrupt(), 130),
     ],
@@ -96,7 +96,7 @@ def test_a_node_that_cannot_start_says_why_in_one_line(
     error: BaseException,
     exit_code: int,
 ) -> None:
-    def run(config: NodeConfig) -> int:
+    def run(config: NodeConfig, **_: object) -> int:
         raise error
 
     monkeypatch.setattr("coord.node.serve.serve", run)

@@ -313,7 +313,7 @@ def test_nodes_that_up_starts_take_nothing_meant_for_others(
 ) -> None:
     told: list[NodeConfig] = []
 
-    def serve(config: NodeConfig) -> int:
+    def serve(config: NodeConfig, **_: object) -> int:
         told.append(config)
         return 0
 

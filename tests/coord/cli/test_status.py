@@ -157,7 +157,7 @@ def test_status_and_health_warn_of_a_slow_disk_and_name_it(coord_command: Any) -
     )
     warning = (
         "warning: n1 has had a slow disk for 25 s: half of the writes to its log in /data/n1 take"
-        " 512 ms or more\n"
+        " 512 ms or more; iostat -x 1 shows its load\n"
     )
     told = coord_command("status", statuses={"tcp://c:1": slow})
     assert (told.exit_code, told.stderr) == (0, warning)

@@ -47,11 +47,14 @@ def test_everything_in_the_log_counts_and_nothing_on_the_disk_changes(tmp_path: 
     assert contents(tmp_path) == before
 
 
-def test_a_write_cut_short_at_the_end_was_never_acknowledged(tmp_path: Path) -> None:
+def test_a_write_cut_short_at_the_end_is_dropped_unless_it_was_durable(tmp_path: Path) -> None:
     write(tmp_path)
     segment = tmp_path / segment_name(1)
     data = segment.read_bytes().rstrip(b"\0")
     segment.write_bytes(data[:-10])
+    with pytest.raises(Corruption, match="was durable up to"):
+        read_offline(tmp_path)
+    (tmp_path / "watermark").unlink()
     before = contents(tmp_path)
     assert read_offline(tmp_path).last_index == 3
     assert contents(tmp_path) == before

@@ -5,7 +5,7 @@ import pytest
 from coord.errors import Corruption
 from coord.raft.messages import HardState
 from coord.testing.disk import SimulatedDisk
-from coord.testing.logs import OWNER, TINY_FILES, entry, meta, reopen, save_snapshot, write
+from coord.testing.logs import OWNER, TINY_FILES, entry, meta, reopen, save_snapshot, tear, write
 from coord.wal import record
 from coord.wal.interfaces import Recovered
 from coord.wal.items import Marked, decode_items
@@ -206,7 +206,7 @@ def test_the_last_records_of_an_older_state_of_the_log_are_never_read_again() ->
     filled(disk, 3)
     name = segment_name(1)
     long_ago = disk.peek(name)
-    disk.poke(name, long_ago.rstrip(b"\0")[:-40])
+    tear(disk, name, long_ago.rstrip(b"\0")[:-40])
     wal = opened(disk)
     wal.log.append([write(9, entry(3, term=2, size_bytes=8))])
     wal.close()

@@ -34,6 +34,7 @@ from coord.wal.record import Link
 from coord.wal.segment import decode_head, segment_name
 from coord.wal.snapshot import read_chunks, read_head
 from coord.wal.wal import Wal
+from coord.wal.watermark import Watermark, decode_watermark, encode_watermark
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "wal"
 LINK = Link(log=0x1122334455667788, sequence=3, previous=0xDEADBEEF)
@@ -44,6 +45,7 @@ ORIGIN = Origin(
     22, "n1", "coord", 11, True, (Member(22, "n1", "tcp://a:1"), Member(33, "n2", "tcp://b:1")),
     True, "", False, "", 77,
 )  # fmt: skip
+WATERMARK = Watermark(LINK.log, segment=2, sequence=3, last_index=4)
 FILES = LogSettings(segment_bytes=4096, fill_bytes=512, reserve_bytes=0)
 
 
@@ -74,17 +76,22 @@ def an_identity() -> bytes:
     return encode_identity(OWNER, LINK.log)
 
 
+def a_watermark() -> bytes:
+    return encode_watermark(WATERMARK)
+
+
 MAKERS: dict[str, Callable[[], bytes]] = {
     "record": a_record,
     "segment": a_segment,
     "snapshot": a_snapshot,
     "identity": an_identity,
     "origin": an_origin,
+    "watermark": a_watermark,
 }
 
 
 WITH_MEMBERS = ("segment", "snapshot")
-EDITIONS = [("record", "-1"), ("identity", "-1"), ("origin", "-1-lineage")]
+EDITIONS = [("record", "-1"), ("identity", "-1"), ("origin", "-1-lineage"), ("watermark", "-1")]
 EDITIONS += [(name, "-1-directory") for name in WITH_MEMBERS]
 
 
@@ -141,6 +148,10 @@ def test_the_golden_identity_is_read() -> None:
 def test_the_golden_origin_is_read() -> None:
     assert decode_origin(golden("origin", "-1-lineage")) == ORIGIN
     assert decode_origin(golden("origin")) == replace(ORIGIN, lineage=0)
+
+
+def test_the_golden_watermark_is_read() -> None:
+    assert decode_watermark(golden("watermark")) == WATERMARK
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import pytest
 from coord.errors import Corruption
 from coord.raft.messages import HardState
 from coord.testing.disk import SimulatedCrash, SimulatedDisk
-from coord.testing.logs import OWNER, TINY_FILES, entry, meta, reopen, save_snapshot, write
+from coord.testing.logs import OWNER, TINY_FILES, entry, meta, reopen, save_snapshot, tear, write
 from coord.wal.record import padded
 from coord.wal.segment import (
     HEAD_BYTES,
@@ -179,7 +179,7 @@ def test_a_commit_hint_ahead_of_the_log_is_brought_back_to_it() -> None:
     assert reopen(disk).hard_state.commit == 1
 
 
-def test_cut_at_every_byte_the_log_holds_exactly_the_records_before_the_cut() -> None:
+def test_torn_at_every_byte_the_log_holds_exactly_the_records_before_the_cut() -> None:
     disk = SimulatedDisk()
     wal = opened(disk)
     name = segment_name(1)
@@ -191,7 +191,7 @@ def test_cut_at_every_byte_the_log_holds_exactly_the_records_before_the_cut() ->
     whole = disk.peek(name)
     wal.close()
     for cut in range(len(whole)):
-        disk.poke(name, whole[:cut])
+        tear(disk, name, whole[:cut])
         if cut < first_record_end:
             # The head is durable before the file has its name: this is no unfinished write.
             with pytest.raises(Corruption, match=name):
@@ -205,7 +205,7 @@ def test_after_a_cut_the_log_goes_on() -> None:
     disk = SimulatedDisk()
     filled(disk, 3)
     name = segments(disk)[-1]
-    disk.poke(name, disk.peek(name).rstrip(b"\0")[:-40])
+    tear(disk, name, disk.peek(name).rstrip(b"\0")[:-40])
     wal = opened(disk)
     assert [found.index for found in wal.recovered.entries] == [1, 2]
     assert "cut" in wal.recovered.note
@@ -221,7 +221,7 @@ def test_the_cut_bytes_are_kept_beside_the_segment() -> None:
     filled(disk, 3)
     name = segments(disk)[-1]
     torn = disk.peek(name).rstrip(b"\0")[:-40]
-    disk.poke(name, torn)
+    tear(disk, name, torn)
     reopen(disk)
     assert torn.endswith(disk.peek(f"{name}.torn"))
     assert len(disk.peek(f"{name}.torn")) > 40

@@ -196,12 +196,12 @@ def test_what_was_too_much_to_compare_is_a_note() -> None:
          "error member n3: is short of disk space: no member accepts anything that grows until"
          " there is room on it"),
         ({"disk_free_bytes": 100 * 2**20, "disk_reserve_bytes": 64 * 2**20},
-         "warning member n3: has 100 MiB of disk space left; below 64 MiB the cluster takes nothing"
-         " more"),
+         "warning member n3: has 100 MiB of disk space left; below 64 MiB it stores nothing more"),
         ({"disk_free_bytes": 7 * GIB, "disk_shrinks_bytes_s": GIB / 1000},
          "warning member n3: has 7,168 MiB of disk space left: enough for 1 h 56 min at this pace"),
         ({"sync_ms": 256.0},
-         "warning member n3: has a slow disk: half of the writes to its log take 128 ms or more"),
+         "warning member n3: has a slow disk: half of the writes to its log take 128 ms or more;"
+         " iostat -x 1 shows its load"),
     ],
 )  # fmt: skip
 def test_what_ails_a_disk_is_told(changes: dict[str, Any], expected: str) -> None:

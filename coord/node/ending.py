@@ -1,0 +1,37 @@
+"""Tells the other members why this one ends, so that `coord doctor` can name the cause."""
+
+from collections.abc import Mapping
+
+from coord.clock import Clock
+from coord.limits import PEER_QUEUE_MESSAGES
+from coord.node.peers import Ending, peer_frames
+from coord.transport.zmtp import NodeTransport
+from coord.wal.origin import Origin
+
+_CONNECT_MS = 1_000.0
+_TEND_MS = 50.0  # connections make progress only while the poller is called
+
+
+def tell_ending(
+    transport: NodeTransport, clock: Clock, origin: Origin, others: Mapping[int, str], reason: str
+) -> None:
+    """Send the reason to the members that can be reached within a second.
+
+    Args:
+        transport: closed for clients; nothing else is sent on it afterwards.
+        clock: the node's clock.
+        origin: of this member.
+        others: the peer addresses of the other members.
+        reason: with what helps.
+    """
+    transport.peers.set_peers(dict(others))
+    untold = set(others)
+    until_ms = clock.now_ms() + _CONNECT_MS
+    while untold and clock.now_ms() < until_ms:
+        transport.poller.wait(_TEND_MS)
+        # Messages that are not taken would end each wait at once.
+        transport.peers.receive(PEER_QUEUE_MESSAGES)
+        for node in sorted(untold):
+            ending = Ending(origin.cluster, node, origin.node, 0, reason)
+            if transport.peers.send(node, peer_frames.encode(ending)):
+                untold.discard(node)

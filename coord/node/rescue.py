@@ -1,0 +1,69 @@
+"""Saves the store from memory when the files of a running member are lost.
+
+Memory may then have the only copy: the member is alone, or the same mistake has hit all members.
+The snapshot goes into the data folder, where `coord snapshot restore --salvage` finds it. It also
+keeps the member from starting there, as the folder may look like a new one or a whole older one.
+"""
+
+from contextlib import closing
+from pathlib import Path
+
+from coord.errors import Corruption, Unavailable
+from coord.raft.messages import SnapshotMeta
+from coord.store.machine import Store
+from coord.wal.disk import Disk, ReadableDisk, RealDisk
+from coord.wal.origin import Origin
+from coord.wal.snapshot import SnapshotWriter
+from coord.wal.snapshot_files import SNAPSHOT_SUFFIX
+
+_PREFIX = "rescued-"
+
+
+class Rescue:
+    """The place for the data of one running member."""
+
+    def __init__(self, folder: Path) -> None:
+        """Remember where an existing data folder is."""
+        self._folder = folder.absolute()
+        self._parent = self._folder.parent.stat()
+
+    def save(self, origin: Origin, meta: SnapshotMeta, store: Store) -> str:
+        """Write the snapshot, after the member has closed its folder; return what came of it."""
+        name = rescue_name(origin)
+        try:
+            if self._folder.parent.stat().st_ino != self._parent.st_ino:
+                # Somebody is starting afresh at this path.
+                return "The folder above it was replaced, so the data in memory was not saved."
+            with closing(RealDisk(str(self._folder))) as disk:
+                disk.lock()
+                _write(disk, name, origin.cluster, meta, store)
+        except (OSError, Unavailable) as error:
+            return f"The data in memory could not be saved: {error}."
+        return f"The data in memory was saved there as {name}."
+
+
+def check_not_rescued(disk: ReadableDisk, origin: Origin | None) -> None:
+    """Refuse a folder whose member has found it damaged.
+
+    Raises:
+        Corruption: there is a rescued snapshot, of this member or in a folder without one.
+    """
+    start = _PREFIX if origin is None else rescue_name(origin)
+    for name in disk.list():
+        if name.startswith(start):
+            raise Corruption(f"{name}: saved from memory, as files were lost while the member ran")
+
+
+def rescue_name(origin: Origin) -> str:
+    """Return the name of a member's rescued snapshot."""
+    return f"{_PREFIX}{origin.node:016x}{SNAPSHOT_SUFFIX}"
+
+
+def _write(disk: Disk, name: str, cluster: int, meta: SnapshotMeta, store: Store) -> None:
+    # Under its final name: even an unfinished file must prevent a start.
+    with closing(disk.create(name)) as file:
+        disk.sync_directory()
+        writer = SnapshotWriter(file, cluster, meta)
+        for chunk in store.snapshot():
+            writer.add(chunk)
+        writer.finish()

@@ -1,0 +1,107 @@
+"""Reads what is left in a damaged data folder, without changing it.
+
+That is its newest whole snapshot, and the entries after it up to the first one that is lost. Later
+entries are not used even if they are readable: their outcome depended on the lost one.
+"""
+
+import contextlib
+from collections import Counter
+from collections.abc import Iterator
+
+import attrs
+
+from coord.errors import Corruption
+from coord.raft.messages import Entry, HardState
+from coord.wal import record
+from coord.wal.disk import ReadableDisk, read_file
+from coord.wal.identity import read_identity
+from coord.wal.image import LogImage
+from coord.wal.items import Item, Marked, SnapshotMark, decode_items
+from coord.wal.reading import read_first_head
+from coord.wal.segment import find_records, segment_name, segment_numbers
+from coord.wal.snapshot import read_chunks, read_digest, read_head
+from coord.wal.snapshot_files import SNAPSHOT_SUFFIX
+from coord.wal.watermark import read_watermark
+
+
+@attrs.frozen
+class Salvaged:
+    """The usable part of a folder."""
+
+    cluster: int
+    image: LogImage
+    reached_index: int
+    """The last entry of which there is a trace; those between the image and it are lost."""
+
+
+def salvage(disk: ReadableDisk) -> Salvaged:
+    """Return the longest history without a gap that a folder still has.
+
+    Raises:
+        Corruption: there is none: neither a whole snapshot nor the first entry.
+        OSError: the disk failed.
+    """
+    cluster, log = _owner(disk)
+    snapshots = [each for each in _whole_snapshots(disk) if cluster in (0, each[0])]
+    image = LogImage()
+    if snapshots:
+        cluster, mark = max(snapshots, key=lambda each: each[1].meta.index)
+        image.apply(Marked(mark, keep_suffix=False))
+    watermark = read_watermark(disk, log)
+    reached_index = watermark.last_index if watermark is not None else 0
+    for item in _readable_items(disk, log) if log else ():
+        if isinstance(item, HardState):
+            image.hard_state = item
+        elif isinstance(item, Entry):
+            reached_index = max(reached_index, item.index)
+            if item.index <= image.base:
+                image.entries.clear()  # an entry replaces all after it
+            elif item.index <= image.last_index + 1:
+                image.apply(item)
+        elif isinstance(item, Marked) and item.mark == image.mark:
+            image.apply(item)  # one from a leader has discarded the entries after it
+    if not image.last_index:
+        raise Corruption("neither a whole snapshot nor the start of the log is left: use a backup")
+    return Salvaged(cluster, image, max(reached_index, image.last_index))
+
+
+def _owner(disk: ReadableDisk) -> tuple[int, int]:
+    """Return the cluster and log that most undamaged files name; zeros if none does."""
+    named: Counter[tuple[int, int]] = Counter()
+    for number in segment_numbers(disk):
+        with contextlib.suppress(Corruption):
+            head = read_first_head(disk, number)
+            named[head.cluster, head.log] += 1
+    with contextlib.suppress(Corruption):
+        if stored := read_identity(disk):
+            named[stored[0].cluster, stored[1]] += 1
+    named.update([each for each in named if read_watermark(disk, each[1])])
+    return named.most_common(1)[0][0] if named else (0, 0)
+
+
+def _whole_snapshots(disk: ReadableDisk) -> Iterator[tuple[int, SnapshotMark]]:
+    """Yield each undamaged snapshot with its cluster, whether or not the log names it."""
+    for name in disk.list():
+        if name.endswith(SNAPSHOT_SUFFIX):
+            with contextlib.closing(disk.open(name)) as file, contextlib.suppress(Corruption):
+                head = read_head(file)
+                for _ in read_chunks(file):
+                    pass
+                mark = SnapshotMark(head.meta, file.size_bytes, read_digest(file), name)
+                yield head.cluster, mark
+
+
+def _readable_items(disk: ReadableDisk, log: int) -> Iterator[Item]:
+    """Yield the items of all undamaged records, in the order in which they were written."""
+    bodies: list[tuple[int, memoryview]] = []
+    for number in segment_numbers(disk):
+        data = read_file(disk, segment_name(number))
+        end = 0
+        for offset, header in find_records(data, 0, log):
+            # What looks like a record inside another one is a user's value.
+            if offset >= end:
+                end = offset + record.HEADER_BYTES + header.padded_bytes
+                if (body := record.decode_body(data, offset, header)) is not None:
+                    bodies.append((header.sequence, body))
+    for _, body in sorted(bodies, key=lambda each: each[0]):
+        yield from decode_items(body)
