@@ -14,12 +14,22 @@ from collections.abc import Callable, Iterable, Iterator
 import attrs
 
 from coord.model import Cause
-from coord.testing.faults import Fault, Swarm, draw_plan, draw_swarm, draw_user_changes
+from coord.testing.faults import (
+    Fault,
+    Swarm,
+    draw_damages,
+    draw_plan,
+    draw_swarm,
+    draw_user_changes,
+)
 from coord.testing.linearizability import Verdict
 from coord.testing.member_checks import count_changes
+from coord.testing.minority import draw_minority_run
 from coord.testing.schedule import Schedule, Trace
 from coord.testing.violation import Violation
 from coord.testing.world import World
+
+_MINORITY_SHARE = 0.12
 
 SOMETIMES = (
     "elections",
@@ -51,6 +61,9 @@ SOMETIMES = (
     "disk errors",
     "crashes in recovery",
     "disks lost",
+    "files damaged",
+    "damages found",
+    "runs with a sick minority",
     "starts refused",
     "members replaced",
     "members joined",
@@ -78,10 +91,14 @@ class Outcome:
 def draw_run(seed: int) -> tuple[Swarm, tuple[Fault, ...]]:
     """Return the swarm settings and the fault plan of a seed."""
     schedule = Schedule(seed)
+    if (luck := schedule.stream("minority")).random() < _MINORITY_SHARE:
+        return draw_minority_run(luck)
     luck = schedule.stream("plan")
     swarm = draw_swarm(luck)
     plan = draw_plan(luck, swarm)
-    # Separate random numbers, so that older seeds still give the same runs.
+    # Separate random numbers, so that older seeds still have the same faults.
+    plan += draw_damages(schedule.stream("damages"), swarm)
+    plan = tuple(sorted(plan, key=lambda fault: fault.at_ms))
     return attrs.evolve(swarm, users=draw_user_changes(schedule.stream("users"))), plan
 
 
@@ -158,6 +175,9 @@ def count(world: World) -> dict[str, int]:
         "registers undecided": world.verdicts[Verdict.UNKNOWN],
         "clusters founded": len({cluster for host in world.hosts for cluster in host.clusters}),
         "disks lost": world.losses.wipes,
+        "files damaged": world.losses.damages,
+        "damages found": sum(host.damages_found for host in world.hosts),
+        "runs with a sick minority": int(world.swarm.stays_available),
         "starts refused": world.operator.refusals,
         "members replaced": changes["replaced"],
         "members joined": changes["joined"],

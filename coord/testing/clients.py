@@ -221,6 +221,8 @@ class SimClient:
 
     def _ask(self) -> None:
         wish = self._workload.next()
+        while self._swarm.stays_available and isinstance(wish.op, TransferLeader):
+            wish = self._workload.next()  # a change of leader would be one more fault
         now_ms = self._schedule.now_ms
         is_write = isinstance(wish, WriteWish)
         serializable = isinstance(wish, ReadWish) and wish.serializable

@@ -6,6 +6,7 @@ so it can be printed, shortened, or written by hand in a test. Only the target o
 leader is determined when the fault occurs.
 """
 
+from collections.abc import Callable, Iterable
 from enum import Enum
 from random import Random
 
@@ -130,6 +131,29 @@ class Wipe:
     power: bool = False
 
 
+class Harm(Enum):
+    """What happens to a file."""
+
+    CUT = "cut"
+    ZEROED = "zeroed"  #: from some sector on
+    FLIPPED = "flipped"  #: one bit
+    REMOVED = "removed"
+    OLDER = "older"  #: replaced by an older copy
+    FOREIGN = "foreign"  #: replaced by that of another member
+
+
+@attrs.frozen
+class Damage:
+    """Harm a file of a member, if the others can still form a quorum, and restart the member.
+
+    `running_ms`: how long it runs with the damage, unless it notices it; 0: it is stopped first.
+    """
+
+    target: int
+    harm: Harm
+    running_ms: float
+
+
 class MemberWish(Enum):
     """The operator's possible changes to the members."""
 
@@ -163,6 +187,7 @@ Blow = (
     | SlowDisk
     | DiskFull
     | Wipe
+    | Damage
     | ChangeWish
 )
 
@@ -213,6 +238,7 @@ class Swarm:
     think_ms: float = 20.0  # mean pause of a client between two operations
     keys: int = 6
     users: float = 0.0  # rate of user changes; 0: no log-ins required
+    stays_available: bool = False  # whether clients must be served while the faults last
 
     @property
     def machines(self) -> int:
@@ -292,6 +318,18 @@ def draw_plan(luck: Random, swarm: Swarm) -> tuple[Fault, ...]:
         (swarm.wipes, _wipe),
         (swarm.changes, _change),
     )
+    return _draw_faults(luck, swarm, rates)
+
+
+def draw_damages(luck: Random, swarm: Swarm) -> tuple[Fault, ...]:
+    """Draw the damages to files, for about a third of the runs."""
+    per_second = luck.uniform(0.2, 1.5) if luck.random() < 0.35 else 0.0
+    return _draw_faults(luck, swarm, [(per_second, _damage)])
+
+
+def _draw_faults(
+    luck: Random, swarm: Swarm, rates: Iterable[tuple[float, Callable[[Random, Swarm], Blow]]]
+) -> tuple[Fault, ...]:
     plan: list[Fault] = []
     for per_second, draw in rates:
         if per_second <= 0:
@@ -355,6 +393,10 @@ def _full_disk(luck: Random, swarm: Swarm) -> Blow:
 def _wipe(luck: Random, swarm: Swarm) -> Blow:
     down_ms = luck.choice((1.0, 200.0, 1_500.0))
     return Wipe(_target(luck, swarm), down_ms, luck.choice((0, 0, 1)), luck.random() < 0.3)
+
+
+def _damage(luck: Random, swarm: Swarm) -> Blow:
+    return Damage(_target(luck, swarm), luck.choice(tuple(Harm)), luck.choice((0.0, 1_500.0)))
 
 
 def _change(luck: Random, swarm: Swarm) -> Blow:

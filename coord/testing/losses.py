@@ -12,23 +12,28 @@ from msgspec.structs import replace as replace_fields
 
 from coord.raft.messages import Membership
 from coord.raft.quorum import has_quorum
-from coord.testing.faults import Wipe
+from coord.testing.damage import copy_of, damage
+from coord.testing.faults import Damage, Harm, Wipe
 from coord.testing.invariants import RaftChecks
 from coord.testing.member_host import MemberHost
 from coord.testing.schedule import Schedule
+from coord.wal.watermark import WATERMARK_NAME
+
+_COPY_AGE_MS = 100.0
 
 
 class Losses:
-    """Carries out coord.testing.faults.Wipe within these limits."""
+    """Carries out coord.testing.faults.Wipe and Damage within these limits."""
 
     def __init__(
         self, schedule: Schedule, hosts: Sequence[MemberHost], checks: RaftChecks, founders: int
     ) -> None:
         """Start without losses; the first `founders` hosts create the cluster."""
-        self.wipes = 0
+        self.wipes = self.damages = 0
         self.leaving: set[int] = set()
         """Nodes that may be about to be removed."""
         self._schedule = schedule
+        self._luck = schedule.stream("harm")
         self._hosts = hosts
         self._checks = checks
         self._founders = founders
@@ -39,7 +44,12 @@ class Losses:
         """Whether every voter still has its disk."""
         held = {host.holds for host in self._hosts}
         lists = self._checks.lists_that_may_rule(held)
-        return all(held.issuperset(members.voters) for members in lists)
+        return all(self._sound.issuperset(members.voters) for members in lists)
+
+    @property
+    def _sound(self) -> set[int]:
+        """The nodes whose files are whole."""
+        return {host.holds for host in self._hosts if not host.is_damaged}
 
     def strike(self, blow: Wipe, host: MemberHost) -> None:
         """Replace a machine's disk, and possibly others at the same time."""
@@ -55,6 +65,39 @@ class Losses:
                 each.crash()
                 self._schedule.after(blow.down_ms, each.start)
 
+    def strike_file(self, blow: Damage, host: MemberHost) -> None:
+        """Copy a folder, and a little later damage a file of the same running member."""
+        neighbour = self._hosts[self._hosts.index(host) - 1]
+        copy = copy_of((neighbour if blow.harm is Harm.FOREIGN else host).machine.disk)
+        process = host.process
+
+        def strike() -> None:
+            is_same = process is not None and host.process is process
+            if is_same and self._checks.committed and not host.is_damaged and self._bears(host):
+                self._damage(blow, host, copy)
+
+        self._schedule.after(_COPY_AGE_MS, strike)
+
+    def _damage(self, blow: Damage, host: MemberHost, copy: dict[str, bytes]) -> None:
+        disk = host.machine.disk
+        if host.full or WATERMARK_NAME not in disk.list():
+            return
+        # What a full disk or a power loss keeps from the high-water mark, nobody can miss.
+        disk.poke(WATERMARK_NAME, disk.peek(WATERMARK_NAME))
+        if not blow.running_ms:
+            host.crash()
+        self.damages += 1
+        host.is_damaged = True
+        name = damage(disk, blow.harm, self._luck, copy)
+        self._schedule.note(f"{host.name}: {name} is {blow.harm.value}")
+
+        def restart() -> None:
+            if host.is_damaged:
+                host.crash()
+                host.start()
+
+        self._schedule.after(blow.running_ms, restart)
+
     def _wipe(self, host: MemberHost, down_ms: float) -> None:
         self._schedule.note(f"{host.name} loses its disk")
         self.wipes += 1
@@ -69,7 +112,7 @@ class Losses:
             lost = self._lost_early | {host.id}
             return 2 * len(lost) < self._founders
         held = {each.holds for each in self._hosts}
-        left = held - {host.holds}
+        left = self._sound - {host.holds}
         lists = self._checks.lists_that_may_rule(held)
         return all(has_quorum(later, left) for each in lists for later in self._that_follow(each))
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from random import Random
 
+from coord.errors import Corruption
 from coord.node.folder import Folder
 from coord.testing.disk import CAPACITY_BYTES, SimulatedCrash, SimulatedDisk
 from coord.testing.host import CannotStart
@@ -58,6 +59,8 @@ class WalMachine:
         self.disk = SimulatedDisk(seed=self._luck.getrandbits(60))
         self.broken: Callable[[], None] = lambda: None
         """Called when a disk error must end the process."""
+        self.damaged: Callable[[Corruption], None] = lambda _damage: None
+        """Called when the running storage finds damage."""
         self.slow_ms = 0.0
         self.failed_starts = 0
         self.hurried = 0
@@ -113,7 +116,8 @@ class WalMachine:
             self.failed_starts += 1
             disk.crash(luck.randint)
             raise CannotStart(str(error)) from error
-        disk.heal()
+        finally:
+            disk.heal()
 
     def wipe(self) -> None:
         """Replace this disk with an empty one; no process may run on it."""
@@ -131,8 +135,8 @@ class WalMachine:
             calls = self._luck.choice((0, 1, 2, 2, 3, 4, 6, 10))
             try:
                 storage.crash(self._luck.randint, calls)
-            except OSError:
-                storage.crash(self._luck.randint)  # it had been ended by a full disk
+            except (OSError, Corruption):
+                storage.crash(self._luck.randint)  # it had been ended by a full disk or by damage
 
     def slow_down(self, sync_ms: float) -> None:
         """See Machine."""
@@ -165,5 +169,7 @@ class WalMachine:
                 self._schedule.note(f"disk error: {error}")
                 self.disk_errors += 1
                 self.broken()
+            except Corruption as damage:
+                self.damaged(damage)
 
         self._schedule.after(delay_ms + self.slow_ms, run)

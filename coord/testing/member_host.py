@@ -7,14 +7,17 @@ occur at every disk call in between. If a member is told to stop, it ends and re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from coord.errors import Misuse
+from coord.errors import Corruption, Misuse
 from coord.node.arrival import Arrival, Newcomer
 from coord.node.driver import Node
 from coord.node.folder import Folder
+from coord.node.repairs import replace_text
+from coord.node.rescue import rescue_name
 from coord.node.settings import NodeSettings
 from coord.testing.host import CannotStart, Host, Ports
 from coord.testing.machine import WalMachine
 from coord.testing.taps import Crashed
+from coord.testing.violation import Violation
 from coord.wal.origin import Origin
 
 
@@ -42,12 +45,16 @@ class MemberHost(Host[Node, WalMachine]):
         """The members it joined or created the cluster with."""
         self.has_lost = False
         """Whether its disk was replaced since it last joined a cluster."""
+        self.is_damaged = False
+        """Whether a file was harmed since its member last read all of them."""
+        self.damages_found = 0
         self._settings = settings
         self._ended = ended
         self._waits = waits
         self._folder: Folder | None = None
         self._arrival: Arrival | None = None
         self.machine.broken = self.crash
+        self.machine.damaged = self._end_damaged
 
     @property
     def holds(self) -> int:
@@ -57,14 +64,17 @@ class MemberHost(Host[Node, WalMachine]):
     def start(self) -> None:
         """See Host; no effect if there is no member."""
         if self.options is not None:
-            super().start()
+            try:
+                super().start()
+            except Corruption as damage:
+                self._end_damaged(damage)
 
     def wipe(self) -> None:
         """End the process, and replace this disk with an empty one."""
         self.crash()
         self.machine.wipe()
         self._folder = None
-        self.has_lost = True
+        self.has_lost, self.is_damaged = True, False
 
     # --- coming up --------------------------------------------------------------------------
 
@@ -89,6 +99,7 @@ class MemberHost(Host[Node, WalMachine]):
     def _open(self, folder: Folder) -> None:
         storage = self.machine.open(folder, self.wake)
         self._stand(storage, folder.first_list)
+        self.is_damaged = False  # it was a file that is not needed
 
     def _build(self, ports: Ports) -> Node:
         assert self._folder is not None
@@ -108,7 +119,10 @@ class MemberHost(Host[Node, WalMachine]):
         if self._arrival is not None:
             self._arrive(self._arrival)
             return
-        super()._turn()
+        try:
+            super()._turn()
+        except (Corruption, FileNotFoundError) as damage:
+            self._end_damaged(damage)
         if self.process is not None and self.process.departure:
             self._finish(self.process.departure)
 
@@ -152,6 +166,20 @@ class MemberHost(Host[Node, WalMachine]):
                 return
         self.crash()
         self._ended(self, reason)
+
+    def _end_damaged(self, damage: Exception) -> None:
+        """End the process because it has found damage."""
+        self._schedule.note(f"{self.name} finds damage: {damage}")
+        if not self.is_damaged:
+            raise Violation(f"{self.name} has all its data and found damage: {damage}")
+        self.damages_found += 1
+        has_run = self.process is not None
+        self.crash()
+        if has_run:
+            assert self._folder is not None
+            self.machine.disk.poke(rescue_name(self._folder.origin), b"")
+        self.has_lost = True
+        self._ended(self, f"{damage}: {replace_text(self.name)}")
 
     def _report(self, event: str, fields: Mapping[str, object]) -> None:
         super()._report(event, fields)

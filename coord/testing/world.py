@@ -21,7 +21,7 @@ from coord.requests import Range, RangeReply
 from coord.store.machine import Store
 from coord.testing.administrator import Administrator
 from coord.testing.clients import SimClient
-from coord.testing.faults import ChangeWish, Fault, Swarm, Wipe
+from coord.testing.faults import ChangeWish, Damage, Fault, Swarm, Wipe
 from coord.testing.history import History
 from coord.testing.history_checks import check_history, check_registers
 from coord.testing.host import client_address
@@ -39,6 +39,7 @@ from coord.testing.losses import Losses
 from coord.testing.machine import WalMachine
 from coord.testing.member_checks import PromotionChecks
 from coord.testing.member_host import MemberHost
+from coord.testing.minority import END_MS, SETTLED_MS, check_availability, check_watches_move
 from coord.testing.nemesis import Nemesis, Strikers
 from coord.testing.operator import TOKEN, Operator, operator_name
 from coord.testing.replay import Replay
@@ -120,7 +121,11 @@ class World:
         self.administrator: Administrator | None = None
         self.clients = self._applications(addresses)
         names = [client.name for client in self.clients]
-        more: Strikers = {Wipe: self.losses.strike, ChangeWish: self.operator.strike}
+        more: Strikers = {
+            Wipe: self.losses.strike,
+            Damage: self.losses.strike_file,
+            ChangeWish: self.operator.strike,
+        }
         self.nemesis = Nemesis(self.schedule, self.network, self.hosts, names, more)
         self.replay = Replay()
         self.verdicts: Counter[Verdict] = Counter()
@@ -147,6 +152,8 @@ class World:
         for client in self.clients:
             client.start()
         self.nemesis.follow(plan)
+        if self.swarm.stays_available:
+            self.schedule.at(SETTLED_MS, self._expect_watches_to_move)
         while self.schedule.step(self.swarm.fault_ms):
             pass
         self.heal()
@@ -154,11 +161,18 @@ class World:
         self._await_rest()
         self.judge()
 
+    def _expect_watches_to_move(self) -> None:
+        revision = max(host.process.store.revision for host in self.hosts if host.process)
+        watches = [record for client in self.clients for record in client.watches]
+        self.schedule.at(END_MS, lambda: check_watches_move(watches, revision))
+
     def judge(self) -> None:
         """Check all answers to clients against the replayed log."""
         replay = self.replay = Replay.of(self.checks.log)
         self._compare_with(replay)
         check_history(self.history, replay)
+        if self.swarm.stays_available:
+            check_availability(self.history.calls)
         self.verdicts = check_registers(self.history)
         truth = Truth(replay.events, replay.store.revision, frozenset(replay.compactions))
         for client in self.clients:
