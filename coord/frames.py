@@ -74,6 +74,8 @@ class WatchCredit(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=6)
     """Total bytes of watch frames this connection's application has consumed so far."""
 
     consumed_bytes: Id
+    progress_of: tuple[Id, ...] = ()
+    """Watches that want a WatchProgress now. Older nodes send it within a second."""
 
 
 class AnswerCredit(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=7):

@@ -292,11 +292,16 @@ class Driver:
     def _attach(self, feed: WatchFeed, wish: WatchCreate) -> None:
         held = self._core.watch(wish, feed, self.now_ms())
         feed.attach(lambda: self._cancel(held), self._consumed)
+        feed.request_progress = lambda revision: self._request_progress(held, revision)
         self._arm(self.now_ms())
 
     def _cancel(self, held: HeldWatch) -> None:
         self._core.cancel(held)
         self._arm(self.now_ms())
+
+    def _request_progress(self, held: HeldWatch, revision: int) -> None:
+        self._check_process()
+        self._core.watches.request_progress(held, revision)
 
     def _consumed(self, receipt: Receipt) -> None:
         if self._is_forked():

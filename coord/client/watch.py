@@ -13,7 +13,7 @@ from types import TracebackType
 import attrs
 
 from coord.client.watches import Receipt
-from coord.errors import CoordError, ErrorCode, error_from
+from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.model import Event
 
 
@@ -122,6 +122,21 @@ class Watch:
             return None
         return feed.pop()
 
+    def request_progress(self, revision: int = 0) -> None:
+        """Ask for a batch that tells how far the watch is complete, even if nothing has changed.
+
+        Args:
+            revision: the batch comes once the watch is complete at least up to here.
+
+        Raises:
+            Misuse: the client has not connected yet; await the watch first.
+        """
+        if self._feed.ended:
+            return
+        if self._feed.request_progress is None:
+            raise Misuse("await the watch before asking for progress", ErrorCode.INVALID_OPTION)
+        self._feed.request_progress(revision)
+
     async def cancel(self) -> None:
         """Stop the watch. Unread batches are dropped, and the iteration ends."""
         self._feed.cancel()
@@ -139,6 +154,7 @@ class WatchFeed:
         self.error: CoordError | None = None
         self.ended = False
         self.revision = 0
+        self.request_progress: Callable[[int], None] | None = None
         self._arrived = asyncio.Event()
         self._stop: Callable[[], None] | None = None
         self._consume: Callable[[Receipt], None] | None = None

@@ -98,6 +98,7 @@ class HeldWatch:
         step_at_ms: when to create it (again), or to check whether the node has confirmed it.
         attempts: number of consecutive failures.
         pieces: events of an incomplete revision, with their receipts.
+        wanted: progress was requested, of at least this revision; 0 if not.
     """
 
     wish: WatchCreate
@@ -110,6 +111,7 @@ class HeldWatch:
     attempts: int = 0
     pieces: list[Event] = attrs.field(factory=list)
     receipts: list[Receipt] = attrs.field(factory=list)
+    wanted: int = 0
 
 
 class WatchTable:
@@ -169,6 +171,12 @@ class WatchTable:
         self._drop_pieces(held)
         held.number = 0
 
+    def request_progress(self, held: HeldWatch, revision: int) -> None:
+        """Ask for a progress report; if this one is lost or too old, a regular one answers."""
+        held.wanted = max(held.wanted, revision, 1)
+        if held.number:
+            self._tell(self._meters[held.address], (held.number,))
+
     def consumed(self, receipt: Receipt) -> None:
         """Accept a returned receipt.
 
@@ -183,10 +191,10 @@ class WatchTable:
         if meter.has_step:
             self._tell(meter)
 
-    def _tell(self, meter: Meter) -> None:
+    def _tell(self, meter: Meter, progress_of: tuple[int, ...] = ()) -> None:
         if self._meters.get(meter.address) is not meter:
             return  # that connection was lost, and the new one counts from zero
-        credit = client_frames.encode(WatchCredit(meter.consumed_bytes))
+        credit = client_frames.encode(WatchCredit(meter.consumed_bytes, progress_of))
         if self._wire.send(meter.address, credit):
             meter.told_bytes = meter.consumed_bytes
 
@@ -238,10 +246,14 @@ class WatchTable:
         """Handle a progress report; deliver it to watches that requested it."""
         for number in frame.watches:
             held = self._at(address, number)
-            if held is not None and not held.pieces and frame.revision >= held.next_revision > 0:
-                held.next_revision = frame.revision + 1
-                if held.wish.progress:
-                    held.sink.push((), frame.revision, ())
+            if held is None or held.pieces or not 0 < held.next_revision <= frame.revision + 1:
+                continue
+            is_due = held.wish.progress and frame.revision >= held.next_revision
+            held.next_revision = frame.revision + 1
+            if 0 < held.wanted <= frame.revision:
+                held.wanted, is_due = 0, True
+            if is_due:
+                held.sink.push((), frame.revision, ())
 
     def canceled(self, address: str, frame: WatchCanceled, now_ms: float) -> None:
         """End a watch, or create it on another node if the reason is temporary."""

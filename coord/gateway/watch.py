@@ -12,12 +12,15 @@ from coord.aio import Watch as ClusterWatch
 from coord.aio import WatchBatch
 from coord.errors import ERROR_TEXT, CoordError, ErrorCode, HistoryCompacted
 from coord.gateway.caller import Caller
+from coord.gateway.callers import invalid_token
 from coord.gateway.events import PIECE_BYTES_MAX, EventEncoder, in_pieces
-from coord.gateway.faults import PREFIX, fault_of
+from coord.gateway.faults import PREFIX, Code, Fault, fault_of
 from coord.gateway.messages import Message, etcdserverpb
 from coord.gateway.outbox import Outbox
 
-PROGRESS_S = 600.0  # etcd's interval for progress notifications on idle watches
+# Interval of progress notifications on idle watches. With etcd's ten minutes, clients would resume
+# from revisions that are compacted by then.
+PROGRESS_S = 5.0
 _CREATIONS_MAX = 1000  # maximum number of unanswered requests on one stream
 _NO_PUT, _NO_DELETE = 0, 1  # filters
 _NO_WATCH = -1
@@ -29,13 +32,15 @@ _Response = etcdserverpb.WatchResponse
 class _Watcher:
     """One watch of a stream.
 
-    `complete` is the revision up to which its reader has been sent everything.
+    `complete` is the revision up to which its reader has been sent everything, and `told` the
+    newest one that the reader has seen.
     """
 
     number: int
     request: Message
     watch: ClusterWatch
     complete: int
+    told: int = 0
     spoke_s: float = 0.0
     is_canceled: bool = False
     following: asyncio.Task[None] | None = None
@@ -60,12 +65,14 @@ class Watch:
         try:
             async for response in stream.outbox:
                 yield response
+            if stream.fault is not None:
+                raise stream.fault
             await tasks[0]  # it ended, so it says why
         finally:
             for task in tasks:
                 task.cancel()
+            await stream.close()
             await asyncio.gather(*tasks, return_exceptions=True)
-            stream.close()
 
 
 class _Stream:
@@ -79,19 +86,33 @@ class _Stream:
         self._watchers: dict[int, _Watcher] = {}
         self._creations: asyncio.Queue[_Watcher | str] = asyncio.Queue(_CREATIONS_MAX)
         self._next_number = 0
-        self._asked: list[int] = []  # revisions for which a progress notification was requested
+        self._was_let_in = False
+        # Progress requests are answered in rounds, each for the requests that came before it.
+        self._asked = 0  # requests for the next round
+        self._owed = 0  # requests of this round
+        self._wanted = 0  # the revision that this round must reach
+        self._behind: set[_Watcher] = set()  # those that have not reported it yet
         self.outbox = Outbox()
+        self.fault: Fault | None = None
+        """Why the outbox was closed, if not because of a request."""
 
-    def close(self) -> None:
+    async def close(self) -> None:
         """End every watch."""
         for watcher in list(self._watchers.values()):
-            self._drop(watcher)
+            await self._drop(watcher)
 
-    def _drop(self, watcher: _Watcher) -> None:
-        self._watchers.pop(watcher.number, None)
+    async def _drop(self, watcher: _Watcher) -> None:
+        self._forget(watcher)
         watcher.is_canceled = True
         if watcher.following is not None:
             watcher.following.cancel()
+        # Also if nothing follows it yet: unread, it would block the watches of all streams.
+        await watcher.watch.cancel()
+
+    def _forget(self, watcher: _Watcher) -> None:
+        if self._watchers.get(watcher.number) is watcher:
+            del self._watchers[watcher.number]
+        self._behind.discard(watcher)
 
     # --- what the client says ---
 
@@ -111,9 +132,10 @@ class _Stream:
         if kind == "create_request":
             await self._create(request.create_request)
         elif kind == "cancel_request":
-            self._cancel(request.cancel_request.watch_id)
+            await self._cancel(request.cancel_request.watch_id)
         elif kind == "progress_request":
-            self._asked.append(await self._caller.revision())
+            self._asked += 1
+            self._request_progress()  # again: the member may have been behind
             self._tell_progress()
 
     async def _create(self, request: Message) -> None:
@@ -146,23 +168,28 @@ class _Stream:
             prev_kv=request.prev_kv,
             no_put=_NO_PUT in request.filters,
             no_delete=_NO_DELETE in request.filters,
-            progress=True,
+            progress=request.progress_notify,
         )
 
-    def _cancel(self, number: int) -> None:
+    def _watch_again(self, watcher: _Watcher) -> None:
+        watcher.watch = self._watch(watcher.request, watcher.complete + 1)
+        if watcher in self._behind:
+            watcher.watch.request_progress(self._wanted)
+
+    async def _cancel(self, number: int) -> None:
         watcher = self._watchers.get(number)
         if watcher is None:
             return
         was_created = watcher.following is not None
-        self._drop(watcher)
+        await self._drop(watcher)
         if was_created:
             self._say(number, canceled=True)
         self._tell_progress()
 
     # --- what the client hears ---
 
-    def _say(self, number: int, **fields: object) -> None:
-        header = self._member.header_now()
+    def _say(self, number: int, revision: int = 0, **fields: object) -> None:
+        header = self._member.header(revision or self._member.revision)
         response = _Response(header=header, watch_id=number, **fields)
         self.outbox.put(response.SerializeToString())
 
@@ -174,22 +201,49 @@ class _Stream:
                 self._say(_NO_WATCH, created=True, canceled=True, cancel_reason=created)
                 continue
             try:
-                await created.watch
+                await self._accepted(created)
             except HistoryCompacted as error:
                 self._say(created.number, created=True)
                 self._end(created, error)
                 continue
             except CoordError as error:
-                self._drop(created)
-                fault = fault_of(error)
-                reason = f"rpc error: code = {fault.code.shown} desc = {fault.text}"
-                self._say(_NO_WATCH, created=True, canceled=True, cancel_reason=reason)
+                self._refuse(created, error)
                 continue
             self._stands(created)
 
+    async def _accepted(self, watcher: _Watcher) -> None:
+        """Wait until a member has the watch, however long: clients do not repeat a refused one."""
+        while not watcher.is_canceled:
+            try:
+                await watcher.watch
+            except CoordError as error:
+                if error.code is not ErrorCode.TIMED_OUT:
+                    raise
+                if not watcher.is_canceled:
+                    self._watch_again(watcher)
+            else:
+                return
+
+    def _refuse(self, watcher: _Watcher, error: CoordError) -> None:
+        is_logged_out = error.code is ErrorCode.LOG_IN_FAILED
+        if is_logged_out and self._was_let_in:
+            self._ask_for_log_in()
+            return
+        self._forget(watcher)
+        fault = invalid_token() if is_logged_out else fault_of(error)
+        reason = f"rpc error: code = {fault.code.shown} desc = {fault.text}"
+        self._say(_NO_WATCH, created=True, canceled=True, cancel_reason=reason)
+        self._tell_progress()
+
+    def _ask_for_log_in(self) -> None:
+        """End a stream that has outlived its token, so that clients resume with a new one."""
+        self.fault = Fault(Code.UNAVAILABLE, "the token of this stream is no longer valid")
+        self.outbox.close()
+
     def _stands(self, watcher: _Watcher) -> None:
-        self._member.saw(watcher.watch.revision)
-        self._say(watcher.number, created=True)
+        self._was_let_in = True
+        # Clients resume from this revision, so it must not be newer than the watch.
+        self._say(watcher.number, watcher.watch.revision, created=True)
         if watcher.is_canceled:
             self._say(watcher.number, canceled=True)
             return
@@ -206,11 +260,9 @@ class _Stream:
                 # keeps them until this reader has sent the earlier ones.
                 await watcher.watch.cancel()
                 await self.outbox.room()
-                watcher.watch = self._watch(watcher.request, watcher.complete + 1)
+                self._watch_again(watcher)
         except CoordError as error:
             self._end(watcher, error)
-        finally:
-            await watcher.watch.cancel()
 
     async def _hand_on(self, watcher: _Watcher) -> bool:
         """Return True if the queue is full, False if the watch has ended."""
@@ -220,14 +272,18 @@ class _Stream:
             elif self.outbox.has_room:
                 self._send(watcher, batch)
             else:
+                watcher.complete = batch.events[0].kv.mod_revision - 1
                 return True
+            watcher.complete = batch.revision
+            if watcher in self._behind and batch.revision >= self._wanted:
+                self._behind.remove(watcher)
+                self._tell_progress()
         return False
 
     def _send(self, watcher: _Watcher, batch: WatchBatch) -> None:
         self._member.saw(batch.revision)
-        head = _Response(
-            header=self._member.header(batch.events[-1].kv.mod_revision), watch_id=watcher.number
-        )
+        watcher.told = batch.events[-1].kv.mod_revision
+        head = _Response(header=self._member.header(watcher.told), watch_id=watcher.number)
         encoded = self._encoder.encode(batch.events)
         if watcher.request.fragment and len(encoded) > PIECE_BYTES_MAX:
             *pieces, encoded = in_pieces(batch.events)
@@ -236,34 +292,51 @@ class _Stream:
                 self.outbox.put(head.SerializeToString(), piece)
             head.fragment = False
         self.outbox.put(head.SerializeToString(), encoded)
-        watcher.complete = batch.revision
         watcher.spoke_s = time.monotonic()
-        self._tell_progress()
 
     def _note_progress(self, watcher: _Watcher, revision: int) -> None:
         self._member.saw(revision)
-        watcher.complete = revision
-        silent_s = time.monotonic() - watcher.spoke_s
-        if watcher.request.progress_notify and silent_s >= self._progress_s:
+        is_due = time.monotonic() - watcher.spoke_s >= self._progress_s
+        if watcher.request.progress_notify and is_due and self.outbox.has_room:
             watcher.spoke_s = time.monotonic()
-            header = self._member.header(revision)
-            response = _Response(header=header, watch_id=watcher.number)
-            self.outbox.put(response.SerializeToString())
-        self._tell_progress()
+            watcher.told = revision
+            self._say(watcher.number, revision)
+
+    def _request_progress(self) -> None:
+        for watcher in self._behind:
+            watcher.watch.request_progress(self._wanted)
 
     def _tell_progress(self) -> None:
-        """Answer the progress requests for which all watches are complete."""
-        if not self._asked:
+        """Finish the round of progress requests if no watch is behind, and begin the next one."""
+        while (self._owed or self._asked) and not self._behind:
+            if self._owed:
+                self._answer_progress()
+            self._owed, self._asked = min(self._asked, _CREATIONS_MAX), 0
+            if self._owed:
+                self._wanted = self._member.revision
+                watchers = self._watchers.values()
+                # The others begin in the future.
+                self._behind = {each for each in watchers if each.complete <= self._wanted}
+                self._request_progress()
+
+    def _answer_progress(self) -> None:
+        """Name a revision from which clients can resume without gaps and without duplicates."""
+        watchers, newest = self._watchers.values(), self._member.revision
+        common = min([newest, *(each.complete for each in watchers)])
+        if common >= max([self._wanted, *(each.told for each in watchers)]):
+            for _ in range(self._owed):
+                self._say(_NO_WATCH, common)
             return
-        complete = min((each.complete for each in self._watchers.values()), default=None)
-        while self._asked and (complete is None or self._asked[0] <= complete):
-            header = self._member.header(self._asked.pop(0))
-            response = _Response(header=header, watch_id=_NO_WATCH)
-            self.outbox.put(response.SerializeToString())
+        for each in watchers:  # no revision fits all
+            if each.following is not None and self._wanted <= each.complete <= newest:
+                self._say(each.number, each.complete)
 
     def _end(self, watcher: _Watcher, error: CoordError) -> None:
         """Report a watch that has ended with an error."""
-        self._watchers.pop(watcher.number, None)
+        if error.code is ErrorCode.LOG_IN_FAILED:
+            self._ask_for_log_in()
+            return
+        self._forget(watcher)
         if isinstance(error, HistoryCompacted):
             header = self._member.header_now()
             header.revision = 0

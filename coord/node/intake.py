@@ -104,6 +104,7 @@ class Intake:
             elif type(frame) is WatchCredit:
                 self._streams.heard(route, now_ms)
                 self._streams.credit(route, frame.consumed_bytes)
+                self._streams.tell_progress_of(route, frame.progress_of, store)
             elif type(frame) is AnswerCredit:
                 self._outbox.credit(route, frame.taken_bytes)
             elif type(frame) is WatchCreate:

@@ -354,6 +354,12 @@ class Streams:
             if watches:
                 self._send(route, WatchProgress(watches, store.revision))
 
+    def tell_progress_of(self, route: bytes, watches: tuple[int, ...], store: Store) -> None:
+        """Send progress now to those of these watches that are live."""
+        known = self._streams[route].watches if route in self._streams else {}
+        if live := tuple(watch for watch in watches if watch in known and known[watch].serial):
+            self._send(route, WatchProgress(live, store.revision))
+
     def _go_live(self, route: bytes, watch: int) -> None:
         held = self._streams[route].watches[watch]
         self._last_serial += 1

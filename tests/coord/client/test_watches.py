@@ -363,3 +363,18 @@ def test_closing_ends_every_watch() -> None:
     bench, sink, _ = standing(A)
     bench.core.close()
     assert isinstance(sink.error, CoordError)
+
+
+def test_requested_progress_is_delivered_once_when_it_is_far_enough() -> None:
+    bench = Bench(A)
+    bench.ready(A)
+    sink = Sink(bench.core)
+    held = bench.core.watch(WISH, sink, bench.now_ms)
+    bench.receive(A, WatchCreated(held.number, 10))
+    bench.core.watches.request_progress(held, 12)
+    assert bench.taken(WatchCredit) == [(A, WatchCredit(0, (held.number,)))]
+    for revision in (11, 12, 13):
+        bench.receive(A, WatchProgress((held.number,), revision))
+    bench.core.watches.request_progress(held, 0)
+    bench.receive(A, WatchProgress((held.number,), 13))
+    assert sink.batches == [((), 12), ((), 13)]

@@ -81,3 +81,20 @@ def test_each_request_has_the_rights_of_its_user_and_the_gateway_has_none(tmp_pa
 
         assert not watched("Bearer", ann[0][1]).get("canceled")
         assert "user name is empty" in watched()["cancel_reason"]
+
+        api.Auth.UserAdd(rpc.AuthUserAddRequest(name="bob", password=""), metadata=root)
+        assert refusal(lambda: token(api, "bob", "")) == wrong
+
+        change = rpc.AuthUserChangePasswordRequest(name="ann", password="new")
+        api.Auth.UserChangePassword(change, metadata=root)
+        connection.request("POST", "/v3/kv/range", '{"key": "YQ=="}', {"Authorization": ann[0][1]})
+        assert json.loads(connection.getresponse().read())["message"] == unknown[1]
+        assert unknown[1] in watched("Bearer", ann[0][1])["cancel_reason"]
+        # Clients that log in again still send their old token.
+        again = {"name": "ann", "password": "new"}
+        api.Auth.Authenticate(rpc.AuthenticateRequest(**again), metadata=(("token", "old"),))
+        connection.request(
+            "POST", "/v3/auth/authenticate", json.dumps(again), {"Authorization": "old"}
+        )
+        assert json.loads(connection.getresponse().read())["token"]
+        connection.close()

@@ -240,6 +240,16 @@ def test_progress_is_told_to_live_watches_that_asked_for_it() -> None:
     assert world.clients.take(_A) == [WatchProgress((1,), 2)]
 
 
+def test_progress_is_told_on_request_but_not_to_watches_that_catch_up() -> None:
+    world = _World()
+    world.write(Put(b"k"))
+    world.watch(_A, WatchCreate(1, b"k"))
+    world.streams.create(_A, WatchCreate(2, b"k", start_revision=1), world.store, 0.0)
+    world.clients.take(_A)
+    world.streams.tell_progress_of(_A, (1, 2, 3), world.store)
+    assert world.clients.take(_A) == [WatchProgress((1,), 2)]
+
+
 def test_an_entry_that_compacts_its_own_revisions_ends_watches_with_notice() -> None:
     world = _World()
     world.watch(_A, WatchCreate(1, b"k"))
