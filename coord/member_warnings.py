@@ -6,6 +6,7 @@ from coord.requests import MachineStatus, StatusReply
 
 FILES_SHARE = 0.9
 MEMORY_SHARE = 0.1
+LOSS_SHARE = 0.05  # packets sent again; a healthy network stays far below
 MORE_FILES = "raise its limit of open files (LimitNOFILE of systemd, ulimit -n)"
 
 
@@ -36,6 +37,9 @@ def machine_warnings(machine: MachineStatus, sync_ms: float) -> list[str]:
     elif "slow_disk" in troubles:
         text = f"has had stalls of its disk{where} for {span_text(troubles['slow_disk'])}"
         found.append(f"{text}: iostat -x 1 shows its load")
+    if "lossy_links" in troubles:
+        text = f"has been losing packets to other members for {span_text(troubles['lossy_links'])}"
+        found.append(f"{text}: ip -s link shows the errors of its interfaces")
     if "crowded" in troubles:
         found.append(f"has turned clients away for {span_text(troubles['crowded'])}: {MORE_FILES}")
     elif machine.files_max and machine.files_open > FILES_SHARE * machine.files_max:

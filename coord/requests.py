@@ -503,8 +503,7 @@ class MachineStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     memory_left_bytes: int = -1
     """Memory that it can still get; -1: unknown."""
     troubles: tuple[tuple[str, int], ...] = ()
-    """Why it steps back, and for how many ms: low_space, no_space, slow_disk, crowded, low_memory.
-    """
+    """Why it steps back, as labels of coord.node.peers.Trouble, each with its duration in ms."""
 
 
 class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22):

@@ -435,6 +435,7 @@ class Node:
             vitals.note(now_ms, free_bytes)
             machine = vitals.machine()
             troubles.note_memory(machine.memory_bytes, machine.memory_left_bytes)
+            troubles.note_links(self.core.membership, vitals.links.lossy, now_ms)
             troubles.note_space(free_bytes)
             self._saving.is_short_of_space = Trouble.LOW_SPACE in troubles.now
         troubles.note_writes(*self.core.writes, now_ms)

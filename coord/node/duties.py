@@ -27,6 +27,7 @@ _PAUSE_MS_MAX = 120_000.0
 # they may just be restarting. The log's own reserve is enough for this time.
 _ALARM_DELAY_MS = 3_000.0
 _STALL_TIMEOUTS = 3
+_DELAYING = Trouble.SLOW_DISK | Trouble.LOSSY_LINKS
 
 
 class Duties:
@@ -110,7 +111,7 @@ class Duties:
             return
         fit = {node for node in alive if not troubles.get(node)}
         if has_quorum(members, fit):
-            self.lagging |= {node for node, its in troubles.items() if Trouble.SLOW_DISK in its}
+            self.lagging |= {node for node, its in troubles.items() if its & _DELAYING}
             if troubles[self._own] and now_ms >= self._hand_over_from_ms:
                 self._hand_over(troubles[self._own], fit, now_ms)
 
@@ -192,6 +193,7 @@ _TEXTS = {
     Trouble.SLOW_DISK: "its disk is slow",
     Trouble.CROWDED: "it cannot accept connections",
     Trouble.LOW_MEMORY: "its memory is nearly used up",
+    Trouble.LOSSY_LINKS: "its links lose packets",
 }
 
 

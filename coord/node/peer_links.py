@@ -7,12 +7,14 @@ it has heard whom.
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
 
+from coord.member_warnings import LOSS_SHARE
 from coord.requests import PeerStatus
 from coord.transport.tcp_counts import TcpCounts
 from coord.transport.zmtp_peers import PeerLink
 
 WINDOW_MS = 30_000.0
-_SAMPLE_MS = 2_000.0
+_SAMPLE_MS = 1_000.0
+_RECENT_SAMPLES = 4
 _AGAIN_MIN = 5  # with fewer packets sent again, their share tells nothing
 
 
@@ -22,22 +24,29 @@ class PeerLinks:
     def __init__(self) -> None:
         self.read: Callable[[], Mapping[int, PeerLink]] = dict
         """Returns the connections by node."""
+        self.lossy: frozenset[int] = frozenset()
+        """The members to which packets were lost in the last seconds."""
         self._samples: deque[tuple[float, dict[int, TcpCounts]]] = deque()
 
     def note(self, now_ms: float) -> None:
         """Take a sample of the counts, if it is time."""
         if self._samples and now_ms - self._samples[-1][0] < _SAMPLE_MS:
             return
-        self._samples.append((now_ms, {node: link.counts for node, link in self.read().items()}))
+        counts = {node: link.counts for node, link in self.read().items()}
+        recent = (
+            self._samples[-min(len(self._samples), _RECENT_SAMPLES)][1] if self._samples else {}
+        )
+        self.lossy = frozenset(
+            node for node, now in counts.items() if _share(recent.get(node, now), now) >= LOSS_SHARE
+        )
+        self._samples.append((now_ms, counts))
         while now_ms - self._samples[0][0] > WINDOW_MS:
             self._samples.popleft()
 
     def resent_share(self, node: int, now: TcpCounts) -> float:
         """Return which share of the packets to a member was sent again in WINDOW_MS."""
         before = next((counts[node] for _, counts in self._samples if node in counts), now)
-        sent, again = now.sent - before.sent, now.again - before.again
-        # Another address starts new counts.
-        return min(1.0, again / sent) if again >= _AGAIN_MIN and sent > 0 else 0.0
+        return _share(before, now)
 
     def describe(
         self, members: Collection[int], spoke_ms: Mapping[int, float], now_ms: float
@@ -65,3 +74,9 @@ class PeerLinks:
                 )
             )  # fmt: skip
         return tuple(told)
+
+
+def _share(before: TcpCounts, now: TcpCounts) -> float:
+    sent, again = now.sent - before.sent, now.again - before.again
+    # Another address starts new counts.
+    return min(1.0, again / sent) if again >= _AGAIN_MIN and sent > 0 else 0.0

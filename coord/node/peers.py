@@ -57,6 +57,7 @@ class Trouble(IntFlag):
     SLOW_DISK = 4  #: each write takes so long that it should not lead
     CROWDED = 8  #: it cannot accept connections, so it should not lead
     LOW_MEMORY = 16  #: the system may soon end it, so it should not lead
+    LOSSY_LINKS = 32  #: it reaches no majority without losing packets, so it should not lead
 
     @property
     def label(self) -> str:

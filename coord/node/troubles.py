@@ -1,12 +1,17 @@
-"""Notices what keeps this member from some of its work: its disk, connections, memory.
+"""Notices what keeps this member from some of its work: its disk, links, connections, memory.
 
 Each trouble ends later than it begins, so that a value near its limit does not move the leadership
 to and fro.
 """
 
+from collections.abc import Set
+
 from coord.member_warnings import MEMORY_SHARE
 from coord.node.peers import Trouble
 from coord.node.settings import NodeSettings
+from coord.raft.membership import all_voters
+from coord.raft.messages import Membership
+from coord.raft.quorum import has_quorum
 
 _LATE_STEP_MS = 100.0  # counted at most for one look: the process itself may have been paused
 _LATE_TIMEOUTS = 1.5  # so much delay makes a disk slow...
@@ -29,6 +34,7 @@ class Troubles:
         self._late_ms, self._late_at_ms = 0.0, 0.0
         self._looked_ms = 0.0
         self._crowded_at_ms = -_CROWDED_MS
+        self._lossy_at_ms = -self._calm_ms
 
     def note_space(self, free_bytes: int) -> None:
         """Compare the free disk space with the reserve.
@@ -68,6 +74,12 @@ class Troubles:
         if not accepts:
             self._crowded_at_ms = now_ms
         self._set(Trouble.CROWDED, now_ms - self._crowded_at_ms < _CROWDED_MS)
+
+    def note_links(self, members: Membership, lossy: Set[int], now_ms: float) -> None:
+        """Note to whom packets are lost. If the rest is a quorum, the trouble is theirs."""
+        if lossy and not has_quorum(members, set(all_voters(members)) - lossy):
+            self._lossy_at_ms = now_ms
+        self._set(Trouble.LOSSY_LINKS, now_ms - self._lossy_at_ms < self._calm_ms)
 
     def note_memory(self, used_bytes: int, left_bytes: int) -> None:
         """Compare the memory that this process can still get (-1: unknown) with what it uses."""

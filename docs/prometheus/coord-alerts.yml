@@ -50,6 +50,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is slow: half of its writes take over 0.1 s"
 
+      - alert: CoordMemberInTrouble
+        expr: coord_trouble == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} steps back ({{ $labels.kind }}): run coord doctor"
+
       - alert: CoordDiskUneven
         expr: >-
           histogram_quantile(0.99, rate(coord_log_sync_duration_seconds_bucket[5m])) > 0.1

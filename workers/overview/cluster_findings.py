@@ -15,7 +15,7 @@ from coord.version import VERSION
 from coord.workers.overview.cluster_facts import ClockReading, ClusterFacts
 from coord.workers.overview.finding import Finding, error, note, warning
 from coord.workers.overview.looking import statuses_of
-from coord.workers.overview.network_findings import is_cut_off, network_findings
+from coord.workers.overview.network_findings import is_cut_off, misses_leader, network_findings
 from coord.workers.overview.text import leader_text, span_text
 from coord.workers.overview.values import Member
 
@@ -50,7 +50,7 @@ def cluster_findings(members: Sequence[Member], facts: ClusterFacts) -> Iterator
     if not ours:
         return
     yield from network_findings(links)
-    together = [status for status in ours if not is_cut_off(links, status.node)]
+    together = [status for status in ours if not misses_leader(links, status.node)]
     yield from _agreement(members, together)
     yield from _tolerance(ours, facts.listed)
     yield from _progress(answers, together, facts)

@@ -3,10 +3,9 @@
 from collections.abc import Iterator
 
 from coord.client.links import Link, Links, joined
+from coord.member_warnings import LOSS_SHARE
 from coord.workers.overview.finding import Finding, error, warning
 from coord.workers.overview.text import span_text
-
-LOSS_SHARE = 0.05  # packets sent again; a healthy network stays far below
 
 
 def network_findings(links: Links) -> Iterator[Finding]:
@@ -22,6 +21,12 @@ def network_findings(links: Links) -> Iterator[Finding]:
 def is_cut_off(links: Links, node: int) -> bool:
     """Whether a member runs, but exchanges nothing with the working group."""
     return any(node in group for group in links.groups[1:])
+
+
+def misses_leader(links: Links, node: int) -> bool:
+    """Whether the network explains that a member is behind or knows no leader."""
+    is_broken = any({link.one, link.other} == {node, links.leader} for link in links.broken)
+    return is_broken or is_cut_off(links, node)
 
 
 def _cut_off(links: Links, group: set[int]) -> Finding:

@@ -10,7 +10,9 @@ from coord.node.chores import internal_frame
 from coord.node.duties import describe
 from coord.node.peers import TROUBLES_LEVEL, Introduce, Trouble
 from coord.raft.messages import Append, Heartbeat, Role, TimeoutNow
-from coord.requests import ErrorReply, SetAlarm, Status, StatusReply, TransferLeader
+from coord.requests import ErrorReply, MachineStatus, SetAlarm, Status, StatusReply, TransferLeader
+from coord.transport.tcp_counts import TcpCounts
+from coord.transport.zmtp_peers import PeerLink
 from tests.coord.node.one_of_three import FRAME, ROUTE, Follower, Leader
 
 _FULL = Trouble.LOW_SPACE | Trouble.NO_SPACE
@@ -193,3 +195,22 @@ def test_troubles_are_described_by_their_cause() -> None:
     assert describe(Trouble.LOW_SPACE | Trouble.SLOW_DISK) == (
         "its disk is nearly full and its disk is slow"
     )
+
+
+@pytest.mark.parametrize(("lossy", "hands_over"), [({2}, False), ({2, 3}, True)])
+def test_a_leader_hands_over_if_it_reaches_no_majority_without_losses(lossy, hands_over) -> None:
+    leader = Leader()
+
+    def links():
+        sent = int(leader.clock.now_ms())
+        counts = {node: TcpCounts(sent, sent // 5 * (node in lossy)) for node in (2, 3)}
+        return {node: PeerLink(True, 0.0, "", each) for node, each in counts.items()}
+
+    leader.node.parts.vitals.links.read = links
+    assert bool(_handed_to(leader, 8 * _SECOND_MS)) is hands_over
+
+
+def test_a_leader_that_runs_out_of_memory_hands_over() -> None:
+    leader = Leader()
+    leader.node.parts.vitals.machine = lambda: MachineStatus(memory_bytes=100, memory_left_bytes=5)
+    assert _handed_to(leader, 3 * _SECOND_MS)

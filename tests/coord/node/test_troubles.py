@@ -4,6 +4,7 @@ from coord.ids import ClusterId, NodeId
 from coord.node.peers import Trouble
 from coord.node.settings import NodeSettings
 from coord.node.troubles import Troubles
+from tests.coord.node.one_of_three import Leader
 
 _NONE = Trouble(0)
 _LOW, _FULL = Trouble.LOW_SPACE, Trouble.LOW_SPACE | Trouble.NO_SPACE
@@ -87,3 +88,10 @@ def test_refused_connections_count_for_ten_seconds() -> None:
     assert troubles.now == Trouble.CROWDED
     troubles.note_connections(True, 11_000.0)
     assert troubles.now == _NONE
+
+
+def test_memory_is_low_below_a_tenth_and_until_a_fifth_is_left() -> None:
+    troubles = Troubles(Leader().settings)
+    for left_bytes, is_low in [(-1, False), (150, False), (99, True), (150, True), (200, False)]:
+        troubles.note_memory(1_000, left_bytes)
+        assert (Trouble.LOW_MEMORY in troubles.now) is is_low

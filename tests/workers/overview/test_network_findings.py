@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator
 
 import pytest
+from msgspec.structs import replace
 
 from coord.requests import MemberStatus, PeerStatus, StatusReply
 from coord.workers.overview.cluster_facts import ClusterFacts
@@ -170,3 +171,11 @@ def test_a_member_that_has_just_started_has_heard_nobody_yet() -> None:
     silent = tuple(PeerStatus(peer.node) for peer in new.peers)
     members[2] = Member("c3", status(3, members=new.members, peers=silent, standing_ms=900))
     assert _told(iter(members)) == []
+
+
+def test_a_member_without_a_link_to_the_leader_is_neither_stuck_nor_of_another_opinion() -> None:
+    *others, third = _answers(3, deaf=_both((1, 3)), leaderless=[3])
+    assert third.status is not None
+    members = (*others, Member("c3", replace(third.status, applied_index=1)))
+    (found,) = cluster_findings(members, ClusterFacts(later=members))
+    assert found.text.startswith("n1 and n3 have not heard each other")
