@@ -9,6 +9,7 @@ import attrs
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.workers.model.checks import (
     ATTEMPTS_MAX,
+    DEFAULT_BACKOFF,
     JOB_LIMITS_MAX,
     TAGS_MAX,
     TIME_MS_MAX,
@@ -120,7 +121,7 @@ class JobOptions:
     queue: str = "default"
     priority: int = PRIORITY_DEFAULT
     attempts_max: int = 5
-    backoff: Backoff = attrs.field(factory=Backoff)
+    backoff: Backoff = DEFAULT_BACKOFF
     soft_limit_ms: int = 0
     hard_limit_ms: int = 0
     total_limit_ms: int = 0

@@ -38,7 +38,7 @@ _numbers = attrgetter(*_BOUNDS)
 _LOWEST = tuple(least for least, _ in _BOUNDS.values())
 _HIGHEST = tuple(most for _, most in _BOUNDS.values())
 _INT = {int}
-_DEFAULT_BACKOFF = Backoff()
+DEFAULT_BACKOFF = Backoff()  # needs no check
 
 
 def check_whole(name: str, number: object, least: int, most: int) -> None:
@@ -70,7 +70,7 @@ def check_backoff(backoff: object) -> None:
     Raises:
         Misuse: a value is not a number, or out of range.
     """
-    if backoff is _DEFAULT_BACKOFF:
+    if backoff is DEFAULT_BACKOFF:
         return
     if not isinstance(backoff, Backoff):
         detail = f"backoff {backoff!r:.100}: a Backoff"

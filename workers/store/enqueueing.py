@@ -36,6 +36,7 @@ from coord.workers.store.finding import Found, find, find_surely, range_replies
 from coord.workers.store.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.store.site import TRIES_MAX, Site
 
+_POLICIES = tuple(WhenTaken)
 CHUNK_BYTES = 1_000_000  # per transaction; REQUEST_BYTES_MAX leaves room for the rest
 BUILT_AT_ONCE = 32  # jobs built before other tasks of the event loop get a turn
 _OP_BYTES = 120  # size of an index entry
@@ -107,7 +108,7 @@ def enqueuing(site: Site, new: NewJob) -> Move:
     """
     check_name("queue", new.queue)
     check_job(new.job, own_limit=queue_limit(new.queue))
-    if new.when_taken not in tuple(WhenTaken):
+    if new.when_taken not in _POLICIES:
         detail = f"when_taken {new.when_taken!r:.100}: a WhenTaken"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     job = new.job
