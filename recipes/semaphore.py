@@ -2,8 +2,8 @@
 
 Guarantee: at any revision, the first N places in line have the permits, and the others wait. A
 permit is returned when it is released or its session ends. Whoever finds the line empty stores its
-N, and while it is not empty, users with another number are refused.
-`Hold.guard()` makes the writes of a former holder fail.
+N, and while it is not empty, users with another number are refused. `Hold.guard()` makes the writes
+of a former holder fail.
 
 What breaks it: acting without the guard after a pause longer than the session's time to live. Each
 `acquire` takes a permit of its own, even under the same session.
