@@ -1,9 +1,11 @@
-"""Simulated programs that use pipelines, and checks: started once, stages in order, all ended."""
+"""Simulated programs that use pipelines, and checks: started once, in order, stopped, ended."""
 
+import asyncio
+import contextlib
 from collections import Counter, defaultdict
 
-from coord.errors import CoordError
-from coord.model import Event, EventKind
+from coord.errors import CoordError, Misuse
+from coord.model import Event, EventKind, KeyValue
 from coord.recipes.testing.actor import Actor, Program
 from coord.recipes.testing.hold_checks import Told
 from coord.recipes.testing.journal import Order
@@ -16,18 +18,22 @@ from coord.workers.errors import (
     UnknownPipeline,
 )
 from coord.workers.gates.conditions import AnyOf, Signal, Time
-from coord.workers.model.job import Backoff
+from coord.workers.model.job import Backoff, decode_ending
 from coord.workers.pipelines.codec import decode_pipeline
 from coord.workers.pipelines.places import PipelinePlaces, stage_of
-from coord.workers.pipelines.run import RUN_ENDED, RunState, decode_run
+from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, decode_run
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
+from coord.workers.pipelines.stops import Stop, read_notice
 from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.schedules.values import Once, Overlap, Schedule
 from coord.workers.testing.scheduling import LoopTimer
 from coord.workers.testing.sim.judging import judged
 from coord.workers.testing.sim.play import FUNCTION, QUEUES, Play
 
 PIPELINES_MAX = 4  # per program
 SIGNAL = "go"
+SCHEDULE = "scheduled"
 _KEEP_MS = 3_600_000
 _REFUSALS = (NothingToRetry, PipelineEnded, PipelineRuns, UnknownPipeline)
 
@@ -44,6 +50,8 @@ def starting(play: Play) -> Program:
                 name = f"{actor.name}.{len(started)}"
                 pipeline = _drawn(actor, name, store.site.timer.now_unix_ms())
                 started.append(await _start(actor, play, store, pipeline))
+            if actor.luck.random() < 0.5:
+                started += await _scheduled(actor, play, store)
             for pipeline_id in started:
                 await _wait_for(actor, store, pipeline_id)
 
@@ -61,6 +69,28 @@ async def _start(actor: Actor, play: Play, store: PipelineStore, pipeline: Pipel
         name = pipeline.name.encode()
         actor.journal.orders.append(Order(_orders(play), name, pipeline_id))
         return pipeline_id
+
+
+async def _scheduled(actor: Actor, play: Play, store: PipelineStore) -> list[str]:
+    """Let a schedule start pipelines for a while; return those that have not ended."""
+    schedules = ScheduleStore(actor.client, play.places, LoopTimer())
+    overlap = actor.luck.choice((Overlap.SKIP, Overlap.QUEUE, Overlap.CANCEL_OLD))
+    pipeline = Pipeline(SCHEDULE, (Stage("only", (_call(actor),)),), keep_ms=_KEEP_MS)
+    while True:
+        try:
+            # Single times, because a repeating rule would go on for ever if this program crashed.
+            for _ in range(3):
+                rule = Once(schedules.timer.now_unix_ms() + 100)
+                with contextlib.suppress(Misuse):  # the time has passed during a fault
+                    await schedules.set(
+                        Schedule.of_pipeline(SCHEDULE, pipeline, rule, overlap=overlap)
+                    )
+                await asyncio.sleep(0.15)
+            await schedules.forget(SCHEDULE)
+            return [made for made, run in await store.list() if run.schedule]
+        except CoordError as error:
+            actor.failed(error)
+            await actor.think()
 
 
 async def _wait_for(actor: Actor, store: PipelineStore, pipeline_id: str) -> None:
@@ -103,7 +133,10 @@ async def _act(actor: Actor, store: PipelineStore, pipeline_id: str) -> None:
     if way < 0.2:
         await store.cancel(pipeline_id, "on purpose")
         actor.count("pipelines: cancelled")
-    elif way < 0.6:
+    elif way < 0.5 and (await store.status(pipeline_id)).state is RunState.DONE:
+        await store.retry(pipeline_id, "last", again=True)
+        actor.count("pipelines: run anew")
+    elif way < 0.7:
         await store.retry(pipeline_id)
         actor.count("pipelines: taken up again")
     else:
@@ -128,7 +161,9 @@ def _drawn(actor: Actor, name: str, now_unix_ms: int) -> Pipeline:
         more = tuple(_call(actor, f"{name}/more/{n}") for n in range(2))
         second = Stage("each", jobs=more, after=("listed",), on_failure="continue")
     last = Stage("last", collect=Collect(("listed", "each"), _call(actor), "results"))
-    return Pipeline(name, (listed, second, last), keep_ms=_KEEP_MS)
+    told = Collect(("listed", "last"), _call(actor), failures_arg="failures")
+    tidy = Stage("tidy", collect=told, when="always" if luck.random() < 0.5 else "failure")
+    return Pipeline(name, (listed, second, last, tidy), keep_ms=_KEEP_MS)
 
 
 def _call(actor: Actor, body: str = "") -> Call:
@@ -162,6 +197,8 @@ def check_pipelines(told: Told, play: Play) -> Counter[str]:
             log.take(event)
     log.check_end(told)
     counts["pipelines started"] = len(log.started)
+    counts["pipelines started by a schedule"] = len(log.dues)
+    counts["claims after a stop"] = log.dropped
     for state in sorted(RUN_ENDED, key=lambda state: state.value):
         counts[f"pipelines {state.value}"] = sum(end is state for end in log.ends.values())
     return Counter({f"{play.name}: {what}": number for what, number in counts.items()})
@@ -173,6 +210,9 @@ class _PipelineLog:
     def __init__(self, play: Play) -> None:
         self.started: dict[str, str] = {}
         self.ends: dict[str, RunState] = {}
+        self.dues: dict[tuple[str, ...], str] = {}
+        self.dropped = 0
+        self._stops: dict[str, list[tuple[Stop, int]]] = defaultdict(list)
         self._play = play
         self._places = PipelinePlaces(play.places)
         self._once = play.places.pipelines + b"once/"
@@ -193,6 +233,11 @@ class _PipelineLog:
         last = kv.key.rpartition(b"/")[2].decode()
         if kv.key.startswith(places.specs):
             self._specs[last] = decode_pipeline(kv.value)
+        elif kv.key.startswith(places.stops):
+            stop = read_notice(places, kv)
+            self._stops[stop.pipeline].append((stop, kv.mod_revision))
+        elif kv.key == places.run(last) and kv.version == 1:
+            self._check_start(last, decode_run(kv.value))
         elif kv.key.startswith(self._once):
             name = kv.key.split(b"/")[-2].decode()
             if name in self.started:
@@ -204,9 +249,32 @@ class _PipelineLog:
                 raise Violation(f"{kv} is no end of a pipeline")
             self.ends[last] = run.state
 
+    def _check_start(self, made: str, run: Run | None) -> None:
+        """Check that a schedule starts one pipeline for a due time, after the previous one."""
+        self._stops.pop(made, None)
+        if run is not None and run.schedule:
+            if run.tags in self.dues or not set(self.dues.values()) <= set(self.ends):
+                raise Violation(f"pipeline {made} {run.tags} repeats or overlaps {self.dues}")
+            self.dues[run.tags] = made
+
+    def _check_stop(self, group: str, kv: KeyValue) -> None:
+        """Check that a job that was claimed after its pipeline stopped has not begun."""
+        family, ending = stage_of(group), decode_ending(kv.value)
+        assert family is not None
+        assert ending is not None
+        made, stage = family
+        is_spared = self._specs[made].stage(stage).when != "success"
+        for stop, revision in self._stops[made]:
+            if ending.token > revision and not (is_spared and stop.stage not in ("", stage)):
+                if ending.started_unix_ms:
+                    raise Violation(f"{kv.key!r} began after {stop} at revision {revision}")
+                self.dropped += 1
+
     def _take_job(self, event: Event) -> None:
         prefix = self._play.places.groups
         group, kind, job = event.kv.key.removeprefix(prefix).decode().split("/")
+        if kind == "ended" and event.kind is EventKind.PUT:
+            self._check_stop(group, event.kv)
         if kind != "open":
             return
         if event.kind is EventKind.DELETE:
