@@ -8,7 +8,7 @@ TESTERS ?= 2
 PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
-.PHONY: help proto demo test check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd bench-memory bench-scale bench-profile
+.PHONY: help proto demo test check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-scale bench-profile
 .PHONY: bench-celery test-celery bench-growth bench-steady bench-jobs bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
 help: ## list all targets
@@ -58,6 +58,12 @@ bench: $(VENV)/.stamp ## measure throughput and latency of a local three-node cl
 bench-etcd: $(VENV)/.stamp ## compare coord with etcd; fails below the required ratios
 	$(BIN)/python -m tests.bench.compare_etcd
 	$(BIN)/python -m tests.bench.compare_gateway
+
+test-etcd: $(VENV)/.stamp ## check that etcd's clients lose nothing in bursts and failovers
+	$(BIN)/python -m tests.bench.etcd_clients
+
+test-kubernetes: $(VENV)/.stamp ## run Kubernetes' control plane on coord while members are killed
+	$(BIN)/python -m tests.bench.kubernetes
 
 bench-recipes: $(VENV)/.stamp ## compare locks and queues with etcd's recipes
 	$(BIN)/python -m tests.bench.compare_recipes

@@ -125,11 +125,14 @@ def main(rounds: int, share: float, only: tuple[str, ...], processes: int, base_
 def _compared(pair: Pair, workload: Workload, rounds: int) -> str:
     sizes = (1,) if workload.clients == 1 else (10, 100)
     settings = [EtcdSetting(conns, leader_only=False) for conns in sizes]
-    runs: dict[str, list[Result]] = {}
-    for system in ("coord", "etcd"):
-        tried = [(setting, pair.run(system, workload, setting, 0.25)) for setting in settings]
-        best = fastest(tried)[0]
-        runs[system] = [pair.run(system, workload, best, 1.0) for _ in range(rounds)]
+    best = {
+        system: fastest([(each, pair.run(system, workload, each, 0.25)) for each in settings])[0]
+        for system in ("coord", "etcd")
+    }
+    runs: dict[str, list[Result]] = {system: [] for system in best}
+    for _ in range(rounds):
+        for system, setting in best.items():
+            runs[system].append(pair.run(system, workload, setting, 1.0))
     failed = sum(int(run["failed"]) for run in (*runs["coord"], *runs["etcd"]))
 
     def median(system: str, field: str) -> float:

@@ -21,7 +21,7 @@ import (
 
 var (
 	endpoints = flag.String("endpoints", "http://127.0.0.1:2379", "members, separated by commas")
-	opName    = flag.String("op", "put", "put, get, sget, txn, keepalive, watch, lock, handover, qput or qtake")
+	opName    = flag.String("op", "put", "put, get, sget, txn, keepalive, leases, watch, lock, handover, qput or qtake")
 	clients   = flag.Int("clients", 1, "requests in flight in all; for watch: watchers")
 	conns     = flag.Int("conns", 1, "connections they share")
 	total     = flag.Int("total", 10000, "requests to make; for watch: writes")
@@ -30,6 +30,7 @@ var (
 	keys      = flag.Int("keys", 10000, "keys that are read")
 	first     = flag.Int("first", 0, "number of the first key written; not for watch")
 	writes    = flag.Int("writes", 1, "writes in flight while watching")
+	hold      = flag.Duration("hold", time.Minute, "how long leases are kept alive")
 	prefix    = flag.String("prefix", "bench/", "what every key starts with")
 )
 
@@ -43,6 +44,10 @@ func main() {
 	ctx := context.Background()
 	if *opName == "watch" {
 		watch(ctx, pool)
+		return
+	}
+	if *opName == "leases" {
+		holdLeases(ctx, pool)
 		return
 	}
 	if *opName == "handover" {
