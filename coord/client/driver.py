@@ -21,6 +21,7 @@ from coord.client.core import TICK_MS, ClientCore
 from coord.client.embedded import EmbeddedPlace, place_of, start_if_gone
 from coord.client.event_loop import open_standard_files
 from coord.client.greenlets import compute_aside
+from coord.client.loop_caller import LoopCaller
 from coord.client.outlasting import outlasting
 from coord.client.packets import NEVER_MS
 from coord.client.settings import Settings, check_timeout
@@ -54,6 +55,7 @@ class Driver:
         self._restarting: asyncio.Task[None] | None = None
         self._restart_fault = ""
         self._closed = False
+        self._caller: LoopCaller | None = None
         self._flushing_pid = 0  # the process in which a flush is scheduled
         self._linger: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -157,6 +159,8 @@ class Driver:
             await self._close_writer()
         self._closed = True
         self.is_running = False
+        if self._caller is not None:
+            self._caller.close()
         for starting in (self._starting, self._restarting):
             if starting is not None:
                 starting.cancel()
@@ -389,11 +393,12 @@ class Driver:
         if token := self._settings.credentials.token:
             loop.call_soon(self._hashed, salt, iterations, token.secret)
             return
+        caller = self._caller = self._caller or LoopCaller(loop)
 
         def compute() -> None:
             salted = scram.salted(password, salt, iterations)
-            with contextlib.suppress(RuntimeError):  # the loop was closed meanwhile
-                loop.call_soon_threadsafe(self._hashed, salt, iterations, salted)
+            with contextlib.suppress(RuntimeError):  # the loop was closed, but not the client
+                caller.call_soon(self._hashed, salt, iterations, salted)
 
         compute_aside(compute)
 
