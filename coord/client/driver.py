@@ -317,7 +317,7 @@ class Driver:
         """Renew a lease regularly; `lose` is called on the event loop if it is lost."""
         self._core.keep(lease, ttl_ms, sent_ms, lambda: self._call_soon(lose))
         self._arm(self.now_ms())
-        if self._clock_s is boot_s and self._core.leases.ends_ms < self._alarm_at_ms:
+        if self._clock_s is boot_s and sent_ms + ttl_ms < self._alarm_at_ms:
             self._set_alarm()
 
     def has_ended(self, lease: int) -> bool:
