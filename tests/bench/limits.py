@@ -48,10 +48,14 @@ def one_worker(cluster: CoordCluster, app: App, slots: int) -> Iterator[int]:
     """Run a worker within a block, which begins when a job has ended; yield its process id."""
     command = [sys.executable, "-m", "coord.cli", "worker", "start", "-c", str(slots)]
     command += ["-A", "tests.bench.limits_app:app", "--endpoints", cluster.endpoints]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as worker:
+    with (
+        tempfile.TemporaryFile() as log,
+        subprocess.Popen(command, stdout=log, stderr=log) as worker,
+    ):
         try:
             if not until_done(app, 1, PATIENCE_S):
-                raise click.ClickException("the worker has ended no job")
+                log.seek(0)
+                raise click.ClickException(f"no job has ended:\n{log.read().decode()[-2000:]}")
             yield worker.pid
         finally:
             worker.terminate()
