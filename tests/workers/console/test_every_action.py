@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from coord.testing.local_cluster import wait_for
 from coord.workers.gates.store import GateStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.model.job import Job
@@ -13,6 +14,7 @@ from coord.workers.pipelines.run import RunState
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
+from coord.workers.schedules.values import Cron, Schedule
 from coord.workers.store.jobs import JobStore
 from coord.workers.store.new_job import NewJob
 from tests.workers.console.chromium import Page
@@ -250,3 +252,29 @@ def test_the_log_of_a_running_job_is_shown_and_a_worker_is_drained(
     page.click("td button", "Drain")
     page.click("dialog button", "Drain")
     page.wait_for("#main", "No worker is running")
+
+
+@pytest.mark.usefixtures("worker")
+def test_a_schedule_starts_its_pipeline_whose_stage_is_run_anew(shop: Served, page: Page) -> None:
+    async def set_schedule(jobs: JobStore) -> None:
+        pipeline = Pipeline(
+            "yearly", (Stage("first", (Call("send", {"to": "ann"}, queue="mail"),)),)
+        )
+        await ScheduleStore(jobs.client, jobs.places).set(
+            Schedule.of_pipeline("piped", pipeline, Cron("@yearly"))
+        )
+
+    async def retries(jobs: JobStore) -> int:
+        (fired,) = await ScheduleStore(jobs.client, jobs.places).firings("piped")
+        return (await PipelineStore(jobs.client, jobs.places).wait(fired.job_id)).retries
+
+    shop.do(set_schedule)
+    page.open(f"{shop.address}/schedules/piped")
+    page.wait_for("form", "It starts pipeline yearly")
+    page.click("button", "Save")
+    page.wait_for("body", "piped is saved")
+    page.click("button", "Run now")
+    page.wait_for("h1", "done")
+    page.click("button", "Run first anew")
+    page.click("dialog button", "Run first anew")
+    wait_for(lambda: shop.do(retries) == 1, 30, lambda: "it was not run anew")
