@@ -81,13 +81,13 @@ def _failovers(fleet: NodeFleet, folder: Path) -> int:
     etcdctl = _etcdctl(fleet)
     for words in ("user add root:secret", "user grant-role root root", "auth enable"):
         subprocess.check_output([*etcdctl, *words.split()])
-    outputs = [folder / f"watch-{number}" for number in range(WATCHERS)]
+    watchers: dict[Path, subprocess.Popen[bytes]] = {}  # by the file of their output
     wanted: list[str] = []
 
     def wrong() -> int:
         return sum(
             watcher.poll() is not None or output.read_text().split() != wanted
-            for watcher, output in zip(watchers, outputs, strict=True)
+            for output, watcher in watchers.items()
         )
 
     def write() -> None:
@@ -99,13 +99,14 @@ def _failovers(fleet: NodeFleet, folder: Path) -> int:
 
     with contextlib.ExitStack() as stack, coord.connect(fleet.endpoints()) as client:
         command = [*etcdctl, "--user", "root:secret", "watch", "watched", "--rev", "1"]
-        command += ["--dial-timeout", "30s"]  # they all start at once, on the members' processors
-        watchers = []
-        for output in outputs:
-            with output.open("wb") as file:
-                watchers.append(subprocess.Popen(command, stdout=file))
-            stack.callback(stop, watchers[-1])
+        command += ["--dial-timeout", "30s"]  # hashing the password takes long on a busy machine
         write()
+        for number in range(WATCHERS):
+            output = folder / f"watch-{number}"
+            with output.open("wb") as file:
+                watchers[output] = subprocess.Popen(command, stdout=file)
+            stack.callback(stop, watchers[output])
+            wait_for(lambda: not wrong(), PATIENCE_S, lambda: "a watch did not begin")
         for _ in range(FAILOVERS):
             killed = _kill_leader(fleet)
             write()
