@@ -32,7 +32,7 @@ MODULES = (
 """Celery's other modules use no broker, or a certain broker or backend. No version has all."""
 PATIENCE_S = 7200
 ENDED = {pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED, pytest.ExitCode.NO_TESTS_COLLECTED}
-ASKS_FOR_REDIS = re.compile(r"""(if not [\w.]+\.startswith\()(['"]redis['"])\)""")
+ASKS_FOR_REDIS = re.compile(r"""(if not [\w.]+\.startswith\()\(?(['"]redis['"](?:, 'rpc')?)\)+:""")
 UNKNOWN_HOST = "'amqp://guest:guest@foobar:1234//'"
 CLOSED_PORT = "'amqp://' + __import__('os').environ['TEST_CLOSED']"
 RESETS_LATE = re.compile(r"( +res = \w+\.delay\(\)\n)( +assertion_result = False\n)")
@@ -102,7 +102,7 @@ def fetched(package: str, folder: Path) -> Path:
         with tarfile.open(folder / f"{source.name}.tar.gz") as archive:
             archive.extractall(folder, filter="data")
         for file in (source / "t" / "integration").glob("*.py"):
-            text = ASKS_FOR_REDIS.sub(r"\1(\2, 'coord'))", file.read_text())
+            text = ASKS_FOR_REDIS.sub(r"\1(\2, 'coord')):", file.read_text())
             text = RESETS_LATE.sub(r"\2\1", text)
             file.write_text(text.replace(UNKNOWN_HOST, CLOSED_PORT))
     return source
