@@ -8,6 +8,7 @@ from structlog.testing import capture_logs
 from coord.limits import VALUE_BYTES_MAX
 from coord.workers import App, Kit, Snooze, State
 from coord.workers.commands.job_text import attempts_of, job_lines
+from coord.workers.worker import committer
 
 app = App()
 
@@ -23,6 +24,15 @@ def test_the_log_tells_the_stored_state(group: str, size: int) -> None:
     with Kit(app), capture_logs() as logs:
         ending = export.options(group=group).enqueue("ann", size=size).wait()
     assert [each["state"] for each in logs if "state" in each] == [ending.state.value]
+
+
+def test_a_job_whose_outcome_the_worker_cannot_store_is_logged_as_dead(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(committer, "SETTLEMENT_BYTES_MAX", 50_000)
+    with Kit(app), capture_logs() as logs:
+        assert export.enqueue("ann", size=60_000).wait().state is State.DEAD
+    assert [each["state"] for each in logs if "state" in each] == ["dead"]
 
 
 def test_the_arguments_stay_however_a_job_ends() -> None:
