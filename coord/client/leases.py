@@ -2,7 +2,7 @@
 
 A lease counts as held until its time to live has passed since the last successful renewal was
 *sent*. The cluster starts counting later, so the holder never relies on the lease longer than the
-cluster does.
+cluster does. A renewal does not wait for the answer to the one before, and slow answers count too.
 """
 
 from collections.abc import Callable
@@ -28,7 +28,6 @@ class KeptLease:
     ends_ms: float
     due_ms: float
     lose: Callable[[], None]
-    under_way: "Renewal | None" = None
     is_over: bool = False  # the holder was told, and a late answer does not change it
 
 
@@ -43,8 +42,8 @@ class Renewal:
         self.sent_ms = sent_ms
 
     def done(self) -> bool:
-        """Whether the lease is no longer renewed, or a newer renewal is in progress."""
-        return self._kept.under_way is not self
+        """Whether the lease is no longer renewed."""
+        return not self._keeper.keeps(self._kept)
 
     def set_result(self, reply: LeaseKeepAliveReply, /) -> None:
         """Handle the cluster's answer."""
@@ -96,9 +95,11 @@ class LeaseKeeper:
 
     def release(self, lease: int) -> None:
         """Stop renewing."""
-        kept = self._kept.pop(lease, None)
-        if kept is not None:
-            kept.under_way = None
+        self._kept.pop(lease, None)
+
+    def keeps(self, kept: KeptLease) -> bool:
+        """Whether a lease is still renewed."""
+        return self._kept.get(kept.lease) is kept
 
     def tick(self, now_ms: float) -> None:
         """Renew the leases that are due, and report expired ones as lost."""
@@ -108,49 +109,43 @@ class LeaseKeeper:
         for kept in list(self._kept.values()):
             if now_ms >= kept.ends_ms:
                 self._lose(kept)
-            elif kept.under_way is None and kept.due_ms <= now_ms + kept.ttl_ms / EARLY_FRACTION:
+            elif kept.due_ms <= now_ms + kept.ttl_ms / EARLY_FRACTION:
                 self._renew(kept, now_ms)
         self._plan()
 
     def renewed(self, kept: KeptLease, sent_ms: float, ttl_ms: float) -> None:
         """Handle the answer to a renewal; `ttl_ms` 0 means that the lease has ended."""
-        kept.under_way = None
         if ttl_ms <= 0 or kept.is_over:
             self._lose(kept)
             return
         kept.ttl_ms = ttl_ms
         kept.ends_ms = max(kept.ends_ms, sent_ms + ttl_ms)
-        kept.due_ms = sent_ms + ttl_ms / RENEW_FRACTION
+        kept.due_ms = max(kept.due_ms, sent_ms + ttl_ms / RENEW_FRACTION)
         self.wake_ms = min(self.wake_ms, kept.due_ms)
 
     def not_renewed(self, kept: KeptLease, error: BaseException) -> None:
         """Handle a failed renewal: retry soon, unless the error means that the lease has ended."""
-        kept.under_way = None
         if isinstance(error, CoordError) and error.code == ErrorCode.LEASE_NOT_FOUND:
             self._lose(kept)
             return
-        kept.due_ms = self._now_ms + min(kept.ttl_ms / AGAIN_FRACTION, AGAIN_MS_MAX)
+        again_ms = self._now_ms + min(kept.ttl_ms / AGAIN_FRACTION, AGAIN_MS_MAX)
+        kept.due_ms = min(kept.due_ms, again_ms)
         self.wake_ms = min(self.wake_ms, kept.due_ms)
 
     def _renew(self, kept: KeptLease, now_ms: float) -> None:
-        renewal = Renewal(self, kept, now_ms)
-        kept.under_way = renewal
-        until_ms = min(kept.ends_ms, now_ms + kept.ttl_ms / RENEW_FRACTION)
+        kept.due_ms = now_ms + kept.ttl_ms / RENEW_FRACTION
+        until_ms = now_ms + kept.ttl_ms - kept.ttl_ms / RENEW_FRACTION
         try:
-            self._submit(LeaseKeepAlive(kept.lease), until_ms, renewal)
+            self._submit(LeaseKeepAlive(kept.lease), until_ms, Renewal(self, kept, now_ms))
         except CoordError as error:
             self.not_renewed(kept, error)
 
     def _lose(self, kept: KeptLease) -> None:
-        kept.under_way = None
         if self._kept.pop(kept.lease, None) is not None:
             kept.lose()
 
     def _plan(self) -> None:
         self.wake_ms = min(
-            (
-                kept.ends_ms if kept.under_way is not None else min(kept.due_ms, kept.ends_ms)
-                for kept in self._kept.values()
-            ),
+            (min(kept.due_ms, kept.ends_ms) for kept in self._kept.values()),
             default=NEVER_MS,
         )

@@ -160,3 +160,14 @@ def test_without_leases_nothing_wakes_the_client() -> None:
     bench, _ = keeping()
     bench.pass_ms(100)
     assert bench.core.next_wake_ms(bench.now_ms) == float("inf")
+
+
+def test_answers_that_take_half_of_the_time_to_live_keep_a_lease() -> None:
+    bench, (loss,) = keeping(7)
+    sent: list[list[tuple[str, WriteFrame]]] = [[], [], []]
+    for _ in range(30):
+        bench.pass_ms(TTL_MS / 6)
+        sent.append(renewals(bench))
+        for _, frame in sent.pop(0):
+            answer(bench, frame)
+    assert loss.at_ms == 0.0
