@@ -65,6 +65,13 @@ def libzmq_dialer(tls: TlsFiles | None = None) -> LoopDialer:
     return ZmqDialer(_link_settings(tls))
 
 
+def allow_many_connections() -> None:
+    """Raise this process's limit of open files, for a program with thousands of clients."""
+    from coord.transport.zmtp import raise_file_limit
+
+    raise_file_limit()
+
+
 def _link_settings(tls: TlsFiles | None) -> LinkSettings:
     """Return limits that allow the largest frames in both directions."""
     return LinkSettings(

@@ -12,8 +12,8 @@ import uvicorn
 
 from coord.certificates.port import PortTls
 from coord.certificates.serving import serving_context
+from coord.client.channel import allow_many_connections
 from coord.errors import Misuse, NotDone
-from coord.transport.zmtp import raise_file_limit
 from coord.workers.console.application import console_application
 from coord.workers.console.sessions import Sessions
 
@@ -71,7 +71,7 @@ async def serve(
         names: see `console_application`.
         tls: the TLS context; None for plain HTTP.
     """
-    raise_file_limit()  # each page and each user has connections
+    allow_many_connections()  # each page and each user has connections
     host, port = listening.getsockname()[:2]
     application = console_application(sessions, names)
     config = uvicorn.Config(
