@@ -34,7 +34,7 @@ class Troubles:
         self._late_ms, self._late_at_ms = 0.0, 0.0
         self._looked_ms = 0.0
         self._crowded_at_ms = -_CROWDED_MS
-        self._lossy_at_ms = -self._calm_ms
+        self._lossy_at_ms: float = -self._calm_ms
 
     def note_space(self, free_bytes: int) -> None:
         """Compare the free disk space with the reserve.
