@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
+from weakref import WeakValueDictionary, finalize
 
 from attrs import define, field
 from celery import states
@@ -61,6 +62,10 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
         """The result objects that are waited for, by task and identity."""
         self._unwatched: deque[str] = deque()
         """Awaited tasks of which no states are received yet."""
+        self._weak: WeakValueDictionary[str, Any] = WeakValueDictionary()
+        """Result objects that get their states only while the program keeps them, by task."""
+        self._weak_unwatched: WeakValueDictionary[str, Any] = WeakValueDictionary()
+        """More of these, of which no states are received yet."""
         self._changing = RLock()
         """Held while `_awaited` is changed."""
         self._watches: ResultWatches | None = None
@@ -84,6 +89,12 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
                 return
             awaited[id(result)] = result
         self._unwatched.append(result.id)
+        if self._waits:
+            self._watch_awaited()
+
+    def add_weakly(self, result: Any) -> None:
+        """Do the same without keeping the object. Celery asks this for each task of a group."""
+        self._weak_unwatched[result.id] = result
         if self._waits:
             self._watch_awaited()
 
@@ -118,6 +129,9 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
 
     def cancel_for(self, task_id: str) -> None:
         """Receive no more states of a task, unless a thread is waiting for it."""
+        self._weak_unwatched.pop(task_id, None)
+        if self._weak.pop(task_id, None) is not None:
+            self._tell_watches(task_id, is_new=False)
         for result in tuple(self._awaited.get(task_id, {}).values()):
             if not self._is_waited_for(result):
                 self.remove(result)
@@ -135,9 +149,19 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
                 )
                 self._cluster = cluster
             self._unwatched.extend(tuple(self._awaited))
+            self._unwatched.extend(each.id for ref in self._weak.valuerefs() if (each := ref()))
+        with suppress(KeyError):
+            while True:
+                self._watch_weakly(*self._weak_unwatched.popitem())
         with suppress(IndexError):
             while True:
                 self._tell_watches(self._unwatched.popleft(), is_new=True)
+
+    def _watch_weakly(self, task_id: str, result: Any) -> None:
+        if not result.on_ready.ready and not self._is_waited_for(result):
+            self._weak[task_id] = result
+            self._unwatched.append(task_id)
+            finalize(result, self._tell_watches, task_id, is_new=False).atexit = False
 
     def _tell_watches(self, task_id: str, *, is_new: bool) -> None:
         if self._cluster is not None:
@@ -146,7 +170,7 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
     def _update_watch(self, watches: ResultWatches, task_id: str, is_new: bool) -> None:
         """Watch a task exactly if it is awaited now, in whatever order threads have asked."""
         key = self.backend.get_key_for_task(task_id)
-        if task_id not in self._awaited:
+        if task_id not in self._awaited and task_id not in self._weak:
             watches.remove(key)
         elif is_new:
             watches.add(key)
@@ -245,7 +269,11 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
             if wait.on_message:
                 wait.on_message(meta)
         if meta["status"] in states.READY_STATES:
-            for result in tuple(self._awaited.get(meta["task_id"], {}).values()):
+            task_id = meta["task_id"]
+            if (weak := self._weak.pop(task_id, None)) is not None:
+                self._tell_watches(task_id, is_new=False)
+                weak._maybe_set_cache(meta)
+            for result in tuple(self._awaited.get(task_id, {}).values()):
                 result._maybe_set_cache(meta)  # calls `remove`
 
     def _receive(self, key: bytes, value: bytes) -> None:

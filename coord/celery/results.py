@@ -196,7 +196,10 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
         if start_drainer:
             # Under gevent, it calls callbacks although nobody waits.
             self.result_consumer.drainer.start()
-        self.result_consumer.add(result)
+        if weak:
+            self.result_consumer.add_weakly(result)
+        else:
+            self.result_consumer.add(result)
         return result
 
     def remove_pending_result(self, result: Any) -> Any:

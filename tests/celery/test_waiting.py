@@ -3,6 +3,7 @@
 import gc
 import os
 import threading
+import weakref
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -10,7 +11,7 @@ from typing import Any
 
 import kombu
 import pytest
-from celery import Celery
+from celery import Celery, canvas
 from celery.app.task import Context
 from celery.exceptions import TimeoutError as CeleryTimeoutError
 from celery.result import GroupResult, ResultSet
@@ -149,6 +150,39 @@ def test_what_nobody_waits_for_any_more_is_forgotten(app: Celery) -> None:
         with pytest.raises(CeleryTimeoutError):
             app.AsyncResult("never").get(timeout=0)
     assert not consumer._awaited
+
+
+@pytest.mark.parametrize("waits_for_another", [False, True])
+def test_a_group_that_is_sent_and_dropped_is_forgotten(
+    app: Celery, waits_for_another: bool
+) -> None:
+    sent = canvas.group(app.signature("resize", (number,)) for number in range(3)).delay()
+    tasks = [weakref.ref(each) for each in sent.results]
+    if waits_for_another:
+        end(app, price=5)
+        assert app.AsyncResult("price").get(timeout=PATIENCE_S) == 5
+    del sent
+    gc.collect()
+    assert [each() for each in tasks] == [None] * 3
+
+    async def watched() -> list[bytes]:
+        watches = app.backend.result_consumer._watches
+        return list(watches._single) if watches else []
+
+    assert app.backend.cluster.run(watched()) == []
+
+
+def test_the_callback_of_a_group_is_called_while_another_result_is_awaited(app: Celery) -> None:
+    called: list[Any] = []
+    sent = canvas.group(app.signature("resize", (number,)) for number in range(3)).delay()
+    sent.then(called.append)
+    end(app, **{each.id: 1 for each in sent.results})
+    for number in range(100):
+        end(app, **{str(number): number})
+        app.AsyncResult(str(number)).get(timeout=PATIENCE_S)
+        if called:
+            break
+    assert [each.id for each in called] == [sent.id]
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
