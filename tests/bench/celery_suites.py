@@ -1,4 +1,4 @@
-"""Kombu's and Celery's own integration tests on coord and on Redis, at the same time.
+"""Kombu's and Celery's own integration tests on coord; those that do not pass, also on Redis.
 
 They are fetched as the source distributions of the installed versions. Many of Celery's tests skip
 unless the URL of the results begins with "redis", though they use nothing but Celery and a Redis to
@@ -16,6 +16,7 @@ import sys
 import tarfile
 import tempfile
 import xml.etree.ElementTree as ElementTree
+from collections.abc import Sequence
 from pathlib import Path
 
 import attrs
@@ -118,9 +119,9 @@ def module_file(module: str, sources: Path) -> Path:
 
 
 def begun(
-    side: Side, file: Path, report: Path, chosen: str = "", only: str = ""
+    side: Side, file: Path, report: Path, chosen: str = "", only: Sequence[str] = ()
 ) -> subprocess.Popen[bytes]:
-    """Start the chosen tests of a file on one side, or only one; `report` gets the outcomes."""
+    """Start the chosen tests of a file on one side, or only some; `report` gets the outcomes."""
     source = file.parents[2]
     report.unlink(missing_ok=True)
     environment = os.environ | {
@@ -151,7 +152,7 @@ def begun(
         options += ["-k", " and ".join(wanted)]
     with report.with_suffix(".log").open("wb") as log:
         return subprocess.Popen(
-            [*command, *options, f"{file}::{only}" if only else str(file)],
+            [*command, *options, *([f"{file}::{test}" for test in only] or [str(file)])],
             cwd=source,
             env=environment,
             stdout=log,
@@ -190,21 +191,23 @@ def compared(module: str, on_coord: dict[str, str], on_redis: dict[str, str]) ->
 
 
 def run_module(module: str, chosen: str, sides: tuple[Side, Side], root: Path) -> list[str]:
-    """Run a module on coord and on Redis; return what is wrong."""
+    """Run a module on coord, and on Redis what has not passed; return what is wrong."""
     file = module_file(module, root)
     if not file.exists():
         click.echo(f"{module:32} is not in this version")
         return []
-    reports = {side: root / f"{module}-{side.name}.xml" for side in sides}
-    running = [begun(side, file, report, chosen) for side, report in reports.items()]
-    codes = [process.wait(PATIENCE_S) for process in running]
+    on_coord, on_redis = (root / f"{module}-{side.name}.xml" for side in sides)
+    on_redis.unlink(missing_ok=True)
+    codes = [begun(sides[0], file, on_coord, chosen).wait(PATIENCE_S)]
+    if doubtful := [test for test, outcome in outcomes(on_coord).items() if outcome != "passed"]:
+        codes.append(begun(sides[1], file, on_redis, only=doubtful).wait(PATIENCE_S))
     if not set(codes) <= ENDED:
         click.echo(f"{module:32} did not run to its end: exit codes {codes}")
         return [module]
     worse = []
-    for number, test in enumerate(compared(module, *map(outcomes, reports.values()))):
+    for number, test in enumerate(compared(module, outcomes(on_coord), outcomes(on_redis))):
         report = root / f"{module}-again-{number}.xml"
-        begun(sides[0], file, report, only=test).wait(PATIENCE_S)
+        begun(sides[0], file, report, only=[test]).wait(PATIENCE_S)
         outcome = outcomes(report).get(test, "failed")
         click.echo(f"    passed on Redis only; alone on coord, it has {outcome}: {test}")
         if outcome != "passed":
@@ -218,7 +221,7 @@ def run_module(module: str, chosen: str, sides: tuple[Side, Side], root: Path) -
 @click.option("--folder", type=click.Path(path_type=Path), help="Keep sources and reports there.")
 @click.option("--nodes", default=3, show_default=True, help="Of the cluster.")
 def main(modules: str, tests: str, folder: Path | None, nodes: int) -> None:
-    """Run the tests of both projects on coord and on Redis."""
+    """Run the tests of both projects on coord, and on Redis those that do not pass."""
     with tempfile.TemporaryDirectory(prefix="celery-suites-") as scratch:
         root = (folder or Path(scratch)).resolve()
         root.mkdir(parents=True, exist_ok=True)
