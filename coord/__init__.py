@@ -10,6 +10,8 @@ This module is the public API of the blocking client. `coord.aio` has the asynci
 """
 
 import sys
+from functools import partial
+from typing import TYPE_CHECKING
 
 from coord import aio
 from coord.client import ops
@@ -27,9 +29,9 @@ from coord.errors import (
     Refused,
     Unavailable,
 )
-from coord.model import Cause, Event, EventKind, KeyValue
-from coord.moved import MovedModules
-from coord.requests import (
+from coord.old_names.moved import MovedModules, moved_attribute
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.requests import (
     Claim,
     ClaimReply,
     CompactReply,
@@ -113,3 +115,5 @@ __all__ = [
 ]
 
 sys.meta_path.append(MovedModules())
+if not TYPE_CHECKING:  # type checkers would accept any name
+    __getattr__ = partial(moved_attribute, __name__)

@@ -1,7 +1,7 @@
 """The configuration of a node, checked as a whole; all errors are reported together.
 
-It does not read the environment or files. Default limits come from `coord.limits`. Ids are derived
-from names, so that all members compute the same ones independently.
+It does not read the environment or files. Defaults come from `coord.protocol.limits`. Ids are
+derived from names, so that all members compute the same ones independently.
 """
 
 import re
@@ -11,11 +11,11 @@ from pathlib import Path
 
 import attrs
 
-from coord import limits
 from coord.certificates.port import PortTls
 from coord.errors import ErrorCode, Misuse
-from coord.ids import ClusterId, NodeId
 from coord.monitoring.address import http_address_fault
+from coord.protocol import limits
+from coord.protocol.ids import ClusterId, NodeId
 
 LOG_LEVELS = ("debug", "info", "warning", "error")
 LOG_FORMATS = ("console", "json")

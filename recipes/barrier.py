@@ -23,7 +23,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse
-from coord.model import Event, KeyValue
+from coord.protocol.model import Event, KeyValue
 from coord.recipes.errors import BarrierFull, session_ends
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.hold import Hold, Holds

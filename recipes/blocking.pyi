@@ -6,7 +6,8 @@ from typing import Self, TypeVar
 from coord.client.blocking import Client, Session
 from coord.client.ops import Text
 from coord.errors import CoordError
-from coord.model import Event, KeyValue
+from coord.protocol.model import Event, KeyValue
+from coord.protocol.requests import Claim, Compare, DeleteRange, Put, TxnOp
 from coord.recipes.board import Notice
 from coord.recipes.config import Change, Setting
 from coord.recipes.consumer import Marker
@@ -26,7 +27,6 @@ from coord.recipes.progress import Progress
 from coord.recipes.queue import Claimed, Counts, QueueSettings
 from coord.recipes.registry import Instance
 from coord.recipes.stm import Isolation
-from coord.requests import Claim, Compare, DeleteRange, Put, TxnOp
 
 T = TypeVar("T")
 

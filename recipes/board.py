@@ -19,7 +19,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, error_from
-from coord.model import Event, EventKind, KeyValue
+from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 

@@ -21,12 +21,12 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import MaybeDone
-from coord.model import EventKind, KeyValue
+from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import RangeReply
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.waiting import while_kept
-from coord.requests import RangeReply
 
 T = TypeVar("T")
 

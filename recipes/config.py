@@ -23,7 +23,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, error_from
-from coord.model import Event, EventKind
+from coord.protocol.model import Event, EventKind
 from coord.recipes.live import Live
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore

@@ -12,7 +12,8 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.errors import ErrorCode, MaybeDone, Misuse, Refused
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Claim, Compare, DeleteRange, GiveBack, SortOrder, Txn, TxnOp
 from coord.recipes.errors import NotHolder, SessionLost, StaleClaim
 from coord.recipes.parts.claims import Claimer, Shape
 from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
@@ -20,7 +21,6 @@ from coord.recipes.parts.idle import IdleLine
 from coord.recipes.parts.interfaces import Batches, Gate, KeptLease, KeyStore, only
 from coord.recipes.parts.timer import WallTimer
 from coord.recipes.queue import Claimed, Done, Queue, id_bytes, id_text
-from coord.requests import Claim, Compare, DeleteRange, GiveBack, SortOrder, Txn, TxnOp
 
 _ID_BYTES = 64
 CAUSE_CHARS_MAX = 10_000  # of a failed attempt's cause; the rest is cut off

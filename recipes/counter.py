@@ -25,10 +25,10 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import RangeReply, Txn, TxnReply
 from coord.recipes.errors import Contended, NotANumber
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.requests import RangeReply, Txn, TxnReply
 
 TRIES_MAX = 1000
 # On each side of the likeliest value, limited by the depth of nested transactions.

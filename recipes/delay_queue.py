@@ -20,14 +20,14 @@ from collections.abc import Sequence
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, Put, RangeReply, Txn, TxnOp
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.recipes.parts.waiting import first_of, pause_before_retry
 from coord.recipes.queue import FIRST, Queue, QueueSettings, id_bytes
-from coord.requests import Compare, Put, RangeReply, Txn, TxnOp
 
 MOVED_MAX = 128  # items in one transaction
 FEW_ITEMS = 16  # always fit into one answer

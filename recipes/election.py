@@ -20,14 +20,14 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, RangeReply, SortOrder, SortTarget
 from coord.recipes.errors import NotLeader, SessionLost
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.line import Entered, first_of, is_place, lease_name, wait_in_line
 from coord.recipes.parts.waiting import until_gone, while_kept
-from coord.requests import Compare, RangeReply, SortOrder, SortTarget
 
 
 @frozen

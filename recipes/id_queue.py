@@ -15,11 +15,11 @@ Keys in addition to the queue's: name/NAME/ID. A value consists of the name and 
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Put, PutReply, TxnOp
 from coord.recipes.errors import AlreadyQueued
 from coord.recipes.parts.interfaces import only
 from coord.recipes.queue import FIRST, Claimed, Queue
-from coord.requests import Put, PutReply, TxnOp
 
 NAME_BYTES_MAX = 1000
 _LENGTH_BYTES = 2

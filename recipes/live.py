@@ -15,7 +15,7 @@ from typing import Self
 
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode
-from coord.model import Event, KeyValue
+from coord.protocol.model import Event, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.waiting import pause_before_retry

@@ -17,7 +17,8 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import RangeReply
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.line import (
@@ -30,7 +31,6 @@ from coord.recipes.parts.line import (
     wait_in_line,
 )
 from coord.recipes.parts.waiting import check_timeout, within
-from coord.requests import RangeReply
 
 PAGE_KEYS = 1000
 

@@ -20,7 +20,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, error_from
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.recipes.live import Live
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import SessionStore

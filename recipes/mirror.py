@@ -21,10 +21,10 @@ from coord.client import ops
 from coord.client.large_reads import in_pages, read_async
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.requests import Range
 from coord.recipes.parts.interfaces import Following, KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.paging import ask
-from coord.requests import Range
 
 PAGE_KEYS = 1000
 

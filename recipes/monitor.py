@@ -24,7 +24,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError
-from coord.model import Cause, Event, EventKind
+from coord.protocol.model import Cause, Event, EventKind
 from coord.recipes.live import Live
 from coord.recipes.parts.interfaces import KeyStore
 

@@ -22,11 +22,11 @@ from typing import Self
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, NotDone
+from coord.protocol.requests import Compare
 from coord.recipes.lock import Lock
 from coord.recipes.parts.hold import Hold
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.waiting import check_timeout, given_up
-from coord.requests import Compare
 
 
 class MultiHold:

@@ -24,14 +24,14 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable, error_from
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.requests import Compare, PutReply, RangeReply
 from coord.recipes.division import Division
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 from coord.recipes.parts.line import lease_name
 from coord.recipes.parts.waiting import pause_before_retry, while_kept
-from coord.requests import Compare, PutReply, RangeReply
 
 ITEMS, MEMBERS, CLAIMS = b"items", b"members", b"claims"
 T = TypeVar("T")

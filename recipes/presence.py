@@ -20,10 +20,10 @@ from typing import Self
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
+from coord.protocol.requests import RangeReply
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 from coord.recipes.parts.waiting import pause_before_retry, until_gone, while_kept
-from coord.requests import RangeReply
 
 RETRY_S = 0.2
 

@@ -12,8 +12,8 @@ Cost: as for the queue. An ID has one more digit in front: 9 minus the priority.
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
+from coord.protocol.requests import Put
 from coord.recipes.queue import FIRST, Queue
-from coord.requests import Put
 
 PRIORITY_MAX = 9
 

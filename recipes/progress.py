@@ -22,13 +22,13 @@ import msgspec
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
-from coord.limits import TXN_OPS_MAX
-from coord.model import KeyValue
+from coord.protocol.limits import TXN_OPS_MAX
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Put, Txn
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.decoding import UNREADABLE, encoded
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
-from coord.requests import Put, Txn
 
 RETRY_S = 0.2
 SENT_BYTES = 1_000_000  # in one request, unless a single report is larger

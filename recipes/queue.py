@@ -23,8 +23,8 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, error_from
+from coord.protocol.requests import Claim, Compare, Put, PutReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
-from coord.requests import Claim, Compare, Put, PutReply, TxnOp
 
 FIRST = b"!"
 """Sorts before all digits."""

@@ -22,7 +22,7 @@ import msgspec
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, error_from
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.recipes.live import Live
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE, encoded

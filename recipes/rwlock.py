@@ -19,7 +19,8 @@ from collections.abc import Callable
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import RangeReply
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.line import (
@@ -32,7 +33,6 @@ from coord.recipes.parts.line import (
     wait_in_line,
 )
 from coord.recipes.parts.waiting import check_timeout, within
-from coord.requests import RangeReply
 
 READ = b"read/"
 WRITE = b"write/"

@@ -21,13 +21,13 @@ from msgspec.structs import replace
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse
-from coord.model import Event, EventKind, KeyValue
+from coord.protocol.model import Event, EventKind, KeyValue
+from coord.protocol.requests import RangeReply, Reply, SortOrder, SortTarget, TxnOp
 from coord.recipes.errors import LimitMismatch, SessionLost
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.line import Entered, Place, lease_name, line_of
 from coord.recipes.parts.waiting import check_timeout, while_kept, within
-from coord.requests import RangeReply, Reply, SortOrder, SortTarget, TxnOp
 
 LIMIT_MAX = 10_000
 HOLDS = b"holds"  # value of a place that had to wait and now has a permit

@@ -18,9 +18,9 @@ import zlib
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
+from coord.protocol.requests import Claim, Put, Txn, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.queue import FIRST, Queue, QueueSettings
-from coord.requests import Claim, Put, Txn, TxnOp
 
 SHARDS_MAX = 256
 

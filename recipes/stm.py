@@ -22,10 +22,10 @@ from attrs import define
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, Refused
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, DeleteRange, Put, RangeReply, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.requests import Compare, DeleteRange, Put, RangeReply, TxnOp
 
 T = TypeVar("T")
 TRIES_MAX = 1000

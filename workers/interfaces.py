@@ -5,8 +5,8 @@ The asyncio client of coord has them, and so has the local client of the tests.
 
 from typing import Protocol, runtime_checkable
 
+from coord.protocol.requests import LeaseGrantReply, LeaseRevokeReply
 from coord.recipes.parts.interfaces import SessionStore
-from coord.requests import LeaseGrantReply, LeaseRevokeReply
 
 
 @runtime_checkable

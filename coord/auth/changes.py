@@ -2,7 +2,7 @@
 
 from coord.auth.places import STAMP
 from coord.auth.records import Stamp, stamps
-from coord.requests import Compare, CompareResult, CompareTarget, DeleteRange, Put, Txn
+from coord.protocol.requests import Compare, CompareResult, CompareTarget, DeleteRange, Put, Txn
 
 
 def change(seen_revision: int, stamp: Stamp, *ops: Put | DeleteRange) -> Txn:

@@ -2,8 +2,8 @@
 
 import unicodedata
 
-from coord import limits
 from coord.errors import ErrorCode, error_from
+from coord.protocol import limits
 
 _UNSEEN = frozenset({"Cc", "Cs", "Zl", "Zp"})  # control characters, halves of pairs, line ends
 

@@ -8,8 +8,8 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from coord.frames import WatchCreate
-from coord.requests import Compare, DeleteRange, Range, Txn, TxnOp
+from coord.protocol.frames import WatchCreate
+from coord.protocol.requests import Compare, DeleteRange, Range, Txn, TxnOp
 
 SYSTEM = b"\xff" * 16 + b"coord/"
 """Prefix of the internal keys."""

@@ -9,7 +9,7 @@ from coord.auth.records import Role, User, Verifier, roles, stamps, users, verif
 from coord.auth.rights import NOBODY, Rights, rights_of
 from coord.auth.scram import unknown_user
 from coord.errors import ProtocolError
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 
 
 @attrs.frozen

@@ -7,7 +7,7 @@ from enum import IntEnum
 
 import msgspec
 
-from coord.codec import Codec
+from coord.protocol.codec import Codec
 
 ROOT = "root"
 """The role that permits everything, and the user that is needed before log-ins can be required."""

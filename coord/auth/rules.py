@@ -17,8 +17,8 @@ from coord.auth.places import (
     narrowed,
 )
 from coord.auth.rights import Rights, span_of
-from coord.frames import WatchCreate
-from coord.requests import (
+from coord.protocol.frames import WatchCreate
+from coord.protocol.requests import (
     ChangeMembers,
     Claim,
     CloseWriter,

@@ -18,8 +18,8 @@ import msgspec
 
 from coord.auth import scram
 from coord.auth.records import Verifier
-from coord.codec import Codec
 from coord.errors import ErrorCode, ProtocolError, error_from
+from coord.protocol.codec import Codec
 
 _SECRET_BYTES = hashlib.sha256().digest_size
 _ITERATIONS = 4096  # the minimum of RFC 7677; a random secret needs none

@@ -8,7 +8,7 @@ from itertools import islice
 from coord.client.client import Client
 from coord.client.session import Session
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
-from coord.requests import TxnOp
+from coord.protocol.requests import TxnOp
 
 RETRY_S = 0.2
 BATCH_MAX = 512

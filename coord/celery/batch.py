@@ -9,7 +9,7 @@ from coord.celery.address import Address
 from coord.celery.broker import Broker, Publication
 from coord.celery.cluster_connection import ClusterConnection
 from coord.errors import ErrorCode, MaybeDone, Unavailable
-from coord.requests import Compare, TxnOp
+from coord.protocol.requests import Compare, TxnOp
 
 TRIES_MAX = 5
 MESSAGES_MAX = 256

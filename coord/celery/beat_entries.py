@@ -21,7 +21,7 @@ from coord.celery.keys import quoted
 from coord.client import ops
 from coord.client.client import Client
 from coord.errors import Misuse
-from coord.requests import TxnOp
+from coord.protocol.requests import TxnOp
 from coord.workers import (
     CatchUp,
     Cron,

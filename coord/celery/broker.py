@@ -16,7 +16,7 @@ from coord.celery.unsupported import check_exchange
 from coord.client import ops
 from coord.client.client import Client
 from coord.errors import CoordError, ErrorCode, error_from
-from coord.requests import Compare, DeleteReply, RangeReply, TxnOp, TxnReply
+from coord.protocol.requests import Compare, DeleteReply, RangeReply, TxnOp, TxnReply
 from coord.workers.steward.reading import read_keys
 
 PURGE_KEYS = 100

@@ -27,7 +27,7 @@ from coord.celery.batch import send_once
 from coord.celery.keys import quoted
 from coord.celery.reading import list_keys, read_prefix
 from coord.client import ops
-from coord.requests import RangeReply, TxnOp
+from coord.protocol.requests import RangeReply, TxnOp
 
 JOINED_MS = 600_000
 """How long an ended chord is remembered, in case a task of its header runs twice."""

@@ -28,14 +28,14 @@ from coord.client import ops
 from coord.client.client import Client
 from coord.client.session import Session
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
-from coord.limits import CLAIM_KEYS_MAX
-from coord.model import EventKind, KeyValue
+from coord.protocol.limits import CLAIM_KEYS_MAX
+from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import ClaimReply, TxnOp
 from coord.recipes.delay_queue import DelayQueue, Mover
 from coord.recipes.election import Election
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.recipes.parts.waiting import first_of, pause_before_retry
-from coord.requests import ClaimReply, TxnOp
 
 UNREAD_MAX = 500
 """Messages delivered but not yet read by the application, if the channel has no prefetch limit."""

@@ -16,8 +16,8 @@ from coord.celery.keys import Keys, unquoted
 from coord.celery.publisher import QueueInfo
 from coord.client import ops
 from coord.client.client import Client
-from coord.model import KeyValue
-from coord.requests import Compare, RangeReply, TxnOp
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, RangeReply, TxnOp
 
 
 @frozen

@@ -12,10 +12,10 @@ from coord.celery.reading import list_keys, read_prefix
 from coord.client import ops
 from coord.client.client import Client
 from coord.errors import ErrorCode, error_from
-from coord.limits import VALUE_BYTES_MAX
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import WallTimer
-from coord.requests import TxnOp
 
 LARGE_BYTES_MAX = 64 << 20
 PART_BYTES = 512 << 10

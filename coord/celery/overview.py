@@ -16,9 +16,9 @@ from coord.celery.keys import TIME_DIGITS, Keys, priority_of, space_prefix, unqu
 from coord.celery.reading import list_keys, read_prefix
 from coord.celery.stored_message import decode_message
 from coord.client import ops
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
-from coord.requests import RangeReply, TxnOp
 from coord.workers.steward.reading import read_keys
 
 SPACES_MAX = 1000

@@ -20,10 +20,10 @@ from coord.celery.stored_message import decode_message, encode_message
 from coord.client import ops
 from coord.client.client import Client
 from coord.errors import ErrorCode, MaybeDone, NotDone, Refused
-from coord.limits import VALUE_BYTES_MAX
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.protocol.requests import Compare, RangeReply, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import WallTimer
-from coord.requests import Compare, RangeReply, TxnOp, TxnOpReply, TxnReply
 
 IDLE_MAX = 16  # idle connections that a publisher remembers for each queue
 QUEUES_MAX = 1000

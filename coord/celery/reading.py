@@ -4,10 +4,10 @@ from functools import partial
 
 from coord.client import ops
 from coord.client.large_reads import read_async, whole
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Range, RangeReply
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.paging import ask
-from coord.requests import Range, RangeReply
 
 PAGE_KEYS = 10_000
 

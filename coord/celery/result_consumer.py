@@ -20,8 +20,8 @@ from celery.exceptions import TimeoutError as CeleryTimeoutError
 
 from coord.celery.cluster_connection import ClusterConnection
 from coord.celery.result_watches import ResultWatches
-from coord.client import process
 from coord.client.greenlets import Signal
+from coord.process import forks as process
 
 INTERVAL_S = 1.0
 """How often a waiting program gets the chance to look around (`on_interval`), as with Redis."""

@@ -9,11 +9,11 @@ from coord.celery.large_values import LargeValues
 from coord.client import ops
 from coord.client.client import Client
 from coord.errors import CoordError, ErrorCode, Refused
-from coord.limits import VALUE_BYTES_MAX
-from coord.model import KeyValue
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import WallTimer
-from coord.requests import TxnOp
 from coord.workers.steward.reading import read_keys
 
 OTHER, SUCCESS = b"1", b"2"

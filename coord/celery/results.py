@@ -27,7 +27,7 @@ from coord.celery.pipeline import send_groups_at_once
 from coord.celery.result_consumer import ResultConsumer, tasks_of
 from coord.celery.result_store import ResultStore
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
-from coord.requests import TxnOp
+from coord.protocol.requests import TxnOp
 
 
 class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc]

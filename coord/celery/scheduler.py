@@ -32,9 +32,9 @@ from coord.celery.beat_entries import (
 from coord.celery.cluster_connection import ClusterConnection
 from coord.client import ops
 from coord.errors import CoordError
+from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import WallTimer
-from coord.requests import TxnOp
 from coord.workers import App, Context, CrewSettings, Worker, WorkerSettings
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker.shutdown import Urgency

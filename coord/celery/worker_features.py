@@ -18,7 +18,7 @@ from coord.celery.channel import decoded
 from coord.celery.keys import Keys
 from coord.celery.reading import read_prefix
 from coord.celery.stored_message import decode_message
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 
 DRIVER = "coord"
 STEPS = (

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from coord import limits
+from coord.protocol import limits
 
 
 class BytesType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks

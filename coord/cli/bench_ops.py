@@ -9,7 +9,7 @@ from typing import Any
 from coord import aio, ops
 from coord.cli.bench_plan import STAMP_DIGITS, WATCHED, LoadPlan, key_of
 from coord.errors import Refused
-from coord.requests import TxnOp
+from coord.protocol.requests import TxnOp
 
 Operation = Callable[[int, int], Awaitable[Any]]
 

@@ -17,7 +17,7 @@ from coord.cli.output import (
     print_kvs_table,
     write_out,
 )
-from coord.requests import DeleteRange, DeleteReply
+from coord.protocol.requests import DeleteRange, DeleteReply
 
 
 @click.command(name="del")

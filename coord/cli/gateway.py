@@ -10,9 +10,9 @@ from coord.certificates.port import PortTls
 from coord.cli.gateway_address import host_and_port, named_url
 from coord.cli.gateway_process import EXTRA, MODULES, kept_running
 from coord.cli.own_store import tell_own_store
-from coord.cli.parent_death import die_with_parent
 from coord.client.credentials import read_password
 from coord.errors import Misuse
+from coord.process.parent_death import die_with_parent
 
 _GC_THRESHOLD = 50_000  # new objects; most of them are gone when their request is answered
 

@@ -18,7 +18,7 @@ from coord.cli.output import (
     write_out,
 )
 from coord.client import large_reads
-from coord.requests import Range, RangeReply, SortOrder, SortTarget
+from coord.protocol.requests import Range, RangeReply, SortOrder, SortTarget
 
 _TARGETS = {
     "CREATE": SortTarget.CREATE,

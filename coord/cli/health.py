@@ -16,7 +16,7 @@ from coord.client.links import SILENT_MS
 from coord.client.settings import endpoints_from
 from coord.durations import span_text
 from coord.errors import CoordError, ErrorCode, Refused
-from coord.member_warnings import member_warnings
+from coord.protocol.member_warnings import member_warnings
 
 KEY = "health"  # it need not exist: only the answer matters
 ASIDE_MAX = 32

@@ -18,7 +18,7 @@ from coord.cli.output import (
     write_out,
 )
 from coord.errors import ErrorCode, error_from
-from coord.requests import LeaseKeepAliveReply, LeaseTimeToLiveReply
+from coord.protocol.requests import LeaseKeepAliveReply, LeaseTimeToLiveReply
 
 _RENEWALS_PER_TTL = 3
 

@@ -8,7 +8,7 @@ from coord.cli.exits import ExitCode
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.client.clusters import members_told
 from coord.errors import Unavailable
-from coord.requests import MembersReply, MemberState, StatusReply
+from coord.protocol.requests import MembersReply, MemberState, StatusReply
 
 _LEADER_MS = 3_000.0  # longer than nearly every election
 _COLUMNS = ("name", "id", "role", "peer address", "client address", "behind", "heard", "version")

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from coord.client.credentials import read_password
-from coord.text_files import STDIN, decode_text
+from coord.process.text_files import STDIN, decode_text
 
 BYTES_MAX = 4096
 

@@ -5,8 +5,8 @@ from typing import Any
 
 import click
 
-from coord import limits
 from coord.config import AFFINITIES, LOG_FORMATS, LOG_LEVELS
+from coord.protocol import limits
 
 _NUMBERS: tuple[tuple[str, int, str], ...] = (
     ("tick-ms", limits.TICK_MS, "Length of a tick in milliseconds."),

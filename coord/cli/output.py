@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 
 PIPED_WIDTH = 200  # width of a table if the output is not a terminal
 

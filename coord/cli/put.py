@@ -18,7 +18,7 @@ from coord.cli.output import (
     print_kvs_table,
     write_out,
 )
-from coord.requests import Put, PutReply
+from coord.protocol.requests import Put, PutReply
 
 
 @click.command(name="put")

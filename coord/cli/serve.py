@@ -12,11 +12,11 @@ import click
 from coord.cli.exits import ExitCode
 from coord.cli.gateway_process import gateway_beside
 from coord.cli.node_options import tls_options, tuning_options
-from coord.cli.parent_death import die_with_parent
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import CoordError, Corruption, Misuse, Refused
-from coord.monitoring.echo import end_if_unread
+from coord.process.echo import end_if_unread
+from coord.process.parent_death import die_with_parent
 from coord.transport.base import TransportError
 
 _ASK_MS = 1_500.0  # time to find a client port at an address given to --join

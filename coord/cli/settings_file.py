@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from coord.errors import ErrorCode, Misuse
-from coord.text_files import read_text_file
+from coord.process.text_files import read_text_file
 
 TABLES = ("serve", "up", "worker")
 BYTES_MAX = 65_536  # enough for a few hundred options with comments

@@ -5,10 +5,10 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
-from coord import limits
-from coord.directory_sync import sync_directory_at
 from coord.errors import CoordError, NotDone, ProtocolError
 from coord.gateway.snapshot_pages import content_bytes
+from coord.process.directory_sync import sync_directory_at
+from coord.protocol import limits
 from coord.store.restart import survey
 
 

@@ -12,8 +12,8 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.client.clusters import foreigners, own_cluster
 from coord.client.links import Links
 from coord.errors import CoordError
-from coord.member_warnings import member_warnings
-from coord.requests import StatusReply
+from coord.protocol.member_warnings import member_warnings
+from coord.protocol.requests import StatusReply
 
 _COLUMNS = (
     "endpoint", "name", "id", "role", "leader", "term", "revision", "commit", "applied",

@@ -6,7 +6,7 @@ import coord
 from coord.cli.connection import with_client
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import ErrorCode, error_from
-from coord.requests import MemberStatus
+from coord.protocol.requests import MemberStatus
 
 
 @click.command(name="transfer-leader")

@@ -13,8 +13,8 @@ from coord.cli.get import get_json, print_get
 from coord.cli.output import Format, header_json, print_bytes, print_json, print_table, write_out
 from coord.cli.put import print_put, put_json
 from coord.cli.txn_text import parse_compare, parse_operation, split_parts
-from coord.requests import DeleteReply, PutReply, RangeReply, TxnOpReply, TxnReply
-from coord.text_files import read_text_input
+from coord.process.text_files import read_text_input
+from coord.protocol.requests import DeleteReply, PutReply, RangeReply, TxnOpReply, TxnReply
 
 _PROMPTS = ("compares:", "success requests (get, put, del):", "failure requests (get, put, del):")
 

@@ -27,7 +27,7 @@ from coord.cli.get import get, get_op
 from coord.cli.put import put, put_op
 from coord.client.ops import Relation
 from coord.errors import ErrorCode, Misuse
-from coord.requests import Compare, TxnOp
+from coord.protocol.requests import Compare, TxnOp
 
 _QUOTED = r'"(?:[^"\\]|\\.)*"'
 _COMPARE = re.compile(

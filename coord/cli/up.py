@@ -20,7 +20,7 @@ from coord.cli.ready_file import ready_text, write_ready_file
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.client.credentials import Access
 from coord.errors import CoordError, Misuse, Refused
-from coord.monitoring.echo import Echo, end_if_unread
+from coord.process.echo import Echo, end_if_unread
 
 POLL_S = 0.5  # interval at which the leader in the ready file is checked
 RESTART_S = 0.5  # pause before a restart, so that a permanent fault does not cause a busy loop

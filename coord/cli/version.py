@@ -5,7 +5,7 @@ import platform
 import click
 
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.frames import PROTOCOL_VERSION
+from coord.protocol.frames import PROTOCOL_VERSION
 from coord.version import VERSION
 
 

@@ -9,7 +9,7 @@ from coord.cli.arguments import BYTES, REVISION, lease_text
 from coord.cli.connection import with_client
 from coord.cli.output import Format, kv_json, print_bytes, print_json, readable, write_out
 from coord.client.watch import WatchBatch
-from coord.model import Event
+from coord.protocol.model import Event
 
 
 @click.command(name="watch")

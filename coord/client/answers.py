@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from typing import Any, Protocol
 
 from coord.errors import CoordError, ErrorCode, MaybeDone, NotDone, error_from
-from coord.requests import ErrorReply, Reply
+from coord.protocol.requests import ErrorReply, Reply
 
 BEHIND_OTHERS = (ErrorCode.TOO_MANY_REQUESTS, "it waited for earlier requests of this client")
 """Why a request was not sent before its deadline."""

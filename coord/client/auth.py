@@ -15,7 +15,6 @@ from typing import Protocol, cast
 import attrs
 from msgspec.structs import replace
 
-from coord import limits
 from coord.auth import scram
 from coord.auth.changes import change
 from coord.auth.names import normal_name
@@ -44,8 +43,18 @@ from coord.auth.records import (
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Refused, error_from
-from coord.model import KeyValue
-from coord.requests import Compare, DeleteRange, Put, Range, RangeReply, Txn, TxnOp, TxnReply
+from coord.protocol import limits
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
+    Compare,
+    DeleteRange,
+    Put,
+    Range,
+    RangeReply,
+    Txn,
+    TxnOp,
+    TxnReply,
+)
 
 TRIES_MAX = 100  # retries after conflicts
 _MEET_S = 3.0  # every member introduces itself to the others once a second

@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from coord import limits
+from coord.protocol import limits
 from coord.transport.base import ClientChannel
 from coord.transport.settings import LinkSettings, TlsFiles
 

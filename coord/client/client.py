@@ -21,8 +21,8 @@ from coord.client.session import Session
 from coord.client.settings import Settings
 from coord.client.watch import Watch
 from coord.errors import ErrorCode, Refused
-from coord.frames import WatchCreate
-from coord.requests import (
+from coord.protocol.frames import WatchCreate
+from coord.protocol.requests import (
     ClaimReply,
     Compact,
     CompactReply,

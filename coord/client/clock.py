@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from coord.client import process
+from coord.process import forks as process
 
 _BOOTTIME: int | None = getattr(time, "CLOCK_BOOTTIME", None)
 _TFD_TIMER_ABSTIME = 1

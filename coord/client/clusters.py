@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 
 from attrs import frozen
 
-from coord.requests import MembersReply, MemberState, StatusReply
+from coord.protocol.requests import MembersReply, MemberState, StatusReply
 
 _FRESH_MS = 30_000  # running nodes identify themselves every few seconds
 

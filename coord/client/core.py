@@ -15,9 +15,9 @@ from coord.client.routes import Routes, Wire
 from coord.client.settings import Settings
 from coord.client.watches import HeldWatch, Receipt, WatchSink, WatchTable
 from coord.client.writes import WriteLane
-from coord.codec import node_frames
 from coord.errors import ErrorCode, ProtocolError, error_from
-from coord.frames import (
+from coord.protocol.codec import node_frames
+from coord.protocol.frames import (
     Challenge,
     FrameRejected,
     HelloReply,
@@ -34,7 +34,7 @@ from coord.frames import (
     WriteRejected,
     WriteReply,
 )
-from coord.requests import LeaseKeepAlive, ReadOp, WriteOp
+from coord.protocol.requests import LeaseKeepAlive, ReadOp, WriteOp
 
 TICK_MS = 20.0  # while requests are waiting: the precision of deadlines and retries
 _RENEWAL_BYTES = 16

@@ -12,7 +12,7 @@ import attrs
 from coord.auth.names import normal_name
 from coord.auth.tokens import Token, parse
 from coord.errors import ErrorCode, Misuse
-from coord.text_files import read_text_file
+from coord.process.text_files import read_text_file
 from coord.transport.settings import TlsFiles
 
 USER = "COORD_USER"

@@ -14,7 +14,7 @@ from typing import Any
 import attrs
 
 from coord.auth import scram
-from coord.client import ops, process
+from coord.client import ops
 from coord.client.channel import LoopChannel, LoopDialer
 from coord.client.clock import Alarm, boot_s
 from coord.client.core import TICK_MS, ClientCore
@@ -28,8 +28,9 @@ from coord.client.settings import Settings, check_timeout
 from coord.client.watch import Watch, WatchFeed
 from coord.client.watches import HeldWatch, Receipt
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
-from coord.frames import WatchCreate
-from coord.requests import CloseWriter, Range, ReadOp, WriteOp
+from coord.process import forks as process
+from coord.protocol.frames import WatchCreate
+from coord.protocol.requests import CloseWriter, Range, ReadOp, WriteOp
 from coord.transport.base import LinkEvent, TransportError
 
 MESSAGES_PER_TURN = 16  # then other callbacks of the event loop can run

@@ -14,8 +14,8 @@ from msgspec.structs import asdict, replace
 
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
-from coord.model import KeyValue
-from coord.requests import Range, RangeReply, SortOrder, SortTarget
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Range, RangeReply, SortOrder, SortTarget
 
 PAGE_KEYS = 20_000
 _DESCEND = SortOrder.DESCEND

@@ -11,7 +11,7 @@ import attrs
 
 from coord.client.packets import NEVER_MS
 from coord.errors import CoordError, ErrorCode
-from coord.requests import LeaseKeepAlive, LeaseKeepAliveReply
+from coord.protocol.requests import LeaseKeepAlive, LeaseKeepAliveReply
 
 RENEW_FRACTION = 3.0  # three renewals per time to live, like etcd's clients
 EARLY_FRACTION = 12.0  # a lease that is due this soon is renewed together with others

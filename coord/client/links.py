@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from attrs import frozen
 
 from coord.durations import span_text
-from coord.requests import MemberState, MemberStatus, PeerStatus, StatusReply
+from coord.protocol.requests import MemberState, MemberStatus, PeerStatus, StatusReply
 
 SILENT_MS = 5_000
 

@@ -13,9 +13,9 @@ from coord.auth import scram
 from coord.auth.tokens import Token, issue
 from coord.client.routes import Routes, Wire
 from coord.client.settings import Settings
-from coord.codec import client_frames
 from coord.errors import ErrorCode, error_from
-from coord.frames import Challenge, HelloReply, LoggedIn, LogIn, LogInProof, LogInRefused
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import Challenge, HelloReply, LoggedIn, LogIn, LogInProof, LogInRefused
 
 ITERATIONS_MIN = 4096  # minimum of RFC 7677; with fewer, a fake node could guess the password
 _NONCE_BITS = 128

@@ -7,7 +7,7 @@ import asyncio
 from _thread import RLock
 from collections.abc import Callable
 
-from coord.client import process
+from coord.process import forks as process
 
 
 class LoopCaller:

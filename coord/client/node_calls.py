@@ -15,7 +15,7 @@ from coord.client.reads import LEADER
 from coord.client.settings import endpoints_from
 from coord.config import MEMBER_NAME, address_fault
 from coord.errors import CoordError, ErrorCode, Unavailable, error_from
-from coord.requests import (
+from coord.protocol.requests import (
     ChangeMembers,
     HashReply,
     HashState,

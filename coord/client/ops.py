@@ -13,9 +13,9 @@ from typing import Literal
 
 import msgspec
 
-from coord import limits
 from coord.errors import ErrorCode, Misuse, error_from
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.requests import (
     Claim,
     Compare,
     CompareResult,

@@ -4,8 +4,8 @@ import math
 
 from coord.client.answers import Waiter, fail, late_error
 from coord.errors import ErrorCode
-from coord.frames import work_of
-from coord.requests import ErrorReply, ReadOp, Reply, WriteOp
+from coord.protocol.frames import work_of
+from coord.protocol.requests import ErrorReply, ReadOp, Reply, WriteOp
 
 NEVER_MS = math.inf
 

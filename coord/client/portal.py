@@ -5,7 +5,6 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
-from coord.client import process
 from coord.client.event_loop import new_event_loop
 from coord.client.greenlets import (
     GreenletExecutor,
@@ -17,6 +16,7 @@ from coord.client.greenlets import (
 )
 from coord.client.loop_caller import LoopCaller
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
+from coord.process import forks as process
 
 R = TypeVar("R")
 _END_S = 1.0  # time for cancelled tasks to end

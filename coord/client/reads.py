@@ -16,10 +16,10 @@ from coord.client.packets import ReadPacket, has_error
 from coord.client.routes import LEADER as LEADER
 from coord.client.routes import Routes, Wire
 from coord.client.settings import Settings
-from coord.codec import client_frames
 from coord.errors import ErrorCode, error_from
-from coord.frames import ReadFrame, ReadRejected, ReadReply
-from coord.requests import ErrorReply, ReadOp, Reply
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import ReadFrame, ReadRejected, ReadReply
+from coord.protocol.requests import ErrorReply, ReadOp, Reply
 
 LINGER_MS = 0.5
 FRAME_OPS_MAX = 512  # answers may be large, and share a frame like the requests

@@ -11,11 +11,11 @@ from typing import Protocol
 
 import attrs
 
-from coord import limits
 from coord.client.settings import Settings
-from coord.codec import client_frames
 from coord.errors import ErrorCode
-from coord.frames import PROTOCOL_VERSION, AnswerCredit, Hello, HelloReply
+from coord.protocol import limits
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import PROTOCOL_VERSION, AnswerCredit, Hello, HelloReply
 
 LEADER = "leader"
 """Used instead of an address for the current leader."""

@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import Any, Protocol
 
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
-from coord.requests import LeaseGrantReply, LeaseKeepAliveReply, LeaseRevokeReply
+from coord.protocol.requests import LeaseGrantReply, LeaseKeepAliveReply, LeaseRevokeReply
 
 
 class LeaseClient(Protocol):

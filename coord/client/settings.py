@@ -8,11 +8,11 @@ from typing import Literal
 
 import attrs
 
-from coord import limits
 from coord.client.channel import LoopDialer, new_dialer
 from coord.client.clock import boot_s
 from coord.client.credentials import Credentials
 from coord.errors import ErrorCode, Misuse, error_from
+from coord.protocol import limits
 
 ReadFrom = Literal["any", "leader"]
 """Which node answers reads: always the same one while it works, or the leader."""

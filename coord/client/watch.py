@@ -14,7 +14,7 @@ import attrs
 
 from coord.client.watches import Receipt
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
-from coord.model import Event
+from coord.protocol.model import Event
 
 
 @attrs.frozen(slots=True)

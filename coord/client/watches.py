@@ -11,14 +11,14 @@ from typing import Protocol
 
 import attrs
 
-from coord import limits
 from coord.client.answers import error_of, is_passing
 from coord.client.pacing import Pacing
 from coord.client.routes import REPLACED, Routes, Wire
 from coord.client.settings import Settings
-from coord.codec import client_frames
 from coord.errors import CoordError, ErrorCode, HistoryCompacted
-from coord.frames import (
+from coord.protocol import limits
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import (
     WatchCancel,
     WatchCanceled,
     WatchCreate,
@@ -27,7 +27,7 @@ from coord.frames import (
     WatchEvents,
     WatchProgress,
 )
-from coord.model import Event
+from coord.protocol.model import Event
 
 # Consumed bytes are reported at least this often.
 CREDIT_STEP_BYTES = limits.WATCH_WINDOW_BYTES // 8

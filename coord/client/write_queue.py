@@ -2,13 +2,13 @@
 
 from collections.abc import Callable
 
-from coord import limits
 from coord.client.answers import Waiter, fail, late_error
 from coord.client.packets import NEVER_MS
 from coord.client.settings import Settings
 from coord.errors import CoordError, ErrorCode, error_from
-from coord.frames import work_of
-from coord.requests import WriteOp
+from coord.protocol import limits
+from coord.protocol.frames import work_of
+from coord.protocol.requests import WriteOp
 
 FRAME_BYTES_AIM = limits.MIB  # smaller than allowed, so that the next frame can be sent meanwhile
 _FEW_BYTES = 32 * limits.KIB  # too few for more operations than a frame should have

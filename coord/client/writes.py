@@ -9,7 +9,6 @@ Only a limited amount is in flight, and further writes wait. Renewals of leases 
 them: they have a queue, frames and a share of the numbers of their own.
 """
 
-from coord import limits
 from coord.client.answers import (
     BEHIND_OTHERS,
     Waiter,
@@ -25,10 +24,18 @@ from coord.client.packets import NEVER_MS, WritePacket, has_error
 from coord.client.routes import Routes, Wire
 from coord.client.settings import Settings
 from coord.client.write_queue import WriteQueue
-from coord.codec import client_frames
 from coord.errors import CoordError, ErrorCode, error_from
-from coord.frames import WriteFrame, WriteRejected, WriteReply
-from coord.requests import ErrorReply, LeaseKeepAlive, OpenWriter, Reply, WriteOp, WriterReply
+from coord.protocol import limits
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import WriteFrame, WriteRejected, WriteReply
+from coord.protocol.requests import (
+    ErrorReply,
+    LeaseKeepAlive,
+    OpenWriter,
+    Reply,
+    WriteOp,
+    WriterReply,
+)
 
 LINGER_MS = 0.5
 LINGER_OPS = 512  # this many waiting writes are sent without delay

@@ -7,7 +7,7 @@ from coord.gateway.caller import Caller
 from coord.gateway.faults import Code, fault
 from coord.gateway.messages import Message, etcdserverpb
 from coord.gateway.own_address import reached
-from coord.requests import MembersReply, MemberState
+from coord.protocol.requests import MembersReply, MemberState
 
 _SILENCE_MS = 10_000  # then clients are no longer sent to a member's gateways
 

@@ -8,7 +8,7 @@ from coord.gateway.caller import Caller
 from coord.gateway.faults import Code, Fault
 from coord.gateway.messages import Message, v3electionpb
 from coord.gateway.txn import key_value
-from coord.model import EventKind, KeyValue
+from coord.protocol.model import EventKind, KeyValue
 
 _LeaderKey = v3electionpb.LeaderKey
 _Campaign = v3electionpb.CampaignResponse

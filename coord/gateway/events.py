@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from coord.gateway.messages import Message, etcdserverpb, mvccpb
 from coord.gateway.txn import key_value
-from coord.model import Event, EventKind
+from coord.protocol.model import Event, EventKind
 
 PIECE_BYTES_MAX = 2 * 1024 * 1024  # maximum size of a response before it is split
 

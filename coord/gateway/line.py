@@ -15,8 +15,8 @@ import attrs
 from coord import ops
 from coord.aio import Client
 from coord.errors import CoordError
-from coord.model import EventKind, KeyValue
-from coord.requests import RangeReply, SortOrder, SortTarget
+from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import RangeReply, SortOrder, SortTarget
 
 LEASE_MS = 60_000  # lease for callers without one; it is not renewed
 

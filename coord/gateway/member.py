@@ -10,7 +10,7 @@ from collections.abc import Callable
 from coord.aio import Client
 from coord.errors import CoordError
 from coord.gateway.messages import Message, etcdserverpb
-from coord.requests import StatusReply
+from coord.protocol.requests import StatusReply
 
 _FRESH_S = 1.0  # maximum age of the term in headers
 

@@ -14,7 +14,7 @@ from coord.gateway.json_messages import compact
 from coord.gateway.maintenance import API_VERSION
 from coord.monitoring.health import checked, healthy, included
 from coord.monitoring.server import Query, Response
-from coord.requests import StatusReply
+from coord.protocol.requests import StatusReply
 
 _NO_SPACE = "NOSPACE"  # etcd's name of the alarm
 

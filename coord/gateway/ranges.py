@@ -4,7 +4,7 @@ from coord.aio import Client
 from coord.client import large_reads
 from coord.gateway.messages import Message
 from coord.gateway.txn import range_of
-from coord.requests import Range, RangeReply
+from coord.protocol.requests import Range, RangeReply
 
 
 async def read_all(request: Message, client: Client) -> RangeReply:

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 
 from coord.gateway.faults import Code, Fault, fault
 from coord.gateway.messages import Message, etcdserverpb, mvccpb
-from coord.model import KeyValue
-from coord.requests import (
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
     ClaimReply,
     Compare,
     CompareResult,

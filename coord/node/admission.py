@@ -9,9 +9,9 @@ it down. Small frames pass at once, unless earlier ones of their writer wait. Re
 from collections import OrderedDict, deque
 
 from coord.auth.policy import Identity
-from coord.frames import WriteFrame, work_of
 from coord.node.writes import Drain, Origin
-from coord.requests import LeaseKeepAlive
+from coord.protocol.frames import WriteFrame, work_of
+from coord.protocol.requests import LeaseKeepAlive
 
 _SMALL_SHARE = 256  # a small frame has at most this share of the window
 _BYTES_PER_OP = 2048  # take as long to store and send as an operation takes to apply

@@ -5,11 +5,7 @@ from types import MappingProxyType
 
 import attrs
 
-from coord.clock import Clock
-from coord.codec import node_frames
 from coord.errors import CoordError, ErrorCode
-from coord.frames import ReadRejected, ReadReply
-from coord.ids import NodeId
 from coord.node.applying import Applying
 from coord.node.cluster_time import ClusterTime
 from coord.node.consensus import Consensus
@@ -28,8 +24,11 @@ from coord.node.status import describe
 from coord.node.streams import Streams
 from coord.node.turns import Turns
 from coord.node.vitals import Vitals
-from coord.raft.messages import Read, Transfer
-from coord.requests import (
+from coord.process.clock import Clock
+from coord.protocol.codec import node_frames
+from coord.protocol.frames import ReadRejected, ReadReply
+from coord.protocol.ids import NodeId
+from coord.protocol.requests import (
     ChangeMembers,
     ErrorReply,
     HashState,
@@ -44,6 +43,7 @@ from coord.requests import (
     TransferLeader,
     TransferReply,
 )
+from coord.raft.messages import Read, Transfer
 from coord.store.checks import check_read
 from coord.store.sizes import answer_bytes
 

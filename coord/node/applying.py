@@ -6,14 +6,14 @@ loaded, the old store still answers stale reads; then it is replaced as a whole.
 
 from collections.abc import Callable, Iterator
 
-from coord.codec import decode_batch
-from coord.frames import Batch
-from coord.ids import LogIndex, Revision
 from coord.node.cluster_time import ClusterTime
 from coord.node.consensus import Consensus
 from coord.node.guard import Guard
 from coord.node.streams import Streams
 from coord.node.writes import Writes
+from coord.protocol.codec import decode_batch
+from coord.protocol.frames import Batch
+from coord.protocol.ids import LogIndex, Revision
 from coord.raft.membership import decode_membership
 from coord.raft.messages import Entry, EntryKind, SnapshotMeta
 from coord.store.machine import Store

@@ -19,10 +19,10 @@ from collections.abc import Callable, Iterable, Mapping
 
 import attrs
 
-from coord.clock import Clock
 from coord.errors import ProtocolError
 from coord.node.intake import Report
 from coord.node.peers import Dismissal, Introduce, Knock, KnockReply, Verdict, peer_frames
+from coord.process.clock import Clock
 from coord.raft.messages import Member
 from coord.transport.base import PeerTransport, TransportError
 from coord.wal.origin import Origin

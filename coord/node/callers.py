@@ -3,7 +3,7 @@
 import attrs
 from msgspec.structs import replace
 
-from coord.requests import Caller
+from coord.protocol.requests import Caller
 
 _CALLERS_MAX = 16
 _FORGET_MS = 3_600_000.0

@@ -5,10 +5,10 @@ Each becomes an ordinary log entry, so all members apply it at the same position
 
 from collections.abc import Callable, Mapping, Set
 
-from coord import limits
-from coord.frames import WriteFrame
 from coord.node.settings import NodeSettings
-from coord.requests import Compact, SetAlarm, WriteOp
+from coord.protocol import limits
+from coord.protocol.frames import WriteFrame
+from coord.protocol.requests import Compact, SetAlarm, WriteOp
 from coord.store.machine import Store
 from coord.store.once import INTERNAL_WRITER
 

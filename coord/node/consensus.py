@@ -6,8 +6,8 @@ no callbacks.
 
 from collections import deque
 
-from coord.ids import LogIndex, NodeId, Term
 from coord.node.peers import peer_frames
+from coord.protocol.ids import LogIndex, NodeId, Term
 from coord.raft.core import RaftCore
 from coord.raft.messages import (
     Append,

@@ -16,9 +16,9 @@ from coord.node.peers import (
     Trouble,
 )
 from coord.node.settings import NodeSettings
+from coord.protocol.requests import MemberStatus
 from coord.raft.membership import all_nodes
 from coord.raft.messages import Member, Membership
-from coord.requests import MemberStatus
 from coord.version import VERSION
 
 _SILENCE_TICKS = 150  # members introduce themselves every 50 ticks

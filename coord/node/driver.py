@@ -11,9 +11,7 @@ applying.
 
 from collections.abc import Callable, Iterator
 
-from coord.clock import Clock
 from coord.errors import ProtocolError
-from coord.ids import LogIndex, NodeId
 from coord.node.answering import Answering
 from coord.node.applying import Applying
 from coord.node.chores import Chores, internal_frame
@@ -44,6 +42,9 @@ from coord.node.troubles import Troubles
 from coord.node.turns import Turns
 from coord.node.vitals import Vitals
 from coord.node.writes import Drain, Writes
+from coord.process.clock import Clock
+from coord.protocol.ids import LogIndex, NodeId
+from coord.protocol.requests import SetAlarm
 from coord.raft.core import RaftCore
 from coord.raft.messages import (
     Compacted,
@@ -58,7 +59,6 @@ from coord.raft.messages import (
     Transfer,
 )
 from coord.raft.settings import RaftSettings, Restored
-from coord.requests import SetAlarm
 from coord.store.machine import Store
 from coord.store.restore import SnapshotLoader
 from coord.transport.base import ClientListener, PeerTransport

@@ -10,12 +10,12 @@ The troubles are reported by each member itself (coord.node.troubles).
 
 from collections.abc import Mapping, Set
 
-from coord.ids import NodeId
 from coord.node.consensus import Consensus
 from coord.node.directory import Directory
 from coord.node.intake import Report
 from coord.node.peers import Trouble
 from coord.node.settings import NodeSettings
+from coord.protocol.ids import NodeId
 from coord.raft.leader import is_caught_up
 from coord.raft.membership import all_nodes, all_voters
 from coord.raft.messages import Membership, Spare, StandBack, Transfer

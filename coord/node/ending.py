@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
-from coord.clock import Clock
-from coord.limits import PEER_QUEUE_MESSAGES
 from coord.node.peers import Ending, peer_frames
+from coord.process.clock import Clock
+from coord.protocol.limits import PEER_QUEUE_MESSAGES
 from coord.transport.zmtp import NodeTransport
 from coord.wal.origin import Origin
 

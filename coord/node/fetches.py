@@ -9,10 +9,10 @@ from collections.abc import Iterator
 
 import attrs
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.ids import LogIndex
-from coord.requests import ErrorReply, SnapshotNext, SnapshotPartReply
+from coord.protocol import limits
+from coord.protocol.ids import LogIndex
+from coord.protocol.requests import ErrorReply, SnapshotNext, SnapshotPartReply
 from coord.store.blockstream import with_source
 from coord.store.machine import Store
 

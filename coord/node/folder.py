@@ -12,10 +12,10 @@ import attrs
 from msgspec.structs import replace as replace_fields
 
 from coord.config import member_id
-from coord.ids import ClusterId, NodeId
 from coord.node.restoring import begin_log, forget_seed
 from coord.node.settings import NodeSettings
 from coord.node.starting import identity_of, take_folder
+from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Membership
 from coord.wal.disk import Disk
 from coord.wal.identity import Identity

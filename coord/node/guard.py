@@ -10,7 +10,6 @@ from typing import TypeVar
 
 import attrs
 
-from coord import limits
 from coord.auth import scram, tokens
 from coord.auth.places import ROLES, STAMP, USERS, is_system, narrowed, narrowed_op
 from coord.auth.policy import ANONYMOUS, Identity, Policy
@@ -18,9 +17,10 @@ from coord.auth.records import Verifier
 from coord.auth.rights import Rights
 from coord.auth.rules import missing
 from coord.errors import ErrorCode
-from coord.frames import Challenge, LoggedIn, LogIn, LogInProof, LogInRefused, WatchCreate
-from coord.model import KeyValue
-from coord.requests import ErrorReply, Range, RangeReply, ReadOp, Txn
+from coord.protocol import limits
+from coord.protocol.frames import Challenge, LoggedIn, LogIn, LogInProof, LogInRefused, WatchCreate
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import ErrorReply, Range, RangeReply, ReadOp, Txn
 from coord.store.machine import Store
 from coord.transport.base import ClientListener
 

@@ -8,9 +8,9 @@ import attrs
 import msgspec
 
 from coord.errors import ErrorCode, error_from
-from coord.ids import LogIndex
 from coord.node.reads import WaitingRead
-from coord.requests import HashReply
+from coord.protocol.ids import LogIndex
+from coord.protocol.requests import HashReply
 from coord.store.machine import Store
 
 HASHES_MAX = 64  # read frames waiting for a hash; more are refused

@@ -5,9 +5,18 @@ Every message gets an answer or a clear refusal, and cannot harm the node.
 
 from collections.abc import Callable, Mapping
 
-from coord.codec import client_frames, node_frames
 from coord.errors import ErrorCode, ProtocolError
-from coord.frames import (
+from coord.node.cluster_time import ClusterTime
+from coord.node.directory import Directory
+from coord.node.guard import Guard
+from coord.node.outbox import Outbox
+from coord.node.reads import Reads, WaitingRead
+from coord.node.refusals import mend_write_frame, rejection, salvage
+from coord.node.settings import NodeSettings
+from coord.node.streams import Streams
+from coord.node.writes import Writes
+from coord.protocol.codec import client_frames, node_frames
+from coord.protocol.frames import (
     PROTOCOL_VERSION,
     AnswerCredit,
     Hello,
@@ -22,17 +31,8 @@ from coord.frames import (
     WatchCredit,
     WriteFrame,
 )
-from coord.ids import NodeId, Revision, Term
-from coord.node.cluster_time import ClusterTime
-from coord.node.directory import Directory
-from coord.node.guard import Guard
-from coord.node.outbox import Outbox
-from coord.node.reads import Reads, WaitingRead
-from coord.node.refusals import mend_write_frame, rejection, salvage
-from coord.node.settings import NodeSettings
-from coord.node.streams import Streams
-from coord.node.writes import Writes
-from coord.requests import ErrorReply, ReadOp
+from coord.protocol.ids import NodeId, Revision, Term
+from coord.protocol.requests import ErrorReply, ReadOp
 from coord.store.machine import Store
 from coord.store.once import INTERNAL_WRITER
 from coord.transport.base import ClientListener

@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 import attrs
 
 from coord.certificates.port import PortTls
-from coord.clock import unix_ms
 from coord.config import NodeConfig
-from coord.limits import (
+from coord.process.clock import unix_ms
+from coord.protocol.limits import (
     CLIENT_QUEUE_MESSAGES,
     ENTRY_BYTES_MAX,
     FRAME_BYTES_MAX,

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 
 import structlog
 
-from coord.clock import Clock
-from coord.monitoring.echo import Echo
 from coord.node.intake import Report
+from coord.process.clock import Clock
+from coord.process.echo import Echo
 
 _NOISY = frozenset({"frame refused", "stranger refused", "peer message refused"})
 _NOISY_PER_SECOND_MAX = 5

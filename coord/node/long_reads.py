@@ -8,7 +8,7 @@ import attrs
 
 from coord.errors import ErrorCode, error_from
 from coord.node.reads import WaitingRead
-from coord.requests import Range, ReadOp, Reply, Txn
+from coord.protocol.requests import Range, ReadOp, Reply, Txn
 from coord.store.checks import check_read
 from coord.store.machine import Store
 from coord.store.sizes import answer_bytes

@@ -11,11 +11,11 @@ from collections.abc import Iterable
 import attrs
 from msgspec.structs import replace as replace_fields
 
-from coord import limits
 from coord.errors import ErrorCode, error_from
+from coord.protocol import limits
+from coord.protocol.requests import ChangeMembers, MemberAct
 from coord.raft.messages import Member, Membership
 from coord.raft.quorum import majority
-from coord.requests import ChangeMembers, MemberAct
 
 _REMOVED_MAX = 64  # removed members that are remembered, to inform them if they return
 

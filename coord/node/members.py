@@ -10,7 +10,6 @@ from collections.abc import Iterable, Set
 import attrs
 
 from coord.errors import CoordError, ErrorCode, error_from
-from coord.ids import LogIndex
 from coord.node import member_changes
 from coord.node.applying import Applying
 from coord.node.callers import Callers
@@ -32,10 +31,8 @@ from coord.node.reads import WaitingRead
 from coord.node.refusals import refusal_of
 from coord.node.settings import NodeSettings
 from coord.node.silence import Silence
-from coord.raft.membership import all_nodes
-from coord.raft.messages import Member, Membership, ProposeMembership
-from coord.raft.progress import Progress, ProgressState
-from coord.requests import (
+from coord.protocol.ids import LogIndex
+from coord.protocol.requests import (
     Caller,
     ChangeMembers,
     ErrorReply,
@@ -44,6 +41,9 @@ from coord.requests import (
     MemberState,
     Reply,
 )
+from coord.raft.membership import all_nodes
+from coord.raft.messages import Member, Membership, ProposeMembership
+from coord.raft.progress import Progress, ProgressState
 from coord.transport.base import PeerTransport, TransportError
 
 _GUEST_MS = 10_000.0  # how long a link to a non-member is kept after an answer

@@ -12,7 +12,6 @@ from typing import TypeVar
 
 import attrs
 
-from coord.clock import SystemClock
 from coord.errors import ErrorCode
 from coord.monitoring.metrics import Kind, Metric, Value, metrics_page, read_metrics
 from coord.monitoring.server import Page
@@ -20,6 +19,7 @@ from coord.node.driver import Node
 from coord.node.parts import NodeParts
 from coord.node.peers import Trouble
 from coord.node.round_trips import RoundTrips
+from coord.process.clock import SystemClock
 from coord.transport.zmtp import NodeTransport
 from coord.version import VERSION
 from coord.wal.segment import segment_number

@@ -4,14 +4,14 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
 
-from coord.clock import SystemClock
 from coord.errors import ERROR_TEXT, ErrorCode
-from coord.member_warnings import machine_warnings
 from coord.monitoring.health import check_pages, health_page
 from coord.monitoring.server import HttpServer, Page, Query, version_page
 from coord.node.driver import Node
 from coord.node.metrics import Watched, node_metrics
 from coord.node.round_trips import RoundTrips
+from coord.process.clock import SystemClock
+from coord.protocol.member_warnings import machine_warnings
 from coord.transport.settings import TlsFiles
 from coord.transport.zmtp import NodeTransport
 from coord.version import VERSION

@@ -11,12 +11,12 @@ from pathlib import Path
 
 import attrs
 
-from coord.codec import decode_batch
 from coord.config import member_id
 from coord.errors import Corruption, ErrorCode, Misuse, ProtocolError
-from coord.ids import LogIndex
 from coord.node.driver import load_store
 from coord.node.rescue import check_not_rescued
+from coord.protocol.codec import decode_batch
+from coord.protocol.ids import LogIndex
 from coord.raft.membership import decode_membership
 from coord.raft.messages import EntryKind, Membership, SnapshotMeta
 from coord.store.machine import Store

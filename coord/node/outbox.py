@@ -10,7 +10,7 @@ Watches have a separate limit (coord.node.streams).
 from collections import Counter
 from collections.abc import Iterable
 
-from coord.requests import ErrorReply, Reply
+from coord.protocol.requests import ErrorReply, Reply
 from coord.transport.base import ClientListener, SendResult
 
 

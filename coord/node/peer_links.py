@@ -7,8 +7,8 @@ it has heard whom.
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
 
-from coord.member_warnings import LOSS_SHARE
-from coord.requests import PeerStatus
+from coord.protocol.member_warnings import LOSS_SHARE
+from coord.protocol.requests import PeerStatus
 from coord.transport.tcp_counts import TcpCounts
 from coord.transport.zmtp_peers import PeerLink
 

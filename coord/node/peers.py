@@ -7,7 +7,7 @@ from enum import IntEnum, IntFlag
 
 import msgspec
 
-from coord.codec import Codec
+from coord.protocol.codec import Codec
 from coord.raft.messages import Member, Message
 
 DIRECTORY_LEVEL = 1  # directories in member lists

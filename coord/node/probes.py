@@ -10,10 +10,10 @@ from queue import Empty, SimpleQueue
 
 import attrs
 
-from coord import limits
 from coord.node.applying import Applying
 from coord.node.consensus import Consensus
 from coord.node.reads import Reads, WaitingRead
+from coord.protocol import limits
 from coord.raft.messages import Read
 
 _FIRST_CONTEXT = 3 << 61  # greater than the numbers of clients' reads

@@ -6,10 +6,7 @@ rejected frame had no effect, so the client can send it again with the same numb
 
 from coord.auth.places import whose
 from coord.auth.policy import Identity
-from coord.codec import client_frames
 from coord.errors import ErrorCode, ProtocolError
-from coord.frames import WriteFrame
-from coord.ids import LogIndex, NodeId
 from coord.node.admission import Admission
 from coord.node.applying import Applying
 from coord.node.cluster_time import ClusterTime
@@ -21,8 +18,11 @@ from coord.node.peers import USERS_LEVEL, Forward, ForwardRejected, peer_frames
 from coord.node.screening import Screening
 from coord.node.settings import NodeSettings
 from coord.node.writes import OWN, Drain, Origin, Writes
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import WriteFrame
+from coord.protocol.ids import LogIndex, NodeId
+from coord.protocol.requests import DeleteRange, Put, Txn
 from coord.raft.messages import Propose, Role
-from coord.requests import DeleteRange, Put, Txn
 from coord.transport.base import PeerTransport
 
 _WINDOW_SLICES = 2  # bulk writes in the log: one slice to apply while the next is replicated

@@ -5,8 +5,8 @@ All reads of a loop iteration share one leadership confirmation (Raft thesis, 6.
 
 import attrs
 
-from coord.ids import LogIndex
-from coord.requests import ErrorReply, ReadOp
+from coord.protocol.ids import LogIndex
+from coord.protocol.requests import ErrorReply, ReadOp
 
 RETRY_MS = 50.0  # pause after a failed read index: about one round of election messages
 GIVE_UP_MS = 2_000.0  # longer than nearly every election: then this node is probably cut off

@@ -10,11 +10,11 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta
 
-from coord import limits
-from coord.codec import Codec, client_frames, node_frames
 from coord.errors import CoordError, ErrorCode, ProtocolError
-from coord.frames import FrameRejected, WriteFrame
-from coord.requests import ErrorReply, Invalid, Put, ReadOp, Reply, SetAlarm, WriteOp
+from coord.protocol import limits
+from coord.protocol.codec import Codec, client_frames, node_frames
+from coord.protocol.frames import FrameRejected, WriteFrame
+from coord.protocol.requests import ErrorReply, Invalid, Put, ReadOp, Reply, SetAlarm, WriteOp
 from coord.store.checks import check_write
 from coord.store.machine import ALARM_OF
 

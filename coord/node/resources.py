@@ -5,7 +5,7 @@ import os
 import time
 from pathlib import Path
 
-from coord.requests import MachineStatus
+from coord.protocol.requests import MachineStatus
 
 _FRESH_S = 5.0
 _PROCESS = Path("/proc/self")

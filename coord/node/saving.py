@@ -7,8 +7,8 @@ limited by the storage's backlog.
 
 from collections.abc import Iterator
 
-from coord.ids import LogIndex
 from coord.node.settings import NodeSettings
+from coord.protocol.ids import LogIndex
 from coord.raft.messages import Membership, SnapshotAvailable, SnapshotMeta
 from coord.store.machine import Store
 from coord.wal.interfaces import SnapshotSaved, Storage

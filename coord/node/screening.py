@@ -14,12 +14,12 @@ import attrs
 from coord.auth.places import narrowed_op
 from coord.auth.policy import Identity
 from coord.auth.rules import missing, touches_system, wrong_change
-from coord.codec import client_frames
 from coord.errors import ErrorCode
-from coord.frames import WriteFrame
 from coord.node.guard import Guard, refusal
 from coord.node.writes import Drain
-from coord.requests import DeleteRange, Invalid, Txn, WriteOp
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import WriteFrame
+from coord.protocol.requests import DeleteRange, Invalid, Txn, WriteOp
 from coord.store.machine import Store
 from coord.store.once import INTERNAL_WRITER
 

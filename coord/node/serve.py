@@ -16,10 +16,8 @@ from contextlib import closing
 from types import FrameType
 from typing import TYPE_CHECKING, NoReturn
 
-from coord.clock import SystemClock, unix_ms
 from coord.config import NodeConfig
 from coord.errors import CoordError, Corruption, ErrorCode, Misuse
-from coord.ids import ClusterId, NodeId
 from coord.node.affinity import Affinity
 from coord.node.arrival import Arrival, Newcomer
 from coord.node.driver import Node
@@ -36,6 +34,8 @@ from coord.node.rescue import Rescue
 from coord.node.resources import Resources
 from coord.node.round_trips import RoundTrips
 from coord.node.settings import NodeSettings
+from coord.process.clock import SystemClock, unix_ms
+from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import SnapshotMeta
 from coord.transport.base import Refusal
 from coord.transport.zmtp import open_node_transport, raise_file_limit

@@ -1,13 +1,13 @@
 """The settings of a node: its identity, its peers and its limits.
 
-The limits default to those of coord.limits. The simulator uses small ones, so that snapshots,
-compactions and refusals occur within seconds.
+The limits default to those of coord.protocol.limits. The simulator uses small ones, so that
+snapshots, compactions and refusals occur within seconds.
 """
 
 import attrs
 
-from coord import limits
-from coord.ids import ClusterId, NodeId
+from coord.protocol import limits
+from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Member, Membership
 
 

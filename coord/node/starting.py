@@ -4,9 +4,9 @@ import shlex
 from collections.abc import Mapping
 
 from coord.errors import Corruption, ErrorCode, Misuse
-from coord.ids import ClusterId, NodeId
 from coord.node.repairs import replace_text
 from coord.node.rescue import check_not_rescued
+from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Member
 from coord.wal.disk import Disk
 from coord.wal.identity import IDENTITY_NAME, Identity, read_identity

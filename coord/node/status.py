@@ -7,7 +7,7 @@ from coord.node.consensus import Consensus
 from coord.node.directory import Directory
 from coord.node.settings import NodeSettings
 from coord.node.vitals import Vitals
-from coord.requests import Caller, StatusReply
+from coord.protocol.requests import Caller, StatusReply
 from coord.version import VERSION
 
 

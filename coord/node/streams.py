@@ -12,14 +12,14 @@ from collections import Counter, OrderedDict
 import attrs
 import msgspec
 
-from coord.codec import node_frames
 from coord.errors import CoordError, ErrorCode
-from coord.frames import WatchCanceled, WatchCreate, WatchCreated, WatchProgress
-from coord.ids import Revision
 from coord.node.guard import Guard
 from coord.node.settings import NodeSettings
 from coord.node.watch_frames import encode_events, encode_frame, events_bytes
 from coord.node.watch_history import Position, next_part
+from coord.protocol.codec import node_frames
+from coord.protocol.frames import WatchCanceled, WatchCreate, WatchCreated, WatchProgress
+from coord.protocol.ids import Revision
 from coord.store.machine import Store
 from coord.store.watches import Sighting, WatchIndex, WatchSpec
 from coord.transport.base import ClientListener, SendResult

@@ -6,9 +6,9 @@ to and fro.
 
 from collections.abc import Set
 
-from coord.member_warnings import MEMORY_SHARE
 from coord.node.peers import Trouble
 from coord.node.settings import NodeSettings
+from coord.protocol.member_warnings import MEMORY_SHARE
 from coord.raft.membership import all_voters
 from coord.raft.messages import Membership
 from coord.raft.quorum import has_quorum

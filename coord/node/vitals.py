@@ -10,11 +10,11 @@ from itertools import accumulate
 
 from msgspec.structs import replace
 
-from coord import limits
 from coord.monitoring.histogram import Histogram
 from coord.node.peer_links import PeerLinks
 from coord.node.peers import Trouble
-from coord.requests import MachineStatus
+from coord.protocol import limits
+from coord.protocol.requests import MachineStatus
 
 _SAMPLE_MS = 60_000.0
 _SAMPLES = 11  # ten minutes, to average out the growth and truncation of the log between snapshots

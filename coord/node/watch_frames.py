@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from coord.frames import WatchEvents
-from coord.model import Event
+from coord.protocol.frames import WatchEvents
+from coord.protocol.model import Event
 
 _EVENT_BYTES = 64  # size of an event without its keys and values
 

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import attrs
 
-from coord.model import Event, EventKind
 from coord.node.watch_frames import events_bytes
+from coord.protocol.model import Event, EventKind
 from coord.store.machine import Store
 from coord.store.watches import WatchSpec, strip_prev_kv
 

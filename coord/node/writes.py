@@ -10,18 +10,18 @@ from operator import attrgetter
 
 import attrs
 
-from coord import limits
 from coord.auth.places import SYSTEM
 from coord.auth.policy import ANONYMOUS, Identity
-from coord.codec import client_frames, encode_batch, node_frames
 from coord.errors import ErrorCode
-from coord.frames import Batch, WriteFrame, WriteRejected, WriteReply
-from coord.ids import LogIndex
 from coord.node.outbox import Outbox
 from coord.node.peers import ForwardRejected
 from coord.node.refusals import named
+from coord.protocol import limits
+from coord.protocol.codec import client_frames, encode_batch, node_frames
+from coord.protocol.frames import Batch, WriteFrame, WriteRejected, WriteReply
+from coord.protocol.ids import LogIndex
+from coord.protocol.requests import ErrorReply, PutReply, Reply
 from coord.raft.messages import Entry
-from coord.requests import ErrorReply, PutReply, Reply
 from coord.store.sizes import answer_bytes
 
 _ENTRY_FRAMES_BYTES_MAX = limits.DRAIN_BYTES_MAX + limits.FRAME_BYTES_MAX

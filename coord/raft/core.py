@@ -8,7 +8,7 @@ so the same events give the same effects.
 from collections.abc import Callable
 from typing import Any
 
-from coord.ids import LogIndex, NodeId, Term
+from coord.protocol.ids import LogIndex, NodeId, Term
 from coord.raft import votes
 from coord.raft.candidate import Candidate, PreCandidate
 from coord.raft.follower import Follower

@@ -4,7 +4,7 @@ Sections 5.3, 5.4.2, 6 and 8; thesis 3.10 (transfer), 4.2.2 (removing itself), 6
 6.4 (reads), 10.2.1 (own write in parallel: it counts itself only up to what its disk holds).
 """
 
-from coord.ids import LogIndex, Term
+from coord.protocol.ids import LogIndex, Term
 from coord.raft import quorum
 from coord.raft.membership import all_nodes, encode_membership, is_allowed_step, is_voter
 from coord.raft.messages import (

@@ -9,7 +9,7 @@ from enum import IntEnum
 import attrs
 import msgspec
 
-from coord.ids import LogIndex, NodeId, Term
+from coord.protocol.ids import LogIndex, NodeId, Term
 
 
 class EntryKind(IntEnum):

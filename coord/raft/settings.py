@@ -2,8 +2,8 @@
 
 import attrs
 
-from coord import limits
 from coord.errors import ErrorCode, error_from
+from coord.protocol import limits
 from coord.raft.messages import Entry, HardState, SnapshotMeta
 
 

@@ -8,7 +8,7 @@ acknowledged at once.
 
 import attrs
 
-from coord.ids import LogIndex, NodeId
+from coord.protocol.ids import LogIndex, NodeId
 from coord.raft.messages import (
     ChunkRead,
     ChunkReceived,

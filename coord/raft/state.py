@@ -7,7 +7,7 @@ such as received votes, is kept in that role.
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from coord.ids import LogIndex, NodeId, Term
+from coord.protocol.ids import LogIndex, NodeId, Term
 from coord.raft.log import Log
 from coord.raft.membership import MembershipLog
 from coord.raft.messages import (

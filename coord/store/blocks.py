@@ -14,7 +14,7 @@ from struct import Struct
 
 import msgspec
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.store.leases import LeaseState
 from coord.store.once import WriterState
 

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from struct import Struct
 from typing import Protocol
 
-from coord.model import KeyValue
-from coord.requests import Range, SortOrder, SortTarget
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Range, SortOrder, SortTarget
 from coord.store.history import Changed, History, Record, key_of
 from coord.store.order import OrderedKeys
 from coord.store.scan import next_bytes

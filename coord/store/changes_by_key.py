@@ -13,7 +13,7 @@ from itertools import repeat
 
 import attrs
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.store.history import Entry, History, Record, Run, key_of
 
 PAGE_CHANGES = 1024  # minimum number of changes per page; a revision is never split

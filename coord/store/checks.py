@@ -4,9 +4,9 @@ A node applies these checks to client requests, so that the log contains only re
 succeed. Each returns an error reply or None. The texts say what was wrong and what is allowed.
 """
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.requests import (
     Claim,
     Compare,
     CompareTarget,

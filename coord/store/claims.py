@@ -12,10 +12,10 @@ that name.
 
 from bisect import bisect_left
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.model import Cause, KeyValue
-from coord.requests import Claim, ClaimReply, GiveBack, GiveBackReply
+from coord.protocol import limits
+from coord.protocol.model import Cause, KeyValue
+from coord.protocol.requests import Claim, ClaimReply, GiveBack, GiveBackReply
 from coord.store.keyspace import Keyspace
 from coord.store.lease_keys import in_order
 from coord.store.rejection import Rejection

@@ -10,7 +10,7 @@ from itertools import islice
 
 import msgspec
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.store.keyspace import KeyScan, Keyspace
 from coord.store.ranges import check_revision
 

@@ -5,8 +5,8 @@ transaction.
 """
 
 from coord.errors import ErrorCode
-from coord.model import Cause, KeyValue
-from coord.requests import DeleteRange, DeleteReply, Put, PutReply
+from coord.protocol.model import Cause, KeyValue
+from coord.protocol.requests import DeleteRange, DeleteReply, Put, PutReply
 from coord.store.keyspace import Keyspace
 from coord.store.rejection import Rejection
 from coord.store.sizes import check_bytes, check_count, kvs_bytes

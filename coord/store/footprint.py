@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 import attrs
 
-from coord import limits
-from coord.model import Cause, KeyValue
+from coord.protocol import limits
+from coord.protocol.model import Cause, KeyValue
 from coord.store.history import Change, Changed, Entry, Record, before_of
 from coord.store.keyspace import Keyspace
 

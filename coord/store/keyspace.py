@@ -14,7 +14,7 @@ from functools import partial
 from itertools import repeat
 from operator import attrgetter
 
-from coord.model import Cause, KeyValue
+from coord.protocol.model import Cause, KeyValue
 from coord.store.by_number import KeyOrders
 from coord.store.history import (
     BULKY_CHANGES,

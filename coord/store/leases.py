@@ -9,8 +9,8 @@ from heapq import heapify, heappop, heappush, heapreplace
 
 import msgspec
 
-from coord import limits
 from coord.errors import ErrorCode
+from coord.protocol import limits
 from coord.store.lease_keys import SortedKeys
 from coord.store.order import OrderedKeys
 from coord.store.rejection import Rejection

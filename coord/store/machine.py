@@ -15,12 +15,12 @@ from typing import Any
 
 import attrs
 
-from coord import limits
 from coord.errors import ErrorCode, error_from
-from coord.frames import Batch, WriteFrame
-from coord.ids import LogIndex, Revision
-from coord.model import Cause, Event
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.ids import LogIndex, Revision
+from coord.protocol.model import Cause, Event
+from coord.protocol.requests import (
     AlarmReply,
     Claim,
     CloseWriter,

@@ -14,8 +14,8 @@ from heapq import heapify, heappop, heappush, heapreplace
 
 import msgspec
 
-from coord import limits
-from coord.requests import Reply
+from coord.protocol import limits
+from coord.protocol.requests import Reply
 from coord.store.order import OrderedKeys
 from coord.store.scan import FrozenScan, next_int
 

@@ -9,7 +9,7 @@ are not checked.
 
 from bisect import bisect_right
 
-from coord.requests import DeleteRange, Put, Txn, TxnOp
+from coord.protocol.requests import DeleteRange, Put, Txn, TxnOp
 from coord.store.spans import high_of
 
 

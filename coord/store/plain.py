@@ -7,8 +7,8 @@ must have the same effect, which a property test checks.
 
 from collections.abc import Iterator
 
-from coord.model import KeyValue
-from coord.requests import Put, PutReply, Reply, WriteOp
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Put, PutReply, Reply, WriteOp
 from coord.store.history import CHUNK_REVISIONS, TALLY_BYTES, Tally
 from coord.store.keyspace import Keyspace
 

@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterator
 
 from msgspec.structs import replace
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.model import KeyValue
-from coord.requests import Range, RangeReply, SortOrder, SortTarget
+from coord.protocol import limits
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Range, RangeReply, SortOrder, SortTarget
 from coord.store.by_number import wants_an_end
 from coord.store.keyspace import Keyspace
 from coord.store.rejection import Rejection

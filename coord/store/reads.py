@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from operator import attrgetter
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.requests import (
     ClaimReply,
     LeaseList,
     LeaseListReply,

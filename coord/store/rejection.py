@@ -4,7 +4,7 @@ The machine catches it, undoes the changes of the operation, and returns the rep
 """
 
 from coord.errors import ErrorCode
-from coord.requests import ErrorReply
+from coord.protocol.requests import ErrorReply
 
 
 class Rejection(Exception):

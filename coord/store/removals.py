@@ -10,7 +10,7 @@ from bisect import bisect_left
 
 import attrs
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.store.history import Changed
 from coord.store.leases import Leases
 

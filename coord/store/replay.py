@@ -1,7 +1,7 @@
 """Rebuilds history from a snapshot by undoing the current state, change by change."""
 
 from coord.errors import ErrorCode, ProtocolError
-from coord.model import Cause, KeyValue
+from coord.protocol.model import Cause, KeyValue
 from coord.store.blocks import UNDO_CAUSE_SHIFT, UNDO_DELETE, UNDO_MORE, Undo
 from coord.store.history import Change, Changed, Entry, History, Record, plain_cause
 

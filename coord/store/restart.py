@@ -12,7 +12,7 @@ import attrs
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
-from coord.model import Cause
+from coord.protocol.model import Cause
 from coord.store.blocks import (
     UNDO_CAUSE_SHIFT,
     UNDO_DELETE,

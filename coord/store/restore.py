@@ -2,7 +2,7 @@
 
 from operator import lt
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.store.blocks import Block, Head, KeyRows, LeaseRows, OriginRows, UndoRows, WriterRows
 from coord.store.blockstream import BlockReader, damaged
 from coord.store.keyspace import Keyspace

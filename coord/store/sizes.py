@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.model import KeyValue
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
     ClaimReply,
     DeleteReply,
     ErrorReply,

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from itertools import accumulate
 from typing import TypeVar
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.store.blocks import (
     UNDO_CAUSE_SHIFT,
     UNDO_DELETE,

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 import attrs
 import msgspec
 
-from coord.model import Event, EventKind
+from coord.protocol.model import Event, EventKind
 from coord.store.spans import high_of, prefix_end
 
 

@@ -14,7 +14,7 @@ from coord.client import ops
 from coord.client.client import Client
 from coord.client.settings import Settings
 from coord.errors import CoordError
-from coord.requests import DeleteRange, Put
+from coord.protocol.requests import DeleteRange, Put
 from coord.testing.faults import Swarm
 from coord.testing.lease_checks import SessionRecord
 from coord.testing.process import Process

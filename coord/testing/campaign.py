@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 import attrs
 
-from coord.model import Cause
+from coord.protocol.model import Cause
 from coord.testing.faults import (
     Fault,
     Swarm,

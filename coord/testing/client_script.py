@@ -11,9 +11,9 @@ from coord.client.core import ClientCore
 from coord.client.credentials import Credentials
 from coord.client.settings import ReadFrom, Settings
 from coord.client.watches import Receipt
-from coord.codec import client_frames, node_frames
 from coord.errors import CoordError, ErrorCode
-from coord.frames import (
+from coord.protocol.codec import client_frames, node_frames
+from coord.protocol.frames import (
     PROTOCOL_VERSION,
     ClientFrame,
     Hello,
@@ -25,8 +25,8 @@ from coord.frames import (
     WriteRejected,
     WriteReply,
 )
-from coord.model import Event
-from coord.requests import OpenWriter, Put, PutReply, ReadOp, Reply, WriteOp, WriterReply
+from coord.protocol.model import Event
+from coord.protocol.requests import OpenWriter, Put, PutReply, ReadOp, Reply, WriteOp, WriterReply
 
 CLUSTER = 77
 BIG_MS = 1e12

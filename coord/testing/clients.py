@@ -15,11 +15,11 @@ from coord.client.credentials import Credentials
 from coord.client.reads import LEADER
 from coord.client.settings import Settings
 from coord.client.watches import HeldWatch, Receipt
-from coord.codec import client_frames
 from coord.errors import CoordError, ErrorCode, HistoryCompacted, MaybeDone, Unavailable
-from coord.frames import WatchCreate, WriteFrame
-from coord.model import Event
-from coord.requests import CloseWriter, LeaseGrantReply, Reply, TransferLeader
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import WatchCreate, WriteFrame
+from coord.protocol.model import Event
+from coord.protocol.requests import CloseWriter, LeaseGrantReply, Reply, TransferLeader
 from coord.testing.faults import Swarm
 from coord.testing.history import Call, History
 from coord.testing.lease_checks import SessionRecord

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 
 import attrs
 
-from coord.ids import LogIndex
+from coord.protocol.ids import LogIndex
 from coord.raft.core import RaftCore
 from coord.raft.messages import (
     ChunkRead,

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 from coord.client import ops
 from coord.client.ops import Text
 from coord.client.watch import WatchBatch
-from coord.requests import ReadOp, WriteOp
+from coord.protocol.requests import ReadOp, WriteOp
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch
 
 R = TypeVar("R")

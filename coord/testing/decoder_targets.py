@@ -11,12 +11,12 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from coord.codec import Codec, client_frames, decode_batch, encode_batch, node_frames
 from coord.errors import Corruption, Misuse, ProtocolError
-from coord.frames import Hello, HelloReply, WriteFrame
 from coord.node.peers import peer_frames
+from coord.protocol.codec import Codec, client_frames, decode_batch, encode_batch, node_frames
+from coord.protocol.frames import Hello, HelloReply, WriteFrame
+from coord.protocol.requests import Put
 from coord.raft.messages import Append, Entry, EntryKind, HardState, SnapshotMeta
-from coord.requests import Put
 from coord.testing.disk import SimulatedDisk
 from coord.testing.logs import OWNER, TINY_FILES
 from coord.transport import zmtp_wire

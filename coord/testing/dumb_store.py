@@ -10,10 +10,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.model import Cause, Event, EventKind, KeyValue
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.requests import (
     AlarmReply,
     Claim,
     ClaimReply,

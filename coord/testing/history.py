@@ -7,7 +7,7 @@ stays open: it may have taken effect at any later time, or never.
 import attrs
 
 from coord.errors import CoordError, ErrorCode, MaybeDone, NotDone, Refused
-from coord.requests import ErrorReply, ReadOp, Reply, WriteOp
+from coord.protocol.requests import ErrorReply, ReadOp, Reply, WriteOp
 
 
 @attrs.define(eq=False)

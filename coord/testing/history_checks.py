@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from heapq import heappop, heappush
 
 from coord.errors import CoordError, Refused
-from coord.requests import (
+from coord.protocol.requests import (
     DeleteRange,
     DeleteReply,
     ErrorReply,

@@ -10,9 +10,9 @@ from collections.abc import Callable
 
 import attrs
 
-from coord.codec import client_frames, node_frames
 from coord.errors import CoordError, ErrorCode
-from coord.frames import (
+from coord.protocol.codec import client_frames, node_frames
+from coord.protocol.frames import (
     PROTOCOL_VERSION,
     Batch,
     ClientFrame,
@@ -29,8 +29,8 @@ from coord.frames import (
     WriteFrame,
     WriteReply,
 )
-from coord.ids import LogIndex
-from coord.requests import Reply
+from coord.protocol.ids import LogIndex
+from coord.protocol.requests import Reply
 from coord.store.machine import Store
 from coord.store.watches import WatchSpec, select
 from coord.transport.base import LinkEvent

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import attrs
 
-from coord.model import Cause, Event, EventKind, KeyValue
-from coord.requests import (
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.requests import (
     LeaseGrantReply,
     LeaseKeepAliveReply,
     LeaseRevoke,

@@ -1,7 +1,7 @@
 """A client listener for tests of the node's parts; it stores sent messages and can refuse them."""
 
-from coord.codec import node_frames
-from coord.frames import NodeFrame
+from coord.protocol.codec import node_frames
+from coord.protocol.frames import NodeFrame
 from coord.transport.base import SendResult
 
 

@@ -24,10 +24,10 @@ from coord.client import ops
 from coord.client.ops import Text
 from coord.client.watch import WatchBatch
 from coord.errors import CoordError, ErrorCode, MaybeDone, error_from
-from coord.frames import Batch, WriteFrame
-from coord.ids import LogIndex
-from coord.model import Event, EventKind
-from coord.requests import (
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.ids import LogIndex
+from coord.protocol.model import Event, EventKind
+from coord.protocol.requests import (
     ClaimReply,
     Compare,
     DeleteReply,

@@ -2,7 +2,7 @@
 
 import attrs
 
-from coord.ids import ClusterId, NodeId
+from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Entry, EntryKind, HardState, Membership, SnapshotMeta, Write
 from coord.testing.disk import SimulatedDisk
 from coord.wal.identity import Identity

@@ -6,12 +6,13 @@ Its disk answers at once, it has no peers, and its clock stands still until it i
 from collections.abc import Iterator
 from typing import Any
 
-from coord.clock import ManualClock
-from coord.codec import client_frames
-from coord.frames import ClientFrame, HelloReply, NodeFrame, WriteFrame, WriteReply
-from coord.ids import ClusterId, NodeId
 from coord.node.driver import Node
 from coord.node.settings import NodeSettings
+from coord.process.clock import ManualClock
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import ClientFrame, HelloReply, NodeFrame, WriteFrame, WriteReply
+from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.requests import OpenWriter, Reply, WriteOp
 from coord.raft.messages import (
     ChunkReceived,
     ChunkWanted,
@@ -20,7 +21,6 @@ from coord.raft.messages import (
     Write,
     Written,
 )
-from coord.requests import OpenWriter, Reply, WriteOp
 from coord.testing.listener import RecordingListener
 from coord.wal.interfaces import Completion, Recovered, SnapshotSaved
 

@@ -16,7 +16,7 @@ import attrs
 
 import coord
 from coord.errors import CoordError
-from coord.requests import MembersReply
+from coord.protocol.requests import MembersReply
 from coord.testing.local_cluster import free_base_port, stop, wait_for
 
 PLACES = 20  # number of addresses for a fleet

@@ -10,9 +10,9 @@ from typing import Any
 
 import attrs
 
-from coord.ids import LogIndex, NodeId
 from coord.node.consensus import Consensus
 from coord.node.peers import NodeFrame, peer_frames
+from coord.protocol.ids import LogIndex, NodeId
 from coord.raft.core import RaftCore
 from coord.raft.messages import (
     Compacted,

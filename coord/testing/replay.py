@@ -9,12 +9,11 @@ from collections.abc import Iterable
 import attrs
 import msgspec
 
-from coord.codec import decode_batch
 from coord.errors import ErrorCode
-from coord.frames import Batch, WriteFrame
-from coord.model import Event
-from coord.raft.messages import Entry, EntryKind
-from coord.requests import (
+from coord.protocol.codec import decode_batch
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.model import Event
+from coord.protocol.requests import (
     CloseWriter,
     Compact,
     ErrorReply,
@@ -28,6 +27,7 @@ from coord.requests import (
     WriteOp,
     WriterReply,
 )
+from coord.raft.messages import Entry, EntryKind
 from coord.testing.dumb_store import DumbStore
 
 _INTERNAL_WRITER = 1

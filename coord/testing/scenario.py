@@ -15,7 +15,7 @@ is writing (a person reads the difference). Everything happens on a CoreGroup wi
 from collections.abc import Callable
 from pathlib import Path
 
-from coord.ids import NodeId
+from coord.protocol.ids import NodeId
 from coord.raft.messages import Membership, ProposeMembership, Transfer
 from coord.raft.settings import RaftSettings
 from coord.testing.cores import CLUSTER, CoreGroup

@@ -3,7 +3,7 @@
 from random import Random
 from typing import Any
 
-from coord.requests import (
+from coord.protocol.requests import (
     Claim,
     Compact,
     Compare,

@@ -13,7 +13,7 @@ from collections.abc import Callable
 
 import attrs
 
-from coord.ids import NodeId
+from coord.protocol.ids import NodeId
 from coord.raft.membership import all_nodes
 from coord.raft.messages import Membership, ProposeMembership, Transfer
 from coord.raft.settings import RaftSettings

@@ -6,8 +6,8 @@ the process is gone, whatever it was doing.
 
 from collections.abc import Callable, Iterator
 
-from coord.clock import Clock
 from coord.node.peers import peer_frames
+from coord.process.clock import Clock
 from coord.raft.messages import (
     ChunkReceived,
     ChunkWanted,

@@ -12,8 +12,8 @@ from coord.auth.policy import Identity, Policy
 from coord.auth.rights import Rights
 from coord.auth.rules import missing
 from coord.errors import ErrorCode
-from coord.model import Cause, Event, EventKind, KeyValue
-from coord.requests import ErrorReply, LeaseRevoke, Range, RangeReply
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.requests import ErrorReply, LeaseRevoke, Range, RangeReply
 from coord.testing.history import Call, History
 from coord.testing.history_checks import effects_of
 from coord.testing.replay import Effect, Replay

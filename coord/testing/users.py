@@ -8,7 +8,7 @@ from coord.auth.places import PASSWORDS, STAMP, password_key, role_key, user_key
 from coord.auth.records import ROOT, Permission, Role, Stamp, User, roles, users, verifiers
 from coord.client.blocking import Client
 from coord.errors import ErrorCode, Refused
-from coord.requests import DeleteRange, Put, Txn
+from coord.protocol.requests import DeleteRange, Put, Txn
 from coord.testing.local_cluster import wait_for
 
 ITERATIONS = 4096

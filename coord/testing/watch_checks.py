@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 
 import attrs
 
-from coord.model import Event, EventKind
+from coord.protocol.model import Event, EventKind
 from coord.testing.violation import Violation
 
 

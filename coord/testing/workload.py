@@ -10,7 +10,7 @@ from random import Random
 
 import attrs
 
-from coord.requests import (
+from coord.protocol.requests import (
     Claim,
     ClaimReply,
     Compact,

@@ -12,12 +12,12 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-from coord.codec import decode_batch
-from coord.ids import ClusterId, NodeId
 from coord.node.driver import Node
 from coord.node.settings import NodeSettings
+from coord.protocol.codec import decode_batch
+from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.requests import Range, RangeReply
 from coord.raft.messages import Entry, EntryKind
-from coord.requests import Range, RangeReply
 from coord.store.machine import Store
 from coord.testing.administrator import Administrator
 from coord.testing.clients import SimClient

@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import Protocol
 
-from coord.directory_sync import sync_directory, sync_directory_at
 from coord.errors import Unavailable
+from coord.process.directory_sync import sync_directory, sync_directory_at
 
 Buffer = bytes | memoryview
 

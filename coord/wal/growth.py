@@ -2,7 +2,7 @@
 
 from collections import deque
 
-from coord import limits
+from coord.protocol import limits
 
 _STEP_BYTES = limits.MIB  # granularity: keeps the record small and the result accurate enough
 

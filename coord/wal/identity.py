@@ -13,7 +13,7 @@ import zlib
 import attrs
 
 from coord.errors import Corruption, Misuse
-from coord.ids import ClusterId, NodeId
+from coord.protocol.ids import ClusterId, NodeId
 from coord.wal.disk import Buffer, Disk, ReadableDisk, replace_file
 
 IDENTITY_NAME = "identity"

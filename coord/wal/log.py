@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import attrs
 
-from coord import limits
+from coord.protocol import limits
 from coord.raft.messages import HardState, Write
 from coord.wal import items, record
 from coord.wal.disk import Buffer, Disk, File, is_full

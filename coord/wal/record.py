@@ -21,8 +21,8 @@ from collections.abc import Sequence
 
 import attrs
 
-from coord import limits
 from coord.errors import Corruption
+from coord.protocol import limits
 from coord.wal.disk import Buffer
 
 HEADER_BYTES = 32

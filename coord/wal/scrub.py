@@ -8,8 +8,8 @@ record. It also verifies the checksums of a small part, so that all data is read
 from collections.abc import Generator, Iterator
 from contextlib import closing, contextmanager
 
-from coord import limits
 from coord.errors import Corruption
+from coord.protocol import limits
 from coord.wal import record
 from coord.wal.disk import ReadableDisk, ReadableFile, is_shortage
 from coord.wal.identity import IDENTITY_BYTES, IDENTITY_NAME, Identity, decode_identity

@@ -19,8 +19,8 @@ from collections.abc import Iterator
 import attrs
 import msgspec
 
-from coord import limits
 from coord.errors import Corruption
+from coord.protocol import limits
 from coord.raft.messages import SnapshotMeta
 from coord.wal.disk import Buffer, File, ReadableFile
 

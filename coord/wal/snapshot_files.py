@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import attrs
 
-from coord import limits
 from coord.errors import Corruption
+from coord.protocol import limits
 from coord.raft.messages import (
     ChunkRead,
     ChunkReceived,

@@ -17,10 +17,10 @@ from typing import NoReturn
 
 import attrs
 
-from coord import limits
 from coord.errors import CoordError
-from coord.monitoring.echo import say_if_read
 from coord.monitoring.histogram import Histogram, doubling
+from coord.process.echo import say_if_read
+from coord.protocol import limits
 from coord.raft.messages import ChunkReceived, ChunkWanted, SnapshotMeta, Write, Written
 from coord.wal.disk import Disk, RealDisk
 from coord.wal.identity import Identity

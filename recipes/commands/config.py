@@ -7,7 +7,7 @@ import msgspec
 
 from coord.cli.arguments import BYTES
 from coord.cli.output import Format, print_bytes, print_json, print_table, readable, write_out
-from coord.model import Event, EventKind, KeyValue
+from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.commands.connection import with_aio_client
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import SessionStore

@@ -13,13 +13,13 @@ from contextlib import suppress
 import msgspec
 
 from coord.client import ops
+from coord.protocol.requests import Claim, Compare, TxnOp
 from coord.recipes.errors import NotLeader
 from coord.recipes.gates.conditions import Condition, check_condition
 from coord.recipes.gates.gate import Gate
 from coord.recipes.gates.records import Declared, Explanation, decoded
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.requests import Claim, Compare, TxnOp
 
 SHUT, OPEN = b"shut", b"open"
 SIGNAL = b"/signal"  # suffix of the key that a signal writes

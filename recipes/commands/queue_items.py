@@ -19,6 +19,7 @@ from coord.cli.output import (
     write_out,
 )
 from coord.client import ops
+from coord.process.text_files import read_input_lines
 from coord.recipes.commands.connection import cluster_options, connecting, with_aio_client
 from coord.recipes.commands.queue_gate import QueueGate
 from coord.recipes.commands.queue_taking import Taking, Wanted
@@ -27,7 +28,6 @@ from coord.recipes.commands.running import Stage
 from coord.recipes.consumer import Consumer
 from coord.recipes.parts.interfaces import KeyStore, SessionStore
 from coord.recipes.queue import Claimed, Queue, QueueSettings
-from coord.text_files import read_input_lines
 
 PREFIX = "queues/"
 PLACES = ("ready", "held", "done", "dead")

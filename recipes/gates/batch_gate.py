@@ -19,7 +19,8 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Claim, Compare, CompareResult, CompareTarget, Txn, TxnOp
 from coord.recipes.errors import NeverOpens
 from coord.recipes.gates.condition_reads import Epoch
 from coord.recipes.gates.conditions import Condition, Size, Time, leaves
@@ -28,7 +29,6 @@ from coord.recipes.gates.records import Declared, decoded
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of
 from coord.recipes.queue import Queue
-from coord.requests import Claim, Compare, CompareResult, CompareTarget, Txn, TxnOp
 
 NEVER = -1  # no key has this revision
 

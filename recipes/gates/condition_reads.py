@@ -10,11 +10,11 @@ from collections.abc import Sequence
 from attrs import frozen
 
 from coord.client import ops
-from coord.model import Event, EventKind, KeyValue
+from coord.protocol.model import Event, EventKind, KeyValue
+from coord.protocol.requests import RangeReply, Reply, TxnOp
 from coord.recipes.gates.conditions import Leaf, Met, Opened, Present, Signal, Size, Time
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
-from coord.requests import RangeReply, Reply, TxnOp
 
 MESSAGE_CHARS_MAX = 200  # of a signal's message in explanations
 

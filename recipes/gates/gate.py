@@ -24,7 +24,8 @@ import msgspec
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Claim, Compare, Txn, TxnOp
 from coord.recipes.errors import GateDiffers, NeverOpens, NotLeader
 from coord.recipes.gates.condition_reads import Epoch, judge, reads, until_met
 from coord.recipes.gates.conditions import (
@@ -42,7 +43,6 @@ from coord.recipes.gates.records import Declared, Explanation, GateReading, all_
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.line import folder_of
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.requests import Claim, Compare, Txn, TxnOp
 
 Guards = Callable[[], Sequence[Compare]]
 Opening = Met

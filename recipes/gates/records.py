@@ -5,11 +5,11 @@ from typing import TypeVar
 import msgspec
 from attrs import frozen
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import RangeReply, Reply
 from coord.recipes.gates.condition_reads import Epoch
 from coord.recipes.gates.conditions import Condition, Met, Verdict
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.requests import RangeReply, Reply
 
 T = TypeVar("T")
 

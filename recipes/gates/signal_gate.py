@@ -12,9 +12,9 @@ Cost: opening, closing and passing take one round trip each. Waiting takes one r
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.model import EventKind, KeyValue
+from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import Compare, DeleteRange, Put
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
-from coord.requests import Compare, DeleteRange, Put
 
 
 class SignalGate:

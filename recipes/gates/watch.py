@@ -18,7 +18,8 @@ from contextlib import AsyncExitStack
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import MaybeDone, Misuse, Unavailable
-from coord.model import Event, EventKind, KeyValue
+from coord.protocol.model import Event, EventKind, KeyValue
+from coord.protocol.requests import TxnOp
 from coord.recipes.gates.batch_gate import BatchGate
 from coord.recipes.gates.gate import Gate, Guards, Opening
 from coord.recipes.gates.records import Declared, decoded
@@ -27,7 +28,6 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.recipes.parts.waiting import pause_before_retry
 from coord.recipes.queue import Queue
-from coord.requests import TxnOp
 
 RETRY_S = 0.5  # after a failed request
 _DECLARED = b"/declared"

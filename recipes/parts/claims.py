@@ -20,10 +20,10 @@ from typing import Protocol, runtime_checkable
 from coord.client import ops
 from coord.client.outlasting import outlasting
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Claim, ClaimReply, Compare, RangeReply, Reply, TxnOp, TxnReply
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
-from coord.requests import Claim, ClaimReply, Compare, RangeReply, Reply, TxnOp, TxnReply
 
 RETRY_S = 0.2
 Guards = Callable[[], Sequence[Compare]]

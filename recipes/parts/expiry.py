@@ -10,9 +10,9 @@ from typing import Protocol, runtime_checkable
 
 from attrs import define
 
-from coord.limits import LEASE_TTL_MS_MAX
+from coord.protocol.limits import LEASE_TTL_MS_MAX
+from coord.protocol.requests import LeaseGrantReply
 from coord.recipes.parts.timer import Timer
-from coord.requests import LeaseGrantReply
 
 KEYS_MAX = 4096
 _KEPT_MS_MAX = LEASE_TTL_MS_MAX * 3 // 4  # a third more still is a valid time to live

@@ -18,11 +18,11 @@ import attrs
 from coord.client import ops
 from coord.client.outlasting import outlasting
 from coord.errors import CoordError, ErrorCode, MaybeDone, NotDone, Unavailable
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.line import Entered, Place, enter
 from coord.recipes.parts.waiting import until_gone, while_kept
-from coord.requests import Compare, TxnOp
 
 LEAVE_TIMEOUT_S = 0.5  # longest time a cancelled call waits for the deletion of its key
 RETRY_S = 0.2

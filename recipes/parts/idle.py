@@ -17,13 +17,8 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from coord.client import ops
 from coord.errors import CoordError
-from coord.model import KeyValue
-from coord.recipes.parts.claims import Claimer
-from coord.recipes.parts.hold import Holds
-from coord.recipes.parts.interfaces import KeyStore, only
-from coord.recipes.parts.line import Entered, lease_name
-from coord.recipes.parts.waiting import until_gone, while_kept
-from coord.requests import (
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
     ClaimReply,
     Range,
     RangeReply,
@@ -33,6 +28,11 @@ from coord.requests import (
     TxnOp,
     TxnReply,
 )
+from coord.recipes.parts.claims import Claimer
+from coord.recipes.parts.hold import Holds
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.recipes.parts.line import Entered, lease_name
+from coord.recipes.parts.waiting import until_gone, while_kept
 
 CALLED_MAX = 256  # most claimers woken at once when much is left
 

@@ -13,8 +13,8 @@ from typing import Protocol, runtime_checkable
 from coord.client.ops import Text
 from coord.client.watch import WatchBatch
 from coord.errors import ErrorCode, Refused, Unavailable
-from coord.model import KeyValue
-from coord.requests import (
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
     ClaimReply,
     Compare,
     GiveBackReply,

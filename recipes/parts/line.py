@@ -15,11 +15,19 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse, error_from
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
+    Compare,
+    PutReply,
+    RangeReply,
+    Reply,
+    SortOrder,
+    SortTarget,
+    TxnOp,
+)
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.waiting import until_gone, while_kept
-from coord.requests import Compare, PutReply, RangeReply, Reply, SortOrder, SortTarget, TxnOp
 
 ID_DIGITS = 16  # of a lease at the end of a key
 _LEASE = re.compile(rb"[0-9a-f]{1,16}")  # etcd omits leading zeros

@@ -4,7 +4,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
-from coord.model import Event, KeyValue
+from coord.protocol.model import Event, KeyValue
 
 T = TypeVar("T")
 

@@ -3,8 +3,8 @@
 from functools import partial
 
 from coord.client.large_reads import fitting, options, read_async
+from coord.protocol.requests import Range, RangeReply, SortOrder
 from coord.recipes.parts.interfaces import KeyStore
-from coord.requests import Range, RangeReply, SortOrder
 
 
 async def read_page(

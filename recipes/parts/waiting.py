@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Coroutine
 from typing import Any, TypeVar
 
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
-from coord.model import EventKind
+from coord.protocol.model import EventKind
 from coord.recipes.errors import SessionLost, StillHeld
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer

@@ -9,9 +9,9 @@ from typing import Protocol
 from coord.client import ops
 from coord.client.client import Client
 from coord.errors import CoordError, MaybeDone, Unavailable
+from coord.protocol.requests import Compare
 from coord.recipes.errors import NotHolder, SessionLost
 from coord.recipes.testing.journal import Guarded, Journal, Tenure
-from coord.requests import Compare
 from coord.testing.process import Process
 from coord.testing.violation import Violation
 

@@ -8,7 +8,7 @@ computes.
 from functools import partial
 
 from coord.errors import CoordError
-from coord.model import EventKind
+from coord.protocol.model import EventKind
 from coord.recipes.build import Build, Built, Compute
 from coord.recipes.election import Leadership
 from coord.recipes.parts.interfaces import KeptLease

@@ -10,7 +10,7 @@ import contextlib
 import msgspec
 
 from coord.errors import CoordError
-from coord.model import EventKind
+from coord.protocol.model import EventKind
 from coord.recipes.gates.conditions import AllOf, Signal, Size
 from coord.recipes.gates.gate import Gate, Opening
 from coord.recipes.gates.watch import GateWatch

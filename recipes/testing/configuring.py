@@ -9,7 +9,7 @@ from functools import partial
 import msgspec
 
 from coord.errors import CoordError
-from coord.model import EventKind, KeyValue
+from coord.protocol.model import EventKind, KeyValue
 from coord.recipes.config import Change, Config
 from coord.recipes.testing.actor import Actor
 from coord.recipes.testing.hold_checks import Told

@@ -8,7 +8,7 @@ import msgspec
 
 from coord.client import ops
 from coord.errors import CoordError
-from coord.model import EventKind
+from coord.protocol.model import EventKind
 from coord.recipes.gates.gate import Opening, SizeGate
 from coord.recipes.gates.signal_gate import SignalGate
 from coord.recipes.testing.actor import Actor

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 import attrs
 
-from coord.model import Cause
+from coord.protocol.model import Cause
 from coord.recipes.testing.actor import EFFECTS
 from coord.recipes.testing.holders import PERMITS, SEVERAL
 from coord.recipes.testing.journal import Guarded, Journal, Tenure

@@ -12,6 +12,7 @@ from typing import Any
 import attrs
 
 from coord.errors import CoordError
+from coord.protocol.requests import Compare
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import StillHeld
 from coord.recipes.hand_over import HandOver
@@ -25,7 +26,6 @@ from coord.recipes.semaphore import Semaphore
 from coord.recipes.testing.actor import Actor, Held
 from coord.recipes.testing.impatience import asked, given_up
 from coord.recipes.testing.journal import Tenure
-from coord.requests import Compare
 
 PERMITS = 2
 SEVERAL = ("several/a", "several/b", "several/c")

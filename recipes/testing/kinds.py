@@ -1,6 +1,6 @@
 """Checks the additional guarantees of special queues: due times and unique names."""
 
-from coord.model import EventKind
+from coord.protocol.model import EventKind
 from coord.recipes.testing.hold_checks import Told
 from coord.recipes.testing.random_source import EPOCH_MS
 from coord.recipes.testing.truth import in_order, lives

@@ -7,7 +7,7 @@ everything again may have missed keys that came and went in the meantime, but no
 import asyncio
 
 from coord.errors import CoordError
-from coord.model import Cause, Event, EventKind
+from coord.protocol.model import Cause, Event, EventKind
 from coord.recipes.monitor import Monitor, Sighting, What
 from coord.recipes.presence import Presence
 from coord.recipes.testing.actor import Actor

@@ -8,7 +8,7 @@ Only items that arrived after the last consumer had ended may still wait.
 import attrs
 import msgspec
 
-from coord.model import Cause, Event, EventKind
+from coord.protocol.model import Cause, Event, EventKind
 from coord.recipes.queue import Done
 from coord.recipes.testing.journal import Journal
 from coord.recipes.testing.queueing import ATTEMPTS_MAX

@@ -3,7 +3,7 @@
 from typing import Any
 
 from coord.client.client import Client
-from coord.requests import RangeReply
+from coord.protocol.requests import RangeReply
 
 
 class CountingReads:

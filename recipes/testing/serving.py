@@ -13,7 +13,7 @@ from contextlib import ExitStack
 import msgspec
 
 from coord.errors import CoordError, Unavailable
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.recipes.balancer import Balancer, Policy
 from coord.recipes.registry import Instance, Instances, Registry
 from coord.recipes.testing.actor import Actor

@@ -9,7 +9,7 @@ from contextlib import aclosing
 from functools import partial
 
 from coord.errors import CoordError
-from coord.model import EventKind
+from coord.protocol.model import EventKind
 from coord.recipes.board import Notice, NoticeBoard
 from coord.recipes.counter import Counter
 from coord.recipes.stm import Transaction, transact

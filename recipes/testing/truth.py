@@ -6,7 +6,7 @@ from operator import itemgetter
 
 import attrs
 
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 
 FOREVER = 1 << 62
 Events = Mapping[int, Sequence[Event]]

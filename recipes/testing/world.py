@@ -11,12 +11,12 @@ from typing import Any
 
 from coord.client import ops
 from coord.client.settings import Settings
+from coord.protocol.requests import RangeReply
 from coord.recipes.testing.cast import Part
 from coord.recipes.testing.hold_checks import Told
 from coord.recipes.testing.journal import Journal
 from coord.recipes.testing.player import Manners, Player
 from coord.recipes.testing.random_source import seeded
-from coord.requests import RangeReply
 from coord.testing.clients import SimClient
 from coord.testing.faults import Fault, Swarm
 from coord.testing.process import Main, Process

@@ -11,7 +11,7 @@ from typing import Any, Self
 from coord import aio
 from coord.client.ops import Text
 from coord.client.watch import WatchBatch
-from coord.requests import (
+from coord.protocol.requests import (
     ClaimReply,
     Compare,
     GiveBackReply,

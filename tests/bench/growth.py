@@ -16,7 +16,7 @@ from typing import Any
 import click
 
 from coord import aio, ops
-from coord.requests import SortOrder, SortTarget
+from coord.protocol.requests import SortOrder, SortTarget
 from tests.bench.coord_cluster import CoordCluster
 
 KEYS = (10_000, 100_000, 1_000_000)

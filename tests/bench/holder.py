@@ -19,10 +19,10 @@ from coord import ops
 from coord.client.channel import LoopChannel, LoopDialer, new_dialer
 from coord.client.client import Client
 from coord.client.settings import Settings
+from coord.protocol.requests import Compare
 from coord.recipes.election import Election
 from coord.recipes.lock import Lock
 from coord.recipes.parts.interfaces import KeptLease
-from coord.requests import Compare
 
 TTL_MS = 1000
 

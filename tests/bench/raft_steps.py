@@ -9,7 +9,7 @@ import sys
 import time
 from collections import Counter, deque
 
-from coord.ids import LogIndex
+from coord.protocol.ids import LogIndex
 from coord.raft.core import RaftCore
 from coord.raft.messages import (
     Compacted,

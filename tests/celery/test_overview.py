@@ -3,7 +3,7 @@
 from coord.celery.keys import Keys, space_prefix
 from coord.celery.overview import celery_queues, celery_spaces, celery_tasks
 from coord.celery.stored_message import StoredMessage, encode_message
-from coord.limits import REPLY_BYTES_MAX
+from coord.protocol.limits import REPLY_BYTES_MAX
 from coord.testing.local import LocalCluster, in_loop
 
 MESSAGE_BYTES = 1_000_000

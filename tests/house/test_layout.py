@@ -21,7 +21,7 @@ ROOT_FILES = {
 ROOT_FOLDERS = {".ci", "coord", "transport", "recipes", "workers", "tests", "examples", "docs"}
 COORD_FOLDERS = {
     "auth", "celery", "certificates", "cli", "client", "gateway", "monitoring", "node",
-    "old_names", "raft", "store", "testing", "wal",
+    "old_names", "process", "protocol", "raft", "store", "testing", "wal",
 }  # fmt: skip
 TEST_FOLDERS = {
     "coord", "transport", "recipes", "workers",

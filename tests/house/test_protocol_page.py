@@ -6,9 +6,9 @@ from typing import Any, get_args
 import msgspec
 import pytest
 
-from coord.frames import ClientFrame, NodeFrame
-from coord.model import Event, KeyValue
-from coord.requests import Compare, ReadOp, Reply, WriteOp
+from coord.protocol.frames import ClientFrame, NodeFrame
+from coord.protocol.model import Event, KeyValue
+from coord.protocol.requests import Compare, ReadOp, Reply, WriteOp
 
 _PAGE = (Path(__file__).resolve().parents[2] / "docs" / "protocol.md").read_text()
 _MESSAGES = {

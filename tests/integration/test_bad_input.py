@@ -11,10 +11,11 @@ from random import Random
 import pytest
 
 import coord
-from coord import limits
-from coord.codec import client_frames, node_frames
 from coord.errors import ErrorCode
-from coord.frames import (
+from coord.node.peers import Introduce, peer_frames
+from coord.protocol import limits
+from coord.protocol.codec import client_frames, node_frames
+from coord.protocol.frames import (
     PROTOCOL_VERSION,
     FrameRejected,
     Hello,
@@ -26,8 +27,7 @@ from coord.frames import (
     WriteFrame,
     WriteReply,
 )
-from coord.node.peers import Introduce, peer_frames
-from coord.requests import ErrorReply, OpenWriter, Put, Range, WriterReply
+from coord.protocol.requests import ErrorReply, OpenWriter, Put, Range, WriterReply
 from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
 from coord.transport.base import LinkEvent, ignore_refusal
 from coord.transport.settings import LinkSettings

@@ -13,9 +13,9 @@ import coord
 from coord import aio
 from coord.auth.places import STAMP
 from coord.auth.records import Access, Permission
+from coord.protocol.requests import Txn
 from coord.recipes import Election
 from coord.recipes.blocking import Lock
-from coord.requests import Txn
 from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
 from coord.testing.users import ROOT_PASSWORD, apply_change, user_ops, users_on
 from coord.transport.settings import TlsFiles

@@ -9,7 +9,7 @@ import pytest
 import coord
 from coord import aio
 from coord.auth.records import Access, Permission
-from coord.requests import Txn
+from coord.protocol.requests import Txn
 from coord.testing.users import apply_change, user_ops, users_on
 from coord.workers.demo.index import director, processes
 from coord.workers.demo.index.display import make_display

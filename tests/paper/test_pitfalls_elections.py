@@ -1,6 +1,6 @@
 """What Raft implementations got wrong about elections, each kept from coming back here."""
 
-from coord.ids import NodeId
+from coord.protocol.ids import NodeId
 from coord.raft.messages import (
     HardState,
     Membership,

@@ -1,6 +1,6 @@
 """What Raft implementations got wrong about the log and commits, each kept from coming back."""
 
-from coord.ids import LogIndex
+from coord.protocol.ids import LogIndex
 from coord.raft.messages import (
     Append,
     AppendReply,

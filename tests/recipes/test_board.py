@@ -8,8 +8,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coord.errors import Misuse, Refused
+from coord.protocol.requests import Compact
 from coord.recipes.board import Notice, NoticeBoard
-from coord.requests import Compact
 from coord.testing.local import LocalCluster, in_loop, settle
 
 Pages = AsyncGenerator[tuple[Notice, ...], None]

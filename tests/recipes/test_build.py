@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from coord.protocol.requests import Compact
 from coord.recipes.build import Build, Built
 from coord.recipes.election import Leadership
 from coord.recipes.errors import SessionLost
-from coord.requests import Compact
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 
 TTL_MS = 900

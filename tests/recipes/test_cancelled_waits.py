@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from coord.errors import MaybeDone, Unavailable
+from coord.protocol.requests import RangeReply, TxnReply
 from coord.recipes.consumer import Consumer
 from coord.recipes.election import Election
 from coord.recipes.errors import StillHeld
@@ -17,7 +18,6 @@ from coord.recipes.parts.hold import Hold
 from coord.recipes.queue import Queue, QueueSettings
 from coord.recipes.rwlock import RWLock
 from coord.recipes.semaphore import Semaphore
-from coord.requests import RangeReply, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 
 

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.errors import Misuse
+from coord.protocol.requests import Compact
 from coord.recipes.config import Change, Config, Setting
-from coord.requests import Compact
 from coord.testing.local import LocalCluster, in_loop, settle
 
 

@@ -9,9 +9,9 @@ import pytest
 
 from coord import ops
 from coord.errors import MaybeDone, Misuse
+from coord.protocol.requests import TxnReply
 from coord.recipes.counter import AtomicValue, Counter, Versioned
 from coord.recipes.errors import Contended, NotANumber
-from coord.requests import TxnReply
 from coord.testing.counting import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 

@@ -5,10 +5,10 @@ import asyncio
 import pytest
 
 from coord.errors import Misuse
+from coord.protocol.requests import Txn
 from coord.recipes.consumer import Consumer
 from coord.recipes.delay_queue import DelayQueue, Mover
 from coord.recipes.errors import SessionLost
-from coord.requests import Txn
 from coord.testing.counting import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer

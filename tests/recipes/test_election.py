@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from coord import ops
+from coord.protocol.requests import Put, TxnReply
 from coord.recipes.election import Election, Leader
 from coord.recipes.errors import NotLeader, SessionLost
-from coord.requests import Put, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
 

@@ -2,12 +2,12 @@
 
 import asyncio
 
+from coord.protocol.requests import Txn
 from coord.recipes.consumer import Consumer
 from coord.recipes.gates.gate import SizeGate
 from coord.recipes.gates.signal_gate import SignalGate
 from coord.recipes.parts.interfaces import Gate
 from coord.recipes.queue import Queue
-from coord.requests import Txn
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
 

@@ -13,7 +13,7 @@ import pytest
 
 from coord import ops
 from coord.errors import CoordError
-from coord.model import EventKind
+from coord.protocol.model import EventKind
 from coord.recipes.errors import NotHolder, SessionLost
 from coord.recipes.lock import Lock
 from coord.recipes.parts import hold

@@ -7,10 +7,10 @@ import pytest
 
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, Unavailable, error_from
-from coord.model import Event
+from coord.protocol.model import Event
+from coord.protocol.requests import Compact, RangeReply
 from coord.recipes import live as live_module
 from coord.recipes.live import Live
-from coord.requests import Compact, RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
 

@@ -7,11 +7,11 @@ import pytest
 
 from coord import ops
 from coord.errors import ErrorCode, Misuse, Unavailable
+from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld
 from coord.recipes.lock import Lock
 from coord.recipes.parts.hold import Hold
 from coord.recipes.semaphore import Semaphore
-from coord.requests import Compare, TxnOp, TxnReply
 from coord.testing.counting import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 

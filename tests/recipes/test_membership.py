@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from coord.errors import Misuse
+from coord.protocol.requests import Compact
 from coord.recipes.membership import Group
-from coord.requests import Compact
 from coord.testing.local import LocalCluster, in_loop, settle
 
 

@@ -8,9 +8,9 @@ import pytest
 from coord import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, HistoryCompacted, Unavailable
-from coord.model import EventKind
+from coord.protocol.model import EventKind
+from coord.protocol.requests import Compact, PutReply, RangeReply
 from coord.recipes.mirror import PAGE_KEYS, Mirror, read_all
-from coord.requests import Compact, PutReply, RangeReply
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
 
 

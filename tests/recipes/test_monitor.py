@@ -1,8 +1,8 @@
 """The monitor: who comes, leaves and vanishes, each told once and for what it was."""
 
+from coord.protocol.requests import Compact
 from coord.recipes.membership import Group
 from coord.recipes.monitor import Monitor, Sighting, What
-from coord.requests import Compact
 from coord.testing.local import LocalCluster, in_loop, settle
 
 

@@ -10,10 +10,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
+from coord.protocol.requests import DeleteRange, TxnReply
 from coord.recipes import partitioner as partitioner_module
 from coord.recipes.division import Division
 from coord.recipes.partitioner import Partitioner, Share
-from coord.requests import DeleteRange, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from tests.recipes.partitioned import TTL_MS, Crowd
 

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from coord.errors import ErrorCode, Misuse, Unavailable, error_from
+from coord.protocol.requests import PutReply
 from coord.recipes.presence import Presence
-from coord.requests import PutReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
 

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from coord.errors import Misuse
+from coord.protocol.requests import Txn, TxnReply
 from coord.recipes.progress import Board, Progress, Reporter
-from coord.requests import Txn, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
 

@@ -12,11 +12,11 @@ import pytest
 from coord import ops
 from coord.client.ops import Text
 from coord.errors import MaybeDone, Misuse
-from coord.limits import VALUE_BYTES_MAX
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.protocol.requests import Claim, ClaimReply
 from coord.recipes.consumer import Consumer
 from coord.recipes.errors import SessionLost, StaleClaim
 from coord.recipes.queue import Done, Queue, QueueSettings
-from coord.requests import Claim, ClaimReply
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, LocalWatch, in_loop, settle
 
 

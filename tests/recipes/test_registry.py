@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 
 from coord.errors import Misuse
+from coord.protocol.requests import Compact
 from coord.recipes.registry import Instance, Registry, check_address, encode
-from coord.requests import Compact
 from coord.testing.local import LocalCluster, in_loop, settle
 
 A = Instance("10.0.0.1:80", 2, {"zone": "north"})

@@ -3,10 +3,10 @@
 import pytest
 
 from coord import ops
+from coord.protocol.requests import TxnOp
 from coord.recipes.consumer import Consumer, Marker
 from coord.recipes.errors import NotHolder, StaleClaim
 from coord.recipes.queue import Queue
-from coord.requests import TxnOp
 from coord.testing.local import LocalCluster, in_loop
 
 

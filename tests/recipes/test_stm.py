@@ -8,9 +8,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coord.errors import MaybeDone, Misuse
+from coord.protocol.requests import Compact
 from coord.recipes.errors import Contended
 from coord.recipes.stm import Isolation, Transaction, transact
-from coord.requests import Compact
 from coord.testing.counting import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 

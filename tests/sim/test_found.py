@@ -7,8 +7,8 @@ to the code that made it.
 import attrs
 import pytest
 
-from coord.frames import Batch, WriteFrame
-from coord.requests import Compact, Put
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.requests import Compact, Put
 from coord.store.machine import Store
 from coord.testing.campaign import run_seed
 from coord.testing.faults import (

@@ -22,7 +22,7 @@ import coord.store.leases
 import coord.store.once
 import coord.testing.disk
 import coord.testing.storage
-from coord.ids import LogIndex
+from coord.protocol.ids import LogIndex
 from coord.raft.messages import Membership, Message, Written
 from coord.testing.campaign import Outcome, run_seed
 from coord.testing.raft_campaign import run_raft_seed

@@ -12,7 +12,7 @@ from attrs import define
 
 from coord import aio
 from coord.errors import CoordError
-from coord.model import Cause, Event, EventKind
+from coord.protocol.model import Cause, Event, EventKind
 from coord.recipes.parts.timer import WallTimer
 from coord.workers.app.call import Call
 from coord.workers.chaos import jobs

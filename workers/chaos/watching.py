@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from itertools import groupby
 
 from coord import aio
-from coord.model import Cause, Event, EventKind
+from coord.protocol.model import Cause, Event, EventKind
 from coord.testing.violation import Violation
 from coord.workers.chaos.stopping import StopLog
 from coord.workers.limits.bucket import decode_bucket

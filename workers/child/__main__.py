@@ -19,7 +19,7 @@ from typing import NoReturn
 
 import msgspec
 
-from coord.cli.parent_death import die_with_parent
+from coord.process.parent_death import die_with_parent
 from coord.workers.app.app import App
 from coord.workers.app.hooks import enter_process
 from coord.workers.app.load import load_app

@@ -14,7 +14,7 @@ from typing import Any, NoReturn
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
-from coord.text_files import STDIN, read_text_file, read_text_input
+from coord.process.text_files import STDIN, read_text_file, read_text_input
 from coord.workers.commands.yaml_text import parse_yaml
 
 BYTES_MAX = 256 * 1024 * 1024

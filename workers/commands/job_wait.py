@@ -10,8 +10,8 @@ import click
 from coord.cli.arguments import SECONDS
 from coord.cli.output import Format, print_json, write_out
 from coord.errors import ErrorCode, Unavailable
+from coord.process.text_files import read_text_input
 from coord.recipes.progress import Board
-from coord.text_files import read_text_input
 from coord.workers.commands.bars import Bars, bars_for
 from coord.workers.commands.job_store import with_job_store
 from coord.workers.commands.job_text import result_line

@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
-from coord.text_files import STDIN
+from coord.process.text_files import STDIN
 from coord.workers.commands.data_files import read_data
 from coord.workers.pipelines.spec import Pipeline
 

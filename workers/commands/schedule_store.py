@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
+from coord.process.user import this_person as this_person
 from coord.recipes.commands.connection import with_aio_client
 from coord.recipes.parts.interfaces import SessionStore
 from coord.workers.commands.application import places_for, space_option
-from coord.workers.schedules.author import this_person as this_person
 from coord.workers.schedules.store import ScheduleStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]

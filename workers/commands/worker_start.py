@@ -25,9 +25,9 @@ from coord.client.event_loop import run
 from coord.client.ops import key_bytes
 from coord.client.settings import ReadFrom, endpoints_from, names_cluster
 from coord.config import LOG_FORMATS, LOG_LEVELS
-from coord.limits import LEASE_TTL_MS_MAX
 from coord.monitoring.address import http_address_fault
-from coord.monitoring.echo import end_if_unread
+from coord.process.echo import end_if_unread
+from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.recipes.parts.timer import SteadyTimer
 from coord.workers.commands.init_process import stay_as_init
 from coord.workers.errors import AppNotLoaded

@@ -13,8 +13,8 @@ from coord.cli.access import access, tls_access_options
 from coord.cli.arguments import SECONDS
 from coord.cli.console_process import check_installed
 from coord.cli.own_store import tell_own_store
-from coord.cli.parent_death import die_with_parent
 from coord.client.credentials import Access
+from coord.process.parent_death import die_with_parent
 from coord.recipes.commands.connection import until_told
 from coord.workers.commands.application import places_for, space_option
 from coord.workers.store.jobs import JobStore

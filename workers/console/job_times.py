@@ -7,7 +7,7 @@ import msgspec
 
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
-from coord.requests import SortOrder, SortTarget, TxnOp
+from coord.protocol.requests import SortOrder, SortTarget, TxnOp
 from coord.workers.model.job import PRIORITY_MAX, decode_ending, decode_job, rank
 from coord.workers.model.states import State
 from coord.workers.store.finding import range_replies

@@ -4,7 +4,7 @@ import asyncio
 
 import structlog
 
-from coord.model import EventKind, KeyValue
+from coord.protocol.model import EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.gate import Gate, GatePlaces, decode

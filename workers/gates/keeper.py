@@ -11,12 +11,12 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Put, TxnOp
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of, until_told
-from coord.requests import Put, TxnOp
 from coord.workers.gates.conditions import next_time
 from coord.workers.gates.gate import Gate, GatePlaces, GateState, Note, decode, encode
 from coord.workers.gates.reading import GateReading, read_gate, watched

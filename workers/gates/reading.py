@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from attrs import frozen
 
 from coord.client import ops
+from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.requests import RangeReply, TxnOp
 from coord.workers.gates.conditions import (
     JobThere,
     Leaf,

@@ -7,11 +7,11 @@ no harm, except that `open` and `shut` are then recorded twice.
 from attrs import frozen
 
 from coord.client import ops
-from coord.model import EventKind, KeyValue
+from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.requests import Compare, TxnOp
 from coord.workers.errors import UnknownGate
 from coord.workers.gates.conditions import signal_names_of
 from coord.workers.gates.explaining import GateExplanation, explain

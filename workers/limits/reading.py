@@ -10,9 +10,9 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import only
-from coord.requests import RangeReply, TxnOp, TxnReply
 from coord.workers.interfaces import JobClient
 from coord.workers.limits.bucket import Bucket, decode_bucket
 from coord.workers.limits.deciding import Line, order

@@ -13,7 +13,7 @@ import msgspec
 from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse, error_from
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.model.checks import check_whole
 from coord.workers.model.names import DEBOUNCE_LIMITS, check_name

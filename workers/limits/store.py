@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from attrs import frozen
 
 from coord.client import ops
+from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.requests import RangeReply, TxnOp
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.limits.reading import LimitView, limit_names, read_limits
 from coord.workers.limits.rule import Limit, check_rule, check_rule_name, encode_rule, queue_of

@@ -4,7 +4,7 @@ Only the steward admits jobs, and it counts each before it sends the step. It he
 a little later. Its counts can thus be too high for a moment, but are never too low.
 """
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.workers.limits.bucket import Bucket, filled, full, taken, tokens, tokens_unix_ms
 from coord.workers.limits.rule import Limit, StoredRule, rule_for, rule_names, stored_rule
 from coord.workers.limits.tickets import Ticket

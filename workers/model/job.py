@@ -17,7 +17,7 @@ from typing import Any, Self
 import msgspec
 
 from coord.errors import ErrorCode, error_from
-from coord.limits import VALUE_BYTES_MAX
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.model.bad_arguments import not_kept
 from coord.workers.model.names import PIPELINE_GROUPS, check_name

@@ -8,7 +8,7 @@ from enum import Enum
 
 from attrs import frozen
 
-from coord.requests import Compare, Txn, TxnOp
+from coord.protocol.requests import Compare, Txn, TxnOp
 
 
 class State(Enum):

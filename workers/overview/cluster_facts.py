@@ -8,8 +8,8 @@ from attrs import field, frozen
 
 from coord.client.clusters import own_cluster
 from coord.errors import CoordError
+from coord.protocol.requests import HashReply, MemberState, StatusReply
 from coord.recipes.parts.timer import Timer
-from coord.requests import HashReply, MemberState, StatusReply
 from coord.workers.overview.looking import AsksMembers, look_at_list, statuses_of
 from coord.workers.overview.values import Member
 

@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from coord.client.clusters import foreigners, own_cluster
 from coord.client.links import SILENT_MS, Links
 from coord.client.links import joined as _and
-from coord.member_warnings import is_held_up, member_warnings
-from coord.requests import Caller, MemberState, MemberStatus, StatusReply
+from coord.protocol.member_warnings import is_held_up, member_warnings
+from coord.protocol.requests import Caller, MemberState, MemberStatus, StatusReply
 from coord.version import VERSION
 from coord.workers.overview.cluster_facts import ClockReading, ClusterFacts
 from coord.workers.overview.finding import Finding, error, note, warning

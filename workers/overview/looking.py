@@ -11,9 +11,9 @@ import msgspec
 from attrs import evolve
 
 from coord.errors import CoordError
+from coord.protocol.requests import MembersReply, MemberState, StatusReply
 from coord.recipes.election import Election
 from coord.recipes.progress import Progress
-from coord.requests import MembersReply, MemberState, StatusReply
 from coord.workers.overview.unrun import look_for_unrun
 from coord.workers.overview.values import (
     PIPELINES_MAX,

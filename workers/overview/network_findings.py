@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from coord.client.links import Link, Links, joined
-from coord.member_warnings import LOSS_SHARE
+from coord.protocol.member_warnings import LOSS_SHARE
 from coord.workers.overview.finding import Finding, error, warning
 from coord.workers.overview.text import span_text
 

@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from attrs import evolve, frozen
 
 from coord.errors import CoordError
+from coord.protocol.requests import MemberState, StatusReply
 from coord.recipes.progress import Progress
-from coord.requests import MemberState, StatusReply
 from coord.workers.overview.unrun import Unrun
 from coord.workers.pipelines.run import Run
 from coord.workers.schedules.store import Listed

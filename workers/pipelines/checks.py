@@ -8,7 +8,7 @@ from collections.abc import Collection
 import msgspec
 
 from coord.errors import ErrorCode, Misuse, error_from
-from coord.limits import LEASE_TTL_MS_MAX
+from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.workers.app.templates import without
 from coord.workers.gates.conditions import Ended, Signal, Size, Time, leaves
 from coord.workers.gates.conditions import check as check_condition

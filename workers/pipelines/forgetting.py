@@ -10,12 +10,12 @@ from collections.abc import Sequence
 import structlog
 
 from coord.client import ops
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of
-from coord.requests import Compare, TxnOp
 from coord.workers.model.job import JobId
 from coord.workers.pipelines.places import PipelinePlaces, group_of
 from coord.workers.pipelines.run import decode_run

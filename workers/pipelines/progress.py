@@ -12,7 +12,7 @@ from typing import Self
 
 import msgspec
 
-from coord.model import Event
+from coord.protocol.model import Event
 from coord.recipes.live import Live
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore

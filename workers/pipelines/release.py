@@ -11,9 +11,9 @@ from attrs import define, field, frozen
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, error_from
-from coord.limits import VALUE_BYTES_MAX
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
-from coord.requests import Compare, Put, TxnOp
 from coord.workers.model.job import is_json
 from coord.workers.model.places import Places
 from coord.workers.model.states import State

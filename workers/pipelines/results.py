@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 import msgspec
 
 from coord.client import ops
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_page
 from coord.workers.model.causes import headline

@@ -9,7 +9,7 @@ import msgspec
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
-from coord.requests import Put
+from coord.protocol.requests import Put
 from coord.workers.model.job import Job
 from coord.workers.model.places import Places
 from coord.workers.pipelines.codec import encode

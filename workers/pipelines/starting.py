@@ -11,9 +11,9 @@ import msgspec
 
 from coord.client import ops
 from coord.errors import ErrorCode, Unavailable, error_from
-from coord.limits import REQUEST_BYTES_MAX
+from coord.protocol.limits import REQUEST_BYTES_MAX
+from coord.protocol.requests import Compare, PutReply, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeptLease, only
-from coord.requests import Compare, PutReply, RangeReply, TxnOp
 from coord.workers.interfaces import user_of
 from coord.workers.model.names import check_name
 from coord.workers.pipelines.checks import check

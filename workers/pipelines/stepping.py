@@ -13,9 +13,9 @@ from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import only
-from coord.requests import Compare, RangeReply, TxnOp
 from coord.workers.model.job import Ending, JobId, decode_job, encode_ending
 from coord.workers.model.states import ENDED, Move, State
 from coord.workers.pipelines.forgetting import clear_stage

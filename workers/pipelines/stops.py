@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from attrs import frozen
 
 from coord.client import ops
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Put, Range, RangeReply
 from coord.recipes.parts.interfaces import only
-from coord.requests import Put, Range, RangeReply
 from coord.workers.pipelines.places import PipelinePlaces
 from coord.workers.pipelines.run import Run, StageRun, StageState, decode_run
 

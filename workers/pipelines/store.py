@@ -9,12 +9,12 @@ has a key.
 from collections.abc import AsyncIterator, Iterable
 
 from coord.client import ops
-from coord.model import EventKind, KeyValue
+from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import Put
 from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.requests import Put
 from coord.workers.app.hooks import Hooks
 from coord.workers.errors import (
     NothingToRetry,

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from attrs import define, field
 
-from coord.model import Event, EventKind, KeyValue
+from coord.protocol.model import Event, EventKind, KeyValue
 from coord.workers.model.job import decode_ending
 from coord.workers.model.states import State
 

@@ -8,10 +8,10 @@ import asyncio
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.model import Event, KeyValue
+from coord.protocol.model import Event, KeyValue
+from coord.protocol.requests import Compare
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
-from coord.requests import Compare
 from coord.workers.gates.given import Given, decode_given
 from coord.workers.pipelines.codec import decode_pipeline
 from coord.workers.pipelines.places import PipelinePlaces

@@ -10,7 +10,7 @@ from collections.abc import Callable
 import structlog
 from attrs import evolve
 
-from coord.model import Event, EventKind, KeyValue
+from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.waiting import first_of

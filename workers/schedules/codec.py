@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from coord.errors import ErrorCode, error_from
-from coord.limits import VALUE_BYTES_MAX
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.model.job import is_json
 from coord.workers.schedules.values import Backfill, Edit, Firing, Schedule, State

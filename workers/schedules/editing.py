@@ -7,16 +7,16 @@ from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
-from coord.model import KeyValue
+from coord.process.user import this_person
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
-from coord.requests import TxnOp
 from coord.workers.errors import NothingToUndo, ScheduleChanged, UnknownSchedule
 from coord.workers.interfaces import user_of
 from coord.workers.model.names import check_name
 from coord.workers.model.states import Move
-from coord.workers.schedules.author import this_person
 from coord.workers.schedules.checks import check_schedule, decode_schedule
 from coord.workers.schedules.codec import decode, encode
 from coord.workers.schedules.due import next_due

@@ -10,7 +10,7 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.requests import Compare, TxnOp
+from coord.protocol.requests import Compare, TxnOp
 from coord.workers.model.job import Job
 from coord.workers.model.states import Move
 from coord.workers.pipelines.codec import encode as encode_pipeline

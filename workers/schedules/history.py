@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from attrs import frozen
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.errors import NothingToUndo

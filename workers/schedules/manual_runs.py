@@ -4,9 +4,9 @@ from attrs import evolve
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
+from coord.protocol.requests import PutReply, RangeReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
-from coord.requests import PutReply, RangeReply
 from coord.workers.errors import NotEnded, StillFilling, UnknownSchedule
 from coord.workers.interfaces import user_of
 from coord.workers.model.checks import UNIX_MS_MAX, check_whole

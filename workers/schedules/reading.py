@@ -7,9 +7,9 @@ from attrs import evolve
 
 from coord.client import ops
 from coord.errors import CoordError
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.requests import RangeReply, TxnOp
 from coord.workers.model.job import JobId
 from coord.workers.pipelines.places import is_pipeline_id
 from coord.workers.schedules.checks import decode_schedule

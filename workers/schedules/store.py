@@ -13,11 +13,11 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.model import EventKind, KeyValue
+from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import RangeReply
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.requests import RangeReply
 from coord.workers.errors import UnknownSchedule
 from coord.workers.model.names import check_name
 from coord.workers.model.places import Places

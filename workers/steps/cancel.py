@@ -1,8 +1,8 @@
 """Cancelling and expiring jobs that wait, and requesting the cancellation of running ones."""
 
 from coord.client import ops
-from coord.model import KeyValue
-from coord.requests import TxnOp
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import TxnOp
 from coord.workers.model.job import Ending, Job, JobId
 from coord.workers.model.places import Places
 from coord.workers.model.states import Move

@@ -7,8 +7,8 @@ are under a limit of one at a time, so that the next run begins after the end of
 import msgspec
 
 from coord.client import ops
-from coord.model import KeyValue
-from coord.requests import Compare, TxnOp
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, TxnOp
 from coord.workers.model.job import Job, JobId, encode_job
 from coord.workers.model.names import DEBOUNCE_LIMITS
 from coord.workers.model.places import Places

@@ -9,8 +9,8 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.errors import CoordError
-from coord.model import KeyValue
-from coord.requests import DeleteRange, Put
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import DeleteRange, Put
 from coord.workers.model.job import JobId
 from coord.workers.model.places import Places
 from coord.workers.model.states import Move

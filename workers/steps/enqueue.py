@@ -8,8 +8,8 @@ from functools import lru_cache
 from attrs import frozen
 
 from coord.client import ops
-from coord.model import KeyValue
-from coord.requests import Compare, Put, TxnOp
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, Put, TxnOp
 from coord.workers.model.job import Job, encode_job, rank
 from coord.workers.model.places import Places, QueuePlaces
 from coord.workers.model.states import Move

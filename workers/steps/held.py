@@ -8,8 +8,8 @@ from collections.abc import Iterable
 import msgspec
 
 from coord.client import ops
-from coord.model import KeyValue
-from coord.requests import Compare, TxnOp
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, TxnOp
 from coord.workers.model.functions import Wanted, wanted_by
 from coord.workers.model.job import (
     Attempt,

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from coord.client import ops
-from coord.model import KeyValue
-from coord.requests import Compare, TxnOp
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, TxnOp
 from coord.workers.model.job import Job, JobId, encode_job
 from coord.workers.model.places import Places
 from coord.workers.model.states import Move

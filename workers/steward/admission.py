@@ -18,11 +18,11 @@ from functools import cache
 import structlog
 
 from coord.client import ops
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of, until_told
-from coord.requests import Compare
 from coord.workers.limits.bucket import encode_bucket
 from coord.workers.limits.rule import queue_of
 from coord.workers.limits.tickets import Ticket, job_of

@@ -9,7 +9,7 @@ from typing import Protocol
 
 from attrs import field, frozen
 
-from coord.requests import Compare
+from coord.protocol.requests import Compare
 from coord.workers.interfaces import JobClient
 from coord.workers.model.places import Places
 

@@ -14,7 +14,7 @@ from attrs import define
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterable
 
 from coord.client import ops
-from coord.model import Event, EventKind, KeyValue
+from coord.protocol.model import Event, EventKind, KeyValue
 from coord.workers.interfaces import JobClient
 from coord.workers.limits.bucket import decode_bucket
 from coord.workers.limits.lanes import Lanes

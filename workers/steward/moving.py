@@ -8,8 +8,8 @@ transaction are checked before it changes anything, so no job may be in it twice
 import asyncio
 from collections.abc import Iterator, Sequence
 
+from coord.protocol.requests import Put, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
-from coord.requests import Put, TxnOp, TxnReply
 from coord.workers.model.states import Move
 from coord.workers.steward.chore import Term
 

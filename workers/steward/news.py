@@ -7,7 +7,7 @@ watch must be read; only later ones are reported here.
 import asyncio
 from collections.abc import Callable
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told

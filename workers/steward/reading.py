@@ -4,9 +4,9 @@ from collections.abc import Sequence
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import RangeReply
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.requests import RangeReply
 
 KEYS_MAX = 500  # per read
 

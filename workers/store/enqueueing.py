@@ -15,11 +15,11 @@ from attrs import define, field, frozen
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, error_from
-from coord.limits import TXN_OPS_MAX
-from coord.model import KeyValue
+from coord.protocol.limits import TXN_OPS_MAX
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, Put, PutReply, Range, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
-from coord.requests import Compare, Put, PutReply, Range, TxnOp, TxnOpReply, TxnReply
 from coord.workers.errors import DuplicateJob, NotReplayable
 from coord.workers.model.checks import check_job
 from coord.workers.model.job import JobId

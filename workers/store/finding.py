@@ -11,9 +11,9 @@ from typing import Any
 from attrs import evolve, frozen
 
 from coord.client import ops
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import ClaimReply, Range, RangeReply, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
-from coord.requests import ClaimReply, Range, RangeReply, TxnOp, TxnOpReply, TxnReply
 from coord.workers.errors import UnknownJob
 from coord.workers.model.job import Ending, Job, JobId, decode_ending, decode_job
 from coord.workers.model.places import QueuePlaces

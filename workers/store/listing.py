@@ -7,7 +7,7 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.recipes.parts.paging import read_page
 from coord.workers.model.job import JobId, ending_prefix, is_done
 from coord.workers.model.names import check_name

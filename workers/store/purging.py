@@ -8,8 +8,8 @@ from collections.abc import Sequence
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
+from coord.protocol.requests import TxnOp, TxnReply
 from coord.recipes.errors import Contended
-from coord.requests import TxnOp, TxnReply
 from coord.workers.model.functions import wanted_by
 from coord.workers.model.states import Move, State
 from coord.workers.steps.held import tell_no_more

@@ -3,8 +3,8 @@
 from attrs import frozen
 
 from coord.client import ops
+from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
-from coord.requests import TxnOp
 from coord.workers.interfaces import user_of
 from coord.workers.model.names import check_name
 from coord.workers.model.states import State

@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator, Callable, Iterable, Set
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
+from coord.protocol.requests import SortOrder
 from coord.recipes.parts.paging import read_page
-from coord.requests import SortOrder
 from coord.workers.model.job import ending_prefix
 from coord.workers.model.states import ENDED, State
 from coord.workers.store.finding import Found

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 
 from coord.client import ops
-from coord.requests import Range, RangeReply, TxnOpReply
+from coord.protocol.requests import Range, RangeReply, TxnOpReply
 from coord.workers.model.functions import KnownFunctions, decode_functions
 from coord.workers.model.job import Job
 from coord.workers.model.places import Places, QueuePlaces

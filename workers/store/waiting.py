@@ -13,10 +13,10 @@ from functools import partial
 
 from coord.client.outlasting import outlasting
 from coord.errors import CoordError, ErrorCode, Refused
-from coord.limits import TXN_OPS_MAX
-from coord.model import EventKind
+from coord.protocol.limits import TXN_OPS_MAX
+from coord.protocol.model import EventKind
+from coord.protocol.requests import Range
 from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch, only
-from coord.requests import Range
 from coord.workers.errors import NotKept, UnknownJob
 from coord.workers.model.job import Ending, JobId, decode_ending
 from coord.workers.model.states import ENDED, State

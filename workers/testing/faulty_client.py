@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from enum import Enum
 
 from coord.errors import ErrorCode, MaybeDone
-from coord.requests import Compare, Range, TxnOp, TxnReply
+from coord.protocol.requests import Compare, Range, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster
 
 

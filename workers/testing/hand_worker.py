@@ -4,8 +4,8 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.model import KeyValue
-from coord.requests import ClaimReply, TxnOp
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import ClaimReply, TxnOp
 from coord.workers.interfaces import JobClient
 from coord.workers.model.job import Attempt, Ending, Job, JobId, decode_job
 from coord.workers.model.places import Places

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Iterable
 import msgspec
 
 from coord.client.loop_caller import LoopCaller
-from coord.monitoring.echo import Echo
+from coord.process.echo import Echo
 from coord.recipes.parts.timer import Timer
 from coord.workers.child.attempt import Attempt, Functions, loaded
 from coord.workers.child.channel import Channel

@@ -14,7 +14,7 @@ from typing import NoReturn
 
 from attrs import define, field
 
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.testing.violation import Violation
 from coord.workers.limits.rule import rule_for, rule_names, stored_rule
 from coord.workers.model.job import Ending, Job, JobId, decode_ending, decode_job

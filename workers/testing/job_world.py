@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import PutReply, TxnReply
 from coord.recipes.parts.timer import Timer
-from coord.requests import PutReply, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, settle
 from coord.workers.model.job import Attempt, Ending, Job, JobId, decode_job
 from coord.workers.model.places import Places

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
 from coord.errors import ErrorCode, Misuse
-from coord.requests import ReadOp, WriteOp
+from coord.protocol.requests import ReadOp, WriteOp
 from coord.testing.local import LocalClient, LocalCluster
 from coord.workers.app.app import App
 from coord.workers.model.states import State

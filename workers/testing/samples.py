@@ -3,7 +3,7 @@
 import msgspec
 
 from coord.client import ops
-from coord.requests import MemberStatus, StatusReply
+from coord.protocol.requests import MemberStatus, StatusReply
 from coord.testing.local import LocalClient
 from coord.version import VERSION
 from coord.workers.model.job import Job

@@ -9,7 +9,7 @@ from itertools import pairwise
 
 from attrs import Factory, define
 
-from coord.model import Event, EventKind
+from coord.protocol.model import Event, EventKind
 from coord.recipes.testing.truth import Events
 from coord.testing.violation import Violation
 from coord.workers.model.places import Places

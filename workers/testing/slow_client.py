@@ -10,7 +10,7 @@ from typing import Any, Self
 
 from coord.client.ops import Text
 from coord.client.watch import WatchBatch
-from coord.requests import Compare, RangeReply, TxnOp, TxnReply
+from coord.protocol.requests import Compare, RangeReply, TxnOp, TxnReply
 from coord.testing.local import LocalCluster, LocalWatch
 from coord.workers.testing.faulty_client import FaultyClient
 

@@ -1,7 +1,7 @@
 """A steward's term without an election, to test single chores."""
 
 from coord.client import ops
-from coord.requests import Compare
+from coord.protocol.requests import Compare
 from coord.workers.interfaces import JobClient
 from coord.workers.model.places import Places
 from coord.workers.steward.chore import Term

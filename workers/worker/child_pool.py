@@ -12,7 +12,7 @@ from typing import Protocol
 
 import structlog
 
-from coord.monitoring.echo import Echo
+from coord.process.echo import Echo
 from coord.recipes.parts.timer import Timer
 from coord.workers.child_protocol import (
     Begin,

@@ -16,7 +16,7 @@ from typing import Protocol, cast
 import msgspec
 
 from coord.client.outlasting import outlasting
-from coord.monitoring.echo import Echo
+from coord.process.echo import Echo
 from coord.workers.child_protocol import (
     Begin,
     Checkpoint,

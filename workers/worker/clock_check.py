@@ -11,8 +11,8 @@ from typing import Protocol, runtime_checkable
 import structlog
 
 from coord.errors import CoordError
+from coord.protocol.requests import StatusReply
 from coord.recipes.parts.timer import SteadyTimer, Timer
-from coord.requests import StatusReply
 
 LOOK_S = 60.0
 ASK_MS = 500.0  # workers start after the first comparison: do not wait long for a lost member

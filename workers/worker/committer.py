@@ -18,12 +18,12 @@ from attrs import define, evolve
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
-from coord.limits import REQUEST_BYTES_MAX
+from coord.protocol.limits import REQUEST_BYTES_MAX
+from coord.protocol.requests import Put, RangeReply, Reply, Txn, TxnOp, TxnReply
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
-from coord.requests import Put, RangeReply, Reply, Txn, TxnOp, TxnReply
 from coord.workers.child_protocol import Spawned
 from coord.workers.interfaces import JobClient
 from coord.workers.model.functions import Wanted

@@ -15,12 +15,12 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.errors import CoordError, MaybeDone, Unavailable
-from coord.limits import KEY_BYTES_MAX, REPLY_BYTES_MAX
-from coord.model import EventKind, KeyValue
+from coord.protocol.limits import KEY_BYTES_MAX, REPLY_BYTES_MAX
+from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import ClaimReply, RangeReply, Reply, Txn, TxnOp, TxnReply
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
-from coord.requests import ClaimReply, RangeReply, Reply, Txn, TxnOp, TxnReply
 from coord.workers.model.functions import KnownFunctions, Wanted
 from coord.workers.model.job import JobId, decode_job
 from coord.workers.model.places import Places

@@ -11,7 +11,7 @@ from enum import Enum
 import msgspec
 from attrs import Factory, define, frozen
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff, Spawned, Stopped
 from coord.workers.model.functions import Wanted
 from coord.workers.model.job import Attempt, Backoff, Ending, Job, JobId

@@ -7,7 +7,7 @@ from typing import Self
 import structlog
 
 from coord.errors import CoordError, MaybeDone, Unavailable
-from coord.model import Event, EventKind, KeyValue
+from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.workers.child_protocol import Said
 from coord.workers.interfaces import JobClient

@@ -15,10 +15,10 @@ import structlog
 
 from coord.client import ops
 from coord.errors import CoordError, MaybeDone, Unavailable
-from coord.model import EventKind, KeyValue
+from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import DeleteRange, RangeReply, TxnOp
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
-from coord.requests import DeleteRange, RangeReply, TxnOp
 from coord.workers.model.functions import KnownFunctions
 from coord.workers.model.places import QueuePlaces
 from coord.workers.worker.held_job import Claim, claim_of

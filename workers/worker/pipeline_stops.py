@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection
 import structlog
 
 from coord.errors import MaybeDone, Unavailable
-from coord.model import EventKind
+from coord.protocol.model import EventKind
 from coord.recipes.parts.waiting import first_of
 from coord.workers.interfaces import JobClient
 from coord.workers.model.places import Places

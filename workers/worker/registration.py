@@ -8,11 +8,11 @@ import structlog
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
-from coord.model import EventKind
+from coord.protocol.model import EventKind
+from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, next_batch
 from coord.recipes.parts.waiting import until_gone, while_kept
-from coord.requests import RangeReply, TxnOp
 from coord.workers.model.functions import KnownFunctions, encode_functions
 from coord.workers.model.places import Places
 from coord.workers.worker_registry import Order, WorkerEntry, read_entry, read_order

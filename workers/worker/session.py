@@ -16,13 +16,13 @@ import structlog
 
 from coord.client import ops
 from coord.errors import CoordError
-from coord.limits import VALUE_BYTES_MAX
-from coord.model import KeyValue
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import TxnOp
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.recipes.progress import Reporter
-from coord.requests import TxnOp
 from coord.workers.child_protocol import Failed, Finished, Outcome, Report, Said
 from coord.workers.gates.chore import GateChore
 from coord.workers.interfaces import JobClient

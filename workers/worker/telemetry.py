@@ -20,8 +20,8 @@ import msgspec
 import structlog
 from attrs import Factory, define
 
-from coord.monitoring.echo import LAST_WORDS_S, Echo
 from coord.monitoring.histogram import Histogram, doubling
+from coord.process.echo import LAST_WORDS_S, Echo
 from coord.workers.model.causes import headline
 from coord.workers.model.states import State
 from coord.workers.worker.held_job import End, HeldJob, Leave, PutBack, Retry, Settled, Verdict

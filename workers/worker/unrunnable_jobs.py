@@ -16,14 +16,14 @@ import structlog
 from coord.client import ops
 from coord.client.outlasting import outlasting
 from coord.errors import MaybeDone, Unavailable
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, RangeReply
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine, Listen
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.timer import Timer
-from coord.requests import Compare, RangeReply
 from coord.workers.model.functions import KnownFunctions, Wanted, decode_wanted, wanted_by
 from coord.workers.model.job import JobId, decode_job
 from coord.workers.model.places import Places

@@ -18,7 +18,7 @@ from coord.cli.bench_report import merge
 from coord.cli.bench_worker import Run, one_client, one_watcher
 from coord.client.watch import WatchBatch
 from coord.errors import Unavailable
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 
 PLAN = LoadPlan(op="put", clients=10, total=1000, endpoints=("tcp://a:1", "tcp://b:2"))
 

@@ -6,7 +6,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
-from coord.requests import MemberStatus, RangeReply, StatusReply
+from coord.protocol.requests import MemberStatus, RangeReply, StatusReply
 
 STATUS = StatusReply(
     cluster=7, node=1, name="n1", role="leader", leader=1, term=3, commit_index=10,

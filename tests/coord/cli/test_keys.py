@@ -10,8 +10,8 @@ import pytest
 from coord.cli.main import show_what_can_be_shown
 from coord.cli.output import print_kvs_table
 from coord.errors import ErrorCode, error_from
-from coord.model import KeyValue
-from coord.requests import (
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
     CompactReply,
     DeleteReply,
     PutReply,

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from coord.errors import ErrorCode, error_from
-from coord.requests import (
+from coord.protocol.requests import (
     LeaseGrantReply,
     LeaseKeepAliveReply,
     LeaseListReply,

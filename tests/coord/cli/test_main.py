@@ -9,7 +9,7 @@ import click
 import pytest
 
 from coord.cli.main import COMMANDS, main
-from coord.requests import RangeReply
+from coord.protocol.requests import RangeReply
 from coord.version import VERSION
 
 

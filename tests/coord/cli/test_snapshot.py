@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from coord.config import cluster_id
 from coord.errors import ErrorCode, error_from
-from coord.frames import Batch, WriteFrame
 from coord.node.restoring import begin_log
 from coord.node.starting import identity_of
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.requests import MemberStatus, Put, SnapshotPartReply, StatusReply
 from coord.raft.messages import Member
-from coord.requests import MemberStatus, Put, SnapshotPartReply, StatusReply
 from coord.store.machine import Store
 from coord.store.restore import SnapshotLoader
 from coord.wal.disk import RealDisk

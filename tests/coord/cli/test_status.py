@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from coord.errors import ErrorCode, error_from
-from coord.requests import (
+from coord.protocol.requests import (
     MachineStatus,
     MemberStatus,
     PeerStatus,

@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from coord import ops
 from coord.cli.txn_text import parse_compare, parse_operation, split_words, unquote
 from coord.errors import Misuse
-from coord.model import KeyValue
-from coord.requests import Compare, DeleteReply, PutReply, RangeReply, TxnReply
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, DeleteReply, PutReply, RangeReply, TxnReply
 
 LOCK = """create("lock") = "0"
 

@@ -9,7 +9,7 @@ import pytest
 
 from coord.client.watch import WatchBatch
 from coord.errors import HistoryCompacted
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 
 PUT = Event(
     EventKind.PUT, Cause.WRITTEN, KeyValue(b"a", b"2", 2, 3, 2), KeyValue(b"a", b"1", 2, 2, 1)

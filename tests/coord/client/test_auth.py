@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from coord import limits
 from coord.auth import scram
 from coord.auth.places import PASSWORDS, SYSTEM
 from coord.auth.records import Access, Permission
 from coord.client import auth
 from coord.client.auth import permission
 from coord.errors import ErrorCode, Misuse, Refused, Unavailable
-from coord.requests import Range, TxnReply
+from coord.protocol import limits
+from coord.protocol.requests import Range, TxnReply
 from tests.coord.client.with_users import NodeClient
 
 

@@ -11,7 +11,7 @@ from coord import aio
 from coord.client import ops
 from coord.client.client import Client
 from coord.errors import Misuse
-from coord.requests import Put
+from coord.protocol.requests import Put
 from coord.testing.instant_node import InstantNode
 from tests.coord.client.with_node import run
 

@@ -13,8 +13,8 @@ from coord import aio
 from coord.client import blocking
 from coord.client.settings import Settings
 from coord.errors import HistoryCompacted, Misuse, Unavailable
-from coord.frames import WriteFrame
-from coord.requests import LeaseRevoke
+from coord.protocol.frames import WriteFrame
+from coord.protocol.requests import LeaseRevoke
 from coord.testing.instant_node import InstantDialer, InstantNode
 
 NODE = "tcp://node:1"

@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord import limits
 from coord.client import ops, reads, watches, writes
 from coord.errors import ErrorCode, Unavailable
-from coord.frames import ReadReply, WatchCreate, WatchCreated, work_of
-from coord.requests import LeaseKeepAlive, Put, Range, RangeReply, Txn, WriteOp
+from coord.protocol import limits
+from coord.protocol.frames import ReadReply, WatchCreate, WatchCreated, work_of
+from coord.protocol.requests import LeaseKeepAlive, Put, Range, RangeReply, Txn, WriteOp
 from coord.testing.client_script import Answer, Bench, puts, writing
 
 A, B = "tcp://a:1", "tcp://b:1"

@@ -19,8 +19,8 @@ from coord.errors import (
     Refused,
     Unavailable,
 )
-from coord.frames import WriteFrame
-from coord.requests import LeaseRevoke, LeaseTimeToLive, LeaseTimeToLiveReply, RangeReply
+from coord.protocol.frames import WriteFrame
+from coord.protocol.requests import LeaseRevoke, LeaseTimeToLive, LeaseTimeToLiveReply, RangeReply
 from coord.testing.instant_node import InstantDialer, InstantNode
 from coord.testing.local import settle
 from tests.coord.client.with_node import NOBODY, NODE, run, until

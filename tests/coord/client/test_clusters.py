@@ -3,7 +3,7 @@
 from typing import Any
 
 from coord.client.clusters import foreigners
-from coord.requests import Caller
+from coord.protocol.requests import Caller
 from coord.workers.testing.samples import status
 
 

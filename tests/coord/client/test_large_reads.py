@@ -2,13 +2,22 @@
 
 import pytest
 
-from coord import limits, ops
+from coord import ops
 from coord.client import large_reads
 from coord.client.answers import error_of
 from coord.client.large_reads import read, whole
 from coord.errors import Refused
-from coord.frames import WriteFrame
-from coord.requests import Compact, ErrorReply, Range, RangeReply, SortOrder, SortTarget, WriteOp
+from coord.protocol import limits
+from coord.protocol.frames import WriteFrame
+from coord.protocol.requests import (
+    Compact,
+    ErrorReply,
+    Range,
+    RangeReply,
+    SortOrder,
+    SortTarget,
+    WriteOp,
+)
 from coord.testing.instant_node import InstantNode
 
 VALUE_BYTES = 100

@@ -3,8 +3,8 @@
 import attrs
 
 from coord.errors import ErrorCode
-from coord.frames import WriteFrame
-from coord.requests import ErrorReply, LeaseKeepAlive, LeaseKeepAliveReply, Put, Reply
+from coord.protocol.frames import WriteFrame
+from coord.protocol.requests import ErrorReply, LeaseKeepAlive, LeaseKeepAliveReply, Put, Reply
 from coord.testing.client_script import Bench
 
 A, B = "tcp://a:1", "tcp://b:1"

@@ -12,8 +12,8 @@ from coord.auth.records import Access, Permission, verifiers
 from coord.auth.tokens import Token, parse
 from coord.client.credentials import Credentials
 from coord.errors import ErrorCode, MaybeDone, Misuse, Refused
-from coord.frames import Hello, LoggedIn, LogInProof, ReadFrame, WatchCreate, WriteFrame
-from coord.requests import DeleteRange, Put, PutReply, Range, RangeReply, TxnReply
+from coord.protocol.frames import Hello, LoggedIn, LogInProof, ReadFrame, WatchCreate, WriteFrame
+from coord.protocol.requests import DeleteRange, Put, PutReply, Range, RangeReply, TxnReply
 from coord.testing.client_script import Answer, Bench, puts
 from coord.testing.lone_node import LoneNode
 from coord.testing.users import user_ops, users_off, users_on

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord import limits
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Misuse
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.requests import (
     Compare,
     CompareResult,
     CompareTarget,

@@ -2,7 +2,7 @@
 
 import os
 
-from coord.client import process
+from coord.process import forks as process
 
 
 def test_a_fork_has_its_own_id():

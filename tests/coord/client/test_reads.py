@@ -6,8 +6,15 @@ import pytest
 
 from coord.client.reads import LEADER
 from coord.errors import CoordError, ErrorCode, Refused, Unavailable
-from coord.frames import Hello, ReadFrame, ReadRejected, ReadReply
-from coord.requests import ErrorReply, Range, RangeReply, Status, TransferLeader, TransferReply
+from coord.protocol.frames import Hello, ReadFrame, ReadRejected, ReadReply
+from coord.protocol.requests import (
+    ErrorReply,
+    Range,
+    RangeReply,
+    Status,
+    TransferLeader,
+    TransferReply,
+)
 from coord.testing.client_script import Answer, Bench
 
 A, B, C = "tcp://a:1", "tcp://b:1", "tcp://c:1"

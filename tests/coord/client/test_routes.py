@@ -1,9 +1,9 @@
 """Where requests go: greetings, members, leaders."""
 
 from coord.client.routes import CREDIT_STEP_BYTES
-from coord.codec import node_frames
 from coord.errors import ErrorCode, Misuse, Unavailable
-from coord.frames import (
+from coord.protocol.codec import node_frames
+from coord.protocol.frames import (
     AnswerCredit,
     FrameRejected,
     Hello,
@@ -13,8 +13,8 @@ from coord.frames import (
     WatchCreated,
     WatchEvents,
 )
-from coord.model import KeyValue
-from coord.requests import Put, Range, RangeReply
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Put, Range, RangeReply
 from coord.testing.client_script import CLUSTER, Bench
 
 A, B, C, D = "tcp://a:1", "tcp://b:1", "tcp://c:1", "tcp://d:1"

@@ -1,10 +1,10 @@
 """Watches against scripted nodes: resuming, reassembly, credit."""
 
-from coord import limits
 from coord.client.watches import CREDIT_STEP_BYTES
-from coord.codec import node_frames
 from coord.errors import CoordError, ErrorCode, HistoryCompacted, Misuse
-from coord.frames import (
+from coord.protocol import limits
+from coord.protocol.codec import node_frames
+from coord.protocol.frames import (
     Hello,
     WatchCancel,
     WatchCanceled,
@@ -14,7 +14,7 @@ from coord.frames import (
     WatchEvents,
     WatchProgress,
 )
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.testing.client_script import Bench, Sink
 
 A, B = "tcp://a:1", "tcp://b:1"

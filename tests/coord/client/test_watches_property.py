@@ -8,7 +8,7 @@ import attrs
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord.frames import (
+from coord.protocol.frames import (
     NodeFrame,
     WatchCancel,
     WatchCreate,
@@ -16,7 +16,7 @@ from coord.frames import (
     WatchEvents,
     WatchProgress,
 )
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.testing.client_script import Bench, Sink
 
 ADDRESSES = ("tcp://a:1", "tcp://b:1")

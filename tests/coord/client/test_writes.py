@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord import limits
 from coord.client.writes import FLIGHT_OPS_MAX, LINGER_MS
 from coord.errors import CoordError, ErrorCode, Unavailable
-from coord.frames import WriteReply
-from coord.requests import ErrorReply, OpenWriter, Put, PutReply, WriterReply
+from coord.protocol import limits
+from coord.protocol.frames import WriteReply
+from coord.protocol.requests import ErrorReply, OpenWriter, Put, PutReply, WriterReply
 from coord.testing.client_script import Answer, Bench, puts, refusal, writing
 
 A, B, C = "tcp://a:1", "tcp://b:1", "tcp://c:1"

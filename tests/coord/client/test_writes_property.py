@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coord.errors import ErrorCode, MaybeDone, NotDone
-from coord.frames import NodeFrame, WriteFrame, WriteRejected, WriteReply
-from coord.requests import ErrorReply, Put, PutReply, Reply, WriterReply
+from coord.protocol.frames import NodeFrame, WriteFrame, WriteRejected, WriteReply
+from coord.protocol.requests import ErrorReply, Put, PutReply, Reply, WriterReply
 from coord.testing.client_script import Answer, Bench
 
 ADDRESSES = ("tcp://a:1", "tcp://b:1", "tcp://c:1")

@@ -5,8 +5,8 @@ from typing import Any
 from coord.client import ops
 from coord.client.auth import Auth
 from coord.errors import ErrorCode, error_from
-from coord.frames import ReadFrame, ReadReply
-from coord.requests import ErrorReply, Range
+from coord.protocol.frames import ReadFrame, ReadReply
+from coord.protocol.requests import ErrorReply, Range
 from coord.testing.lone_node import LoneNode
 
 

@@ -8,7 +8,7 @@ from coord.gateway.caller import Caller
 from coord.gateway.cluster import Cluster
 from coord.gateway.member import Member
 from coord.gateway.messages import etcdserverpb
-from coord.requests import MembersReply, MemberState
+from coord.protocol.requests import MembersReply, MemberState
 
 rpc = etcdserverpb
 

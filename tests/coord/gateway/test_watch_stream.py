@@ -15,7 +15,7 @@ from coord.gateway.faults import Code, Fault
 from coord.gateway.member import Member
 from coord.gateway.messages import etcdserverpb
 from coord.gateway.watch import Watch
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.testing.local import in_loop, settle
 
 

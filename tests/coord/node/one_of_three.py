@@ -1,9 +1,5 @@
 """A node of a cluster of three, driven by hand."""
 
-from coord.clock import ManualClock
-from coord.codec import client_frames
-from coord.frames import ClientFrame, WriteFrame
-from coord.ids import ClusterId, NodeId
 from coord.node.driver import Node
 from coord.node.peers import (
     FEATURE_LEVEL,
@@ -14,6 +10,11 @@ from coord.node.peers import (
     peer_frames,
 )
 from coord.node.settings import NodeSettings
+from coord.process.clock import ManualClock
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import ClientFrame, WriteFrame
+from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.requests import Put
 from coord.raft.messages import (
     Append,
     AppendReply,
@@ -25,7 +26,6 @@ from coord.raft.messages import (
     Vote,
     VoteReply,
 )
-from coord.requests import Put
 from coord.testing.listener import RecordingListener
 from coord.testing.lone_node import InstantStorage
 from coord.version import VERSION

@@ -1,12 +1,12 @@
 """Bulk writes take turns at the leader, and others do not wait for all of them."""
 
-from coord.codec import client_frames
 from coord.errors import ErrorCode
-from coord.frames import WriteFrame, WriteRejected, WriteReply
 from coord.node.admission import Admission
 from coord.node.writes import OWN, Drain
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import WriteFrame, WriteRejected, WriteReply
+from coord.protocol.requests import LeaseKeepAlive, Put, Txn
 from coord.raft.messages import Heartbeat
-from coord.requests import LeaseKeepAlive, Put, Txn
 from coord.testing.client_script import puts
 from tests.coord.node.one_of_three import ROUTE, Leader
 

@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from typing import Any
 
-from coord.clock import ManualClock
 from coord.node.arrival import Arrival, Newcomer
 from coord.node.peers import FEATURE_LEVEL, Introduce, KnockReply, Verdict, peer_frames
+from coord.process.clock import ManualClock
 from coord.raft.messages import Heartbeat, Member
 from coord.wal.origin import Origin
 

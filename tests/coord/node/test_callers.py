@@ -1,7 +1,7 @@
 """Who is remembered of those that spoke to a node and are no members."""
 
 from coord.node.callers import Callers
-from coord.requests import Caller
+from coord.protocol.requests import Caller
 
 
 def test_a_caller_is_news_once_and_keeps_its_first_time() -> None:

@@ -2,12 +2,12 @@
 
 from typing import Any
 
-from coord import limits
-from coord.frames import Batch
-from coord.ids import ClusterId, NodeId
 from coord.node.chores import Chores, internal_frame
 from coord.node.settings import NodeSettings
-from coord.requests import Compact, DeleteRange, Put, SetAlarm
+from coord.protocol import limits
+from coord.protocol.frames import Batch
+from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.requests import Compact, DeleteRange, Put, SetAlarm
 from coord.store.machine import Store
 from coord.testing.feed import Feed
 

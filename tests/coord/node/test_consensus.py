@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from coord.frames import WatchCreate
-from coord.ids import NodeId, Term
 from coord.node.consensus import Consensus
 from coord.node.peers import Introduce, peer_frames
+from coord.protocol.frames import WatchCreate
+from coord.protocol.ids import NodeId, Term
 from coord.raft.messages import (
     Append,
     Commit,

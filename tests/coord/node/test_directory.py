@@ -1,9 +1,9 @@
 """Members are known by name at once, by client address once they introduced themselves."""
 
-from coord.ids import ClusterId, NodeId
 from coord.node.directory import Directory
 from coord.node.peers import Introduce
 from coord.node.settings import NodeSettings
+from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Member, Membership
 
 _SETTINGS = NodeSettings(

@@ -5,10 +5,11 @@ from collections.abc import Iterator
 import msgspec
 import pytest
 
-from coord import limits
-from coord.codec import client_frames
 from coord.errors import ErrorCode
-from coord.frames import (
+from coord.node.chores import internal_frame
+from coord.protocol import limits
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import (
     FrameRejected,
     Hello,
     HelloReply,
@@ -20,8 +21,7 @@ from coord.frames import (
     WriteFrame,
     WriteReply,
 )
-from coord.node.chores import internal_frame
-from coord.requests import (
+from coord.protocol.requests import (
     ErrorReply,
     HashReply,
     HashState,

@@ -2,15 +2,22 @@
 
 import pytest
 
-from coord import limits
-from coord.codec import client_frames
 from coord.errors import ErrorCode
-from coord.frames import Hello, HelloReply, ReadFrame, WriteRejected
 from coord.node.chores import internal_frame
 from coord.node.duties import describe
 from coord.node.peers import TROUBLES_LEVEL, Introduce, Trouble
+from coord.protocol import limits
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import Hello, HelloReply, ReadFrame, WriteRejected
+from coord.protocol.requests import (
+    ErrorReply,
+    MachineStatus,
+    SetAlarm,
+    Status,
+    StatusReply,
+    TransferLeader,
+)
 from coord.raft.messages import Append, Heartbeat, Role, TimeoutNow
-from coord.requests import ErrorReply, MachineStatus, SetAlarm, Status, StatusReply, TransferLeader
 from coord.transport.tcp_counts import TcpCounts
 from coord.transport.zmtp_peers import PeerLink
 from tests.coord.node.one_of_three import FRAME, ROUTE, Follower, Leader

@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from coord.errors import Misuse
-from coord.ids import ClusterId, NodeId
 from coord.node.folder import Folder
 from coord.node.settings import NodeSettings
+from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Member
 from coord.testing.disk import SimulatedCrash, SimulatedDisk
 from coord.testing.storage import SMALL_FILES

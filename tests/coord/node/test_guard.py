@@ -18,9 +18,9 @@ from coord.auth.records import (
     verifiers,
 )
 from coord.auth.rules import RULES
-from coord.codec import client_frames
 from coord.errors import ErrorCode
-from coord.frames import (
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import (
     Challenge,
     ClientFrame,
     Hello,
@@ -40,7 +40,7 @@ from coord.frames import (
     WriteRejected,
     WriteReply,
 )
-from coord.requests import (
+from coord.protocol.requests import (
     ChangeMembers,
     Claim,
     CloseWriter,

@@ -6,9 +6,9 @@ import pytest
 
 from coord.errors import CoordError, ErrorCode
 from coord.node.member_changes import Health, admit, changed
+from coord.protocol.requests import ChangeMembers, MemberAct
 from coord.raft.membership import is_allowed_step, is_sound
 from coord.raft.messages import Member, Membership
-from coord.requests import ChangeMembers, MemberAct
 
 N1, N2, N3 = (Member(node, f"n{node}", f"tcp://h{node}:1") for node in (1, 2, 3))
 THREE = Membership((1, 2, 3), directory=(N1, N2, N3))

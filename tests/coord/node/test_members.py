@@ -1,8 +1,8 @@
 """Changes of members: what the leader says of them before and after they are committed."""
 
-from coord.frames import HelloReply, ReadFrame, ReadReply
 from coord.node.peers import Knock, KnockReply, Verdict, peer_frames
-from coord.requests import ChangeMembers, ListMembers, MemberAct, MembersReply
+from coord.protocol.frames import HelloReply, ReadFrame, ReadReply
+from coord.protocol.requests import ChangeMembers, ListMembers, MemberAct, MembersReply
 from tests.coord.node.one_of_three import ROUTE, Leader, OneOfThree
 
 REMOVE = ReadFrame(1, False, (ChangeMembers(MemberAct.REMOVE, "n3"),))

@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from coord.codec import client_frames, encode_batch
 from coord.errors import Corruption, Misuse, Unavailable
-from coord.frames import WriteFrame
 from coord.node.offline import read_offline
+from coord.protocol.codec import client_frames, encode_batch
+from coord.protocol.frames import WriteFrame
+from coord.protocol.requests import Put
 from coord.raft.messages import Entry, EntryKind, HardState, Write
-from coord.requests import Put
 from coord.wal.disk import RealDisk
 from coord.wal.identity import Identity
 from coord.wal.segment import segment_name

@@ -1,9 +1,9 @@
 """A client that does not read is owed a window of answers, and no more."""
 
 from coord.errors import ErrorCode
-from coord.frames import AnswerCredit, ReadFrame, ReadRejected, ReadReply, WriteFrame
 from coord.node.outbox import Outbox
-from coord.requests import Put, Range
+from coord.protocol.frames import AnswerCredit, ReadFrame, ReadRejected, ReadReply, WriteFrame
+from coord.protocol.requests import Put, Range
 from coord.testing.listener import RecordingListener
 from coord.testing.lone_node import WRITER, LoneNode
 from coord.transport.base import SendResult

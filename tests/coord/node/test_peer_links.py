@@ -1,7 +1,7 @@
 """What a member tells of its connections to the others."""
 
 from coord.node.peer_links import WINDOW_MS, PeerLinks
-from coord.requests import PeerStatus
+from coord.protocol.requests import PeerStatus
 from coord.transport.tcp_counts import TcpCounts
 from coord.transport.zmtp_peers import PeerLink
 

@@ -3,10 +3,10 @@
 import threading
 from collections.abc import Callable
 
-from coord.clock import ManualClock
-from coord.ids import ClusterId, NodeId
 from coord.node.driver import Node
 from coord.node.settings import NodeSettings
+from coord.process.clock import ManualClock
+from coord.protocol.ids import ClusterId, NodeId
 from coord.testing.listener import RecordingListener
 from coord.testing.lone_node import InstantStorage, LoneNode, NoPeers
 

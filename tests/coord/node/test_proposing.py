@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.codec import client_frames
 from coord.errors import ErrorCode
-from coord.frames import WriteRejected
 from coord.node.peers import Forward, ForwardRejected
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import WriteRejected
 from tests.coord.node.one_of_three import FRAME, ROUTE, Follower
 
 

@@ -1,8 +1,8 @@
 """Reads wait for an index, then for the store; failed ones ask again until their deadline."""
 
-from coord.ids import LogIndex
 from coord.node.reads import GIVE_UP_MS, RETRY_MS, Reads, WaitingRead
-from coord.requests import Range
+from coord.protocol.ids import LogIndex
+from coord.protocol.requests import Range
 
 _OPS = (Range(b"k"),)
 

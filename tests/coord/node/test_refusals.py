@@ -3,8 +3,8 @@
 import pytest
 
 from coord.errors import ErrorCode
-from coord.frames import ReadReply, WriteFrame, WriteReply
-from coord.requests import ErrorReply, LeaseGrant, LeaseGrantReply
+from coord.protocol.frames import ReadReply, WriteFrame, WriteReply
+from coord.protocol.requests import ErrorReply, LeaseGrant, LeaseGrantReply
 from coord.testing.lone_node import WRITER, LoneNode
 
 _NOT_UTF8 = b"\x92\x01\xa2\xff\xfe"

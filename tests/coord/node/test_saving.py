@@ -1,11 +1,11 @@
 """Tests of snapshots written while the store goes on serving."""
 
-from coord.frames import Batch, WriteFrame
-from coord.ids import ClusterId, LogIndex, NodeId
 from coord.node.saving import Saving
 from coord.node.settings import NodeSettings
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.ids import ClusterId, LogIndex, NodeId
+from coord.protocol.requests import Compact, DeleteRange, Put
 from coord.raft.messages import Membership, SnapshotMeta
-from coord.requests import Compact, DeleteRange, Put
 from coord.store.machine import Store
 from coord.store.once import INTERNAL_WRITER
 from coord.testing.feed import Feed

@@ -1,8 +1,8 @@
 """Permissions of writes, while a change of users is on its way."""
 
 from coord.errors import ErrorCode
-from coord.frames import HelloReply, WriteFrame, WriteRejected, WriteReply
-from coord.requests import OpenWriter, Put, WriteOp
+from coord.protocol.frames import HelloReply, WriteFrame, WriteRejected, WriteReply
+from coord.protocol.requests import OpenWriter, Put, WriteOp
 from coord.testing.users import users_on
 from tests.coord.node.one_of_three import ROUTE, Leader
 

@@ -5,7 +5,10 @@ from typing import Any
 import pytest
 
 from coord.errors import ErrorCode
-from coord.frames import (
+from coord.node.guard import Guard
+from coord.node.settings import NodeSettings
+from coord.node.streams import Streams
+from coord.protocol.frames import (
     Batch,
     WatchCanceled,
     WatchCreate,
@@ -14,12 +17,9 @@ from coord.frames import (
     WatchProgress,
     WriteFrame,
 )
-from coord.ids import ClusterId, NodeId
-from coord.model import Event
-from coord.node.guard import Guard
-from coord.node.settings import NodeSettings
-from coord.node.streams import Streams
-from coord.requests import Compact, DeleteRange, Put, Txn, WriteOp
+from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.model import Event
+from coord.protocol.requests import Compact, DeleteRange, Put, Txn, WriteOp
 from coord.store.changes_by_key import ChangesByKey
 from coord.store.machine import Store
 from coord.store.once import INTERNAL_WRITER

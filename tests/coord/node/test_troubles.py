@@ -1,9 +1,9 @@
 """When a member considers itself unable to do some of its work, and when it is over."""
 
-from coord.ids import ClusterId, NodeId
 from coord.node.peers import Trouble
 from coord.node.settings import NodeSettings
 from coord.node.troubles import Troubles
+from coord.protocol.ids import ClusterId, NodeId
 from tests.coord.node.one_of_three import Leader
 
 _NONE = Trouble(0)

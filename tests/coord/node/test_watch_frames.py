@@ -1,9 +1,9 @@
 """Tests of frames of watch events."""
 
-from coord.codec import node_frames
-from coord.frames import WatchEvents
-from coord.model import Cause, Event, EventKind, KeyValue
 from coord.node.watch_frames import cut_events, encode_events, encode_frame, events_bytes
+from coord.protocol.codec import node_frames
+from coord.protocol.frames import WatchEvents
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 
 
 def _event(number: int, size_bytes: int = 100) -> Event:

@@ -1,13 +1,13 @@
 """Tests of write frames on their way: gathered into entries, and answered."""
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.frames import WriteFrame, WriteReply
-from coord.model import KeyValue
 from coord.node.outbox import Outbox
 from coord.node.writes import Drain, Writes
+from coord.protocol import limits
+from coord.protocol.frames import WriteFrame, WriteReply
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import ErrorReply, Put, PutReply, Reply, SetAlarm
 from coord.raft.messages import Write
-from coord.requests import ErrorReply, Put, PutReply, Reply, SetAlarm
 from coord.testing.feed import Feed
 from coord.testing.listener import RecordingListener
 from coord.testing.lone_node import WRITER, LoneNode

@@ -1,6 +1,6 @@
 """Asking first, then standing."""
 
-from coord.ids import NodeId
+from coord.protocol.ids import NodeId
 from coord.raft.messages import (
     Append,
     Heartbeat,

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.errors import Corruption
-from coord.ids import LogIndex, NodeId, Term
+from coord.protocol.ids import LogIndex, NodeId, Term
 from coord.raft.core import RaftCore
 from coord.raft.membership import encode_membership
 from coord.raft.messages import (

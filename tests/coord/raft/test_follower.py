@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.ids import LogIndex
+from coord.protocol.ids import LogIndex
 from coord.raft.messages import (
     Append,
     AppendReply,

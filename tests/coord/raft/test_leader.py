@@ -1,6 +1,6 @@
 """Leading: what is sent, what commits, who is counted, when to stop."""
 
-from coord.ids import LogIndex, NodeId
+from coord.protocol.ids import LogIndex, NodeId
 from coord.raft.messages import (
     Append,
     AppendReply,

@@ -12,7 +12,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from coord.ids import NodeId
+from coord.protocol.ids import NodeId
 from coord.raft.membership import all_nodes
 from coord.raft.messages import Membership, ProposeMembership, Transfer
 from coord.testing.cores import CoreGroup

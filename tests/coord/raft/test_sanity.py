@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord.ids import LogIndex, NodeId
+from coord.protocol.ids import LogIndex, NodeId
 from coord.raft.core import RaftCore
 from coord.raft.membership import encode_membership
 from coord.raft.messages import (

@@ -1,6 +1,6 @@
 """Snapshots in chunks: both sides, what is kept, what is thrown away, what is repeated."""
 
-from coord.ids import LogIndex, NodeId
+from coord.protocol.ids import LogIndex, NodeId
 from coord.raft.messages import (
     Append,
     AppendReply,

@@ -2,7 +2,7 @@
 
 from random import Random
 
-from coord.ids import NodeId
+from coord.protocol.ids import NodeId
 from coord.raft.messages import (
     AppendReply,
     Heartbeat,

@@ -4,8 +4,17 @@ from typing import Any
 
 import pytest
 
-from coord.model import KeyValue
-from coord.requests import Compact, DeleteRange, Put, Range, RangeReply, SortOrder, SortTarget, Txn
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
+    Compact,
+    DeleteRange,
+    Put,
+    Range,
+    RangeReply,
+    SortOrder,
+    SortTarget,
+    Txn,
+)
 from coord.store import by_number
 from coord.store.history import History
 from coord.store.keyspace import Keyspace

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from coord.requests import Compact, DeleteRange, Put, Txn
+from coord.protocol.requests import Compact, DeleteRange, Put, Txn
 from coord.store import keyspace
 from coord.store.changes_by_key import PAGE_CHANGES
 from coord.store.machine import Store

@@ -5,9 +5,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.requests import (
     Claim,
     Compare,
     CompareResult,

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.model import Cause, EventKind, KeyValue
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.model import Cause, EventKind, KeyValue
+from coord.protocol.requests import (
     Claim,
     ClaimReply,
     DeleteRange,

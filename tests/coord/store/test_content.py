@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from coord.errors import Refused
-from coord.requests import Compact, DeleteRange, Put
+from coord.protocol.requests import Compact, DeleteRange, Put
 from coord.testing.dumb_store import DumbStore
 from coord.testing.feed import Feed
 from coord.testing.store_ops import Draws

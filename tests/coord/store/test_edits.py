@@ -3,9 +3,9 @@
 from operator import is_
 
 from coord.errors import ErrorCode
-from coord.frames import Batch, WriteFrame
-from coord.model import Cause, EventKind, KeyValue
-from coord.requests import (
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.model import Cause, EventKind, KeyValue
+from coord.protocol.requests import (
     DeleteRange,
     DeleteReply,
     ErrorReply,

@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from coord.errors import CoordError, ErrorCode
-from coord.model import Cause, Event, EventKind, KeyValue
-from coord.requests import (
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.requests import (
     Compact,
     CompactReply,
     DeleteRange,

@@ -4,11 +4,11 @@ from operator import is_
 
 import pytest
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.frames import Batch, WriteFrame
-from coord.model import Cause
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.model import Cause
+from coord.protocol.requests import (
     LeaseGrant,
     LeaseGrantReply,
     LeaseKeepAlive,

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from coord.errors import CoordError
-from coord.requests import (
+from coord.protocol.requests import (
     ErrorReply,
     LeaseGrantReply,
     Range,

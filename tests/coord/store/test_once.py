@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.frames import WriteFrame
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.frames import WriteFrame
+from coord.protocol.requests import (
     CloseWriter,
     ErrorReply,
     Invalid,

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.requests import (
     Compact,
     DeleteRange,
     ErrorReply,

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from coord.requests import DeleteRange, LeaseGrant, LeaseRevoke, Put, Range, Txn, WriteOp
+from coord.protocol.requests import DeleteRange, LeaseGrant, LeaseRevoke, Put, Range, Txn, WriteOp
 from coord.store import changes_by_key, footprint, keyspace, leases
 from coord.testing.feed import Feed
 from coord.testing.store_ops import Draws

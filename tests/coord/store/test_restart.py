@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.errors import ErrorCode, ProtocolError, Refused
-from coord.frames import Batch, WriteFrame
-from coord.model import KeyValue
-from coord.requests import (
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
     Claim,
     DeleteRange,
     ErrorReply,

@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
-from coord.model import KeyValue
-from coord.requests import (
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
     ClaimReply,
     DeleteReply,
     ErrorReply,

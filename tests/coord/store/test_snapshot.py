@@ -9,9 +9,9 @@ from random import Random
 import pytest
 
 from coord.errors import CoordError, ErrorCode, ProtocolError
-from coord.frames import WriteFrame
-from coord.model import KeyValue
-from coord.requests import (
+from coord.protocol.frames import WriteFrame
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
     Claim,
     Compact,
     DeleteRange,

@@ -5,10 +5,10 @@ from typing import Any, cast
 
 import pytest
 
-from coord import limits
 from coord.errors import ErrorCode
-from coord.model import Cause
-from coord.requests import (
+from coord.protocol import limits
+from coord.protocol.model import Cause
+from coord.protocol.requests import (
     Claim,
     Compact,
     Compare,

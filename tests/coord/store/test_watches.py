@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.store.spans import prefix_end
 from coord.store.watches import Sighting, WatchIndex, WatchSpec, select
 from coord.testing.dumb_store import covers

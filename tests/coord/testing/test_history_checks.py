@@ -6,9 +6,9 @@ import attrs
 import pytest
 
 from coord.errors import ErrorCode, error_from
-from coord.frames import Batch, WriteFrame
-from coord.model import KeyValue
-from coord.requests import (
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import (
     OpenWriter,
     Put,
     PutReply,

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.frames import Batch, WriteFrame
-from coord.model import Cause, Event, EventKind, KeyValue
-from coord.requests import (
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.requests import (
     Claim,
     DeleteRange,
     LeaseGrant,

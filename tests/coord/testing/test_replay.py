@@ -1,11 +1,10 @@
 """The log read plainly: once-only writes, leases by cluster time, reads of the past."""
 
-from coord.codec import client_frames, encode_batch
 from coord.errors import ErrorCode
-from coord.frames import Batch, WriteFrame
-from coord.model import Cause
-from coord.raft.messages import Entry, EntryKind
-from coord.requests import (
+from coord.protocol.codec import client_frames, encode_batch
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.model import Cause
+from coord.protocol.requests import (
     Compact,
     ErrorReply,
     LeaseGrant,
@@ -17,6 +16,7 @@ from coord.requests import (
     WriteOp,
     WriterReply,
 )
+from coord.raft.messages import Entry, EntryKind
 from coord.testing.replay import Replay
 
 _WRITER = 77

@@ -2,7 +2,7 @@
 
 from random import Random
 
-from coord.ids import NodeId
+from coord.protocol.ids import NodeId
 from coord.raft.messages import ChunkRead, ChunkReceived, ChunkWanted, SnapshotInstalled, Written
 from coord.testing.disk import SimulatedDisk
 from coord.testing.log_driver import raw_snapshot

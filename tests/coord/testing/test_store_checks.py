@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.frames import Batch, WriteFrame
-from coord.requests import Put, WriteOp
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.requests import Put, WriteOp
 from coord.store.machine import Store
 from coord.testing.store_checks import StoreChecks
 from coord.testing.violation import Violation

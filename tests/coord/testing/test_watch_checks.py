@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.testing.watch_checks import (
     Truth,
     WatchRecord,

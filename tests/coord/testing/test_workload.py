@@ -3,8 +3,8 @@
 from collections import Counter
 from random import Random
 
-from coord.model import KeyValue
-from coord.requests import ClaimReply, LeaseGrant, LeaseGrantReply, Put, Range, Txn
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import ClaimReply, LeaseGrant, LeaseGrantReply, Put, Range, Txn
 from coord.testing.workload import Workload, WriteWish
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from coord.errors import Corruption, Misuse, Unavailable
-from coord.ids import ClusterId, NodeId
+from coord.protocol.ids import ClusterId, NodeId
 from coord.testing.disk import SimulatedDisk
 from coord.testing.logs import OWNER, TINY_FILES, entry, meta, reopen, save_snapshot, write
 from coord.wal.disk import RealDisk

@@ -4,8 +4,8 @@ import errno
 
 import pytest
 
-from coord import limits
-from coord.ids import NodeId
+from coord.protocol import limits
+from coord.protocol.ids import NodeId
 from coord.raft.messages import (
     ChunkRead,
     ChunkReceived,

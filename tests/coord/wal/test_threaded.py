@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from coord.errors import Misuse, Unavailable
-from coord.ids import ClusterId, NodeId
+from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import (
     ChunkRead,
     ChunkReceived,

@@ -7,6 +7,7 @@ import pytest
 
 from coord import ops
 from coord.errors import MaybeDone, Unavailable
+from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
 from coord.recipes.consumer import Consumer
 from coord.recipes.errors import GateDiffers, NeverOpens, NotLeader
 from coord.recipes.gates.conditions import (
@@ -21,7 +22,6 @@ from coord.recipes.gates.conditions import (
 )
 from coord.recipes.gates.gate import Gate, Opening
 from coord.recipes.queue import Queue
-from coord.requests import Compare, Put, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer
 

@@ -7,9 +7,9 @@ import pytest
 
 from coord import ops
 from coord.errors import ErrorCode, Unavailable
+from coord.protocol.requests import ClaimReply, Compare, TxnOp, TxnReply
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.claims import Claimer
-from coord.requests import ClaimReply, Compare, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 
 

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from coord.errors import Misuse
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.recipes.gates.conditions import Met
 from coord.recipes.gates.records import decoded
 from coord.recipes.parts.decoding import UNREADABLE, encoded

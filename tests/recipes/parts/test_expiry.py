@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from coord.limits import LEASE_TTL_MS_MAX
+from coord.protocol.limits import LEASE_TTL_MS_MAX
+from coord.protocol.requests import LeaseTimeToLive, LeaseTimeToLiveReply
 from coord.recipes.parts.expiry import KEYS_MAX, ExpiryLeases, ttl_class
-from coord.requests import LeaseTimeToLive, LeaseTimeToLiveReply
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.testing.hand_timer import HandTimer
 

@@ -9,11 +9,11 @@ from typing import Any, TypeVar
 import pytest
 
 from coord.client.ops import Text
+from coord.protocol.requests import ClaimReply, Compare, RangeReply, TxnOp, TxnReply
 from coord.recipes.consumer import Consumer
 from coord.recipes.errors import SessionLost, StaleClaim
 from coord.recipes.gates.signal_gate import SignalGate
 from coord.recipes.queue import Claimed, Queue, QueueSettings
-from coord.requests import ClaimReply, Compare, RangeReply, TxnOp, TxnReply
 from coord.testing.counting import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 

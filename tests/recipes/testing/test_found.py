@@ -9,8 +9,8 @@ nobody heard (test_waiting.py).
 import asyncio
 from typing import Any
 
+from coord.protocol.requests import TxnReply
 from coord.recipes.gates.gate import SizeGate
-from coord.requests import TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.recipes.testing.hold_checks import LINES, Told, check_holders
 from coord.recipes.testing.journal import Guarded, Journal, Tenure
 from coord.testing.lease_checks import SessionRecord

@@ -5,7 +5,7 @@ from contextlib import nullcontext
 import msgspec
 import pytest
 
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.recipes.balancer import Policy
 from coord.recipes.gates.gate import Opening
 from coord.recipes.monitor import Sighting, What

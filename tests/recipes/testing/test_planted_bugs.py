@@ -23,6 +23,7 @@ import coord.recipes.rwlock
 import coord.recipes.semaphore
 from coord.client import ops
 from coord.errors import MaybeDone
+from coord.protocol.requests import Compare
 from coord.recipes.balancer import Balancer
 from coord.recipes.monitor import Monitor, What
 from coord.recipes.parts.hold import Hold, Holds
@@ -33,7 +34,6 @@ from coord.recipes.progress import Reporter
 from coord.recipes.queue import Claimed, Queue
 from coord.recipes.registry import Instance
 from coord.recipes.testing.campaign import parts_named, run_seed
-from coord.requests import Compare
 
 
 def _first_failure(name: str, seeds: int, first: int = 0, without: str = "") -> str:

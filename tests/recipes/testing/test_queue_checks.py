@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.recipes.queue import Done
 from coord.recipes.testing.journal import Delivery, Journal, Order, Settlement
 from coord.recipes.testing.queue_checks import check_queue

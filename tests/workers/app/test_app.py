@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from coord.errors import Misuse
-from coord.requests import ClaimReply
+from coord.protocol.requests import ClaimReply
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import (
     Cron,

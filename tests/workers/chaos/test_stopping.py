@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.workers.chaos.judging import Effects
 from coord.workers.chaos.stopping import StopLog
 from coord.workers.model.job import Job, JobId, encode_job

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from coord.client.ops import Text
 from coord.errors import Unavailable
-from coord.requests import RangeReply
+from coord.protocol.requests import RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.commands.top import follow, screen
 from coord.workers.model.states import State

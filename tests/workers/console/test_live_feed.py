@@ -7,7 +7,7 @@ import pytest
 
 from coord.client.ops import Text
 from coord.errors import ErrorCode, error_from
-from coord.requests import RangeReply
+from coord.protocol.requests import RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.store.jobs import JobStore
 

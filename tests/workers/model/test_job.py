@@ -6,7 +6,7 @@ import os
 import pytest
 
 from coord.errors import Misuse
-from coord.limits import VALUE_BYTES_MAX
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers.errors import BadArguments
 from coord.workers.model.job import (
     HISTORY_MAX,

@@ -4,7 +4,7 @@ import asyncio
 from typing import Any
 
 from coord.errors import ErrorCode, Refused, error_from
-from coord.requests import HashReply, MembersReply, StatusReply
+from coord.protocol.requests import HashReply, MembersReply, StatusReply
 from coord.testing.local import in_loop, settle
 from coord.workers.overview.cluster_facts import ClockReading, find_cluster_facts
 from coord.workers.overview.values import Member

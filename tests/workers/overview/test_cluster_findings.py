@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from coord.requests import Caller, HashReply, MemberState, MemberStatus, StatusReply
+from coord.protocol.requests import Caller, HashReply, MemberState, MemberStatus, StatusReply
 from coord.version import VERSION
 from coord.workers.overview.cluster_facts import ClockReading, ClusterFacts
 from coord.workers.overview.cluster_findings import cluster_findings

@@ -10,8 +10,8 @@ import pytest
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import Unavailable
+from coord.protocol.requests import RangeReply, StatusReply
 from coord.recipes.progress import Progress
-from coord.requests import RangeReply, StatusReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.version import VERSION
 from coord.workers.limits.rule import Rule

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator
 import pytest
 from msgspec.structs import replace
 
-from coord.requests import MemberStatus, PeerStatus, StatusReply
+from coord.protocol.requests import MemberStatus, PeerStatus, StatusReply
 from coord.workers.overview.cluster_facts import ClusterFacts
 from coord.workers.overview.cluster_findings import cluster_findings
 from coord.workers.overview.values import Member

@@ -7,7 +7,7 @@ from attrs import evolve
 
 from coord.client.ops import Text
 from coord.errors import Unavailable
-from coord.requests import MembersReply, MemberState, RangeReply
+from coord.protocol.requests import MembersReply, MemberState, RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.model.states import State
 from coord.workers.overview.looking import look

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from coord.requests import Compare, TxnOp, TxnReply
+from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.pipelines import release
 from coord.workers.pipelines.run import Run, RunState

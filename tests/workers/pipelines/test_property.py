@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack, suppress
 import msgspec
 import pytest
 
-from coord.requests import TxnOp
+from coord.protocol.requests import TxnOp
 from coord.testing.local import in_loop, settle
 from coord.workers.errors import NothingToRetry, PipelineEnded, PipelineRuns
 from coord.workers.gates.conditions import Signal

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 from coord.client.ops import Text, key_bytes
-from coord.requests import Compare, RangeReply, TxnOp, TxnReply
+from coord.protocol.requests import Compare, RangeReply, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore

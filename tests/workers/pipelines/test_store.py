@@ -8,7 +8,7 @@ import pytest
 
 from coord.client.ops import Text
 from coord.errors import MaybeDone, Misuse
-from coord.requests import Compare, DeleteReply, PutReply, TxnOp, TxnReply
+from coord.protocol.requests import Compare, DeleteReply, PutReply, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.errors import (
     NothingToRetry,

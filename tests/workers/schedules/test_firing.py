@@ -3,8 +3,8 @@
 import pytest
 
 from coord.client import ops
-from coord.limits import REQUEST_BYTES_MAX
-from coord.requests import Txn
+from coord.protocol.limits import REQUEST_BYTES_MAX
+from coord.protocol.requests import Txn
 from coord.workers.model.job import Job
 from coord.workers.model.places import Places
 from coord.workers.schedules.checks import JOB_BYTES_MAX, check_schedule

@@ -6,6 +6,7 @@ import msgspec
 import pytest
 
 from coord.errors import Misuse
+from coord.process.user import this_person
 from coord.testing.local import settle
 from coord.workers.app.app import App
 from coord.workers.errors import (
@@ -16,7 +17,6 @@ from coord.workers.errors import (
     UnknownSchedule,
 )
 from coord.workers.model.job import Job
-from coord.workers.schedules.author import this_person
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.schedules.values import Cause, Cron, Every, Once, Overlap, Schedule, schedule_for
 from coord.workers.schedules.zones import iso

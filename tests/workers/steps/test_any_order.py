@@ -13,9 +13,9 @@ import pytest
 
 from coord.client import ops
 from coord.errors import CoordError
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, DeleteRange
 from coord.recipes.parts.expiry import ExpiryLeases
-from coord.requests import Compare, DeleteRange
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.testing.violation import Violation
 from coord.workers.errors import DuplicateJob, NotReplayable, UnknownJob

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from coord.client import ops
-from coord.model import KeyValue
-from coord.requests import LeaseRevoke, PutReply
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import LeaseRevoke, PutReply
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.model.job import Job, encode_job
 from coord.workers.model.places import Places

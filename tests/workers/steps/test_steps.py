@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.testing.local import in_loop
 from coord.workers.limits.rule import Rule, encode_rule
 from coord.workers.model.job import Ending, Job, decode_ending, decode_job

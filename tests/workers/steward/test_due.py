@@ -8,8 +8,8 @@ import pytest
 
 from coord.client import ops
 from coord.errors import MaybeDone
+from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
-from coord.requests import Compare, TxnOp, TxnReply
 from coord.testing.local import LocalClient, in_loop, settle
 from coord.workers.model.job import Job, decode_ending
 from coord.workers.model.places import Places

@@ -6,8 +6,8 @@ import pytest
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
+from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
-from coord.requests import Compare, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.model.places import Places
 from coord.workers.model.states import Move

@@ -8,8 +8,8 @@ from attrs import define, field
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
+from coord.protocol.requests import TxnReply
 from coord.recipes.parts.timer import Timer
-from coord.requests import TxnReply
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.model.places import Places
 from coord.workers.steward import steward as steward_module

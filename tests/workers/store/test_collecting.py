@@ -2,7 +2,7 @@
 
 import asyncio
 
-from coord.requests import Compact
+from coord.protocol.requests import Compact
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.errors import NotKept, UnknownJob
 from coord.workers.model.job import Ending, Job, JobId

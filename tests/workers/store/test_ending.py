@@ -7,8 +7,8 @@ import pytest
 
 from coord import ops
 from coord.errors import Misuse
-from coord.model import KeyValue
-from coord.requests import ClaimReply, LeaseRevoke
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import ClaimReply, LeaseRevoke
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.errors import NotKept, NotReplayable, UnknownJob
 from coord.workers.model.job import DAY_MS, Ending, Job, JobId, decode_job

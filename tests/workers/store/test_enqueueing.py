@@ -5,8 +5,8 @@ import pytest
 
 from coord import ops
 from coord.errors import CoordError, MaybeDone, Misuse
-from coord.limits import VALUE_BYTES_MAX
-from coord.requests import Txn
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.protocol.requests import Txn
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Limit, LimitStore
 from coord.workers.errors import BadArguments, DuplicateJob

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import msgspec
 
-from coord.requests import Compact, Compare, Range, TxnOp, TxnReply
+from coord.protocol.requests import Compact, Compare, Range, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.model.job import Job, JobId
 from coord.workers.model.states import State

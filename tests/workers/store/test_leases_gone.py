@@ -1,6 +1,6 @@
 """Endings kept under a lease that is gone by then: what keeps one is tried again with another."""
 
-from coord.requests import LeaseRevoke
+from coord.protocol.requests import LeaseRevoke
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.model.job import Job
 from coord.workers.model.states import State

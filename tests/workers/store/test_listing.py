@@ -6,7 +6,7 @@ import pytest
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.requests import RangeReply
+from coord.protocol.requests import RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.model.job import Ending, encode_ending
 from coord.workers.model.states import State

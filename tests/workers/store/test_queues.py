@@ -7,7 +7,7 @@ import pytest
 from coord import ops
 from coord.client.ops import Text
 from coord.errors import Misuse
-from coord.requests import RangeReply
+from coord.protocol.requests import RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.model.job import Job
 from coord.workers.model.states import State

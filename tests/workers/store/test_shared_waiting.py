@@ -7,7 +7,7 @@ import pytest
 
 from coord import ops
 from coord.errors import Refused, Unavailable
-from coord.requests import TxnReply
+from coord.protocol.requests import TxnReply
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
 from coord.workers.errors import NotKept, UnknownJob
 from coord.workers.model.job import Ending, Job, JobId

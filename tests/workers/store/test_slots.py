@@ -6,7 +6,7 @@ import pytest
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
-from coord.requests import LeaseRevoke
+from coord.protocol.requests import LeaseRevoke
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.model.job import Job, JobId
 from coord.workers.model.places import Places

@@ -4,8 +4,8 @@ from collections import Counter
 
 import pytest
 
+from coord.protocol.requests import Compare
 from coord.recipes.testing.campaign import run_seed
-from coord.requests import Compare
 from coord.workers.schedules import editing, firing, plan
 from coord.workers.schedules.firing import Known
 from coord.workers.schedules.places import SchedulePlaces

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 import coord.workers.store.enqueueing
 import coord.workers.worker.committer
 from coord.errors import MaybeDone
-from coord.requests import Txn
+from coord.protocol.requests import Txn
 from coord.workers.limits.usage import Usage
 from coord.workers.model.job import JobId
 from coord.workers.model.states import Move

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from coord.errors import MaybeDone
+from coord.protocol.requests import Claim, Compare, LeaseRevoke, Txn, TxnOp, TxnReply
 from coord.recipes.parts.claims import Claimer
-from coord.requests import Claim, Compare, LeaseRevoke, Txn, TxnOp, TxnReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.model.functions import KnownFunctions
 from coord.workers.model.job import Backoff, Job

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from coord.errors import CoordError, Unavailable
+from coord.protocol.requests import StatusReply
 from coord.recipes.parts.timer import SteadyTimer, WallTimer
-from coord.requests import StatusReply
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.samples import status

@@ -6,11 +6,11 @@ import msgspec
 import pytest
 
 from coord.errors import ErrorCode, error_from
-from coord.limits import VALUE_BYTES_MAX
-from coord.model import KeyValue
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import TxnReply
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.timer import WallTimer
-from coord.requests import TxnReply
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.child_protocol import Failed, Finished, Spawned
 from coord.workers.model.job import (

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff
 from coord.workers.model.job import Backoff, Job, JobId
 from coord.workers.model.states import State

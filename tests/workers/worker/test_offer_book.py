@@ -6,9 +6,9 @@ from contextlib import asynccontextmanager
 
 from attrs import frozen
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import TxnOp
 from coord.recipes.parts.claims import Claimer
-from coord.requests import TxnOp
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.model.job import Job
 from coord.workers.model.places import Places

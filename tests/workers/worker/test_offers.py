@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.requests import Claim, Range, Txn, TxnOp
+from coord.protocol.requests import Claim, Range, Txn, TxnOp
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.model.job import Job
 from coord.workers.model.places import Places

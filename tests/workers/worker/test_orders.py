@@ -7,7 +7,7 @@ import pytest
 
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Unavailable
-from coord.requests import RangeReply
+from coord.protocol.requests import RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.model.places import Places
 from coord.workers.worker import registration as module

@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.limits import VALUE_BYTES_MAX
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.child.attempt import SPAWNED_MAX
 from coord.workers.model.checks import JOB_LIMITS_MAX

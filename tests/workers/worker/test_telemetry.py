@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 import structlog
 
-from coord.monitoring.echo import PIECES_MAX, Echo
+from coord.process.echo import PIECES_MAX, Echo
 from coord.workers.worker.telemetry import RareRepeats, configure_log
 
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 import structlog
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff
 from coord.workers.model.job import Backoff, Job, JobId
 from coord.workers.worker.held_job import HeldJob, PutBack, Settled, judge

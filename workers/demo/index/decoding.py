@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from click import unstyle
 
-from coord.text_files import marked_encoding, with_plain_ends
+from coord.process.text_files import marked_encoding, with_plain_ends
 
 _PRINTED = bytes(range(0x20, 0x7F))
 _WIDE = ("utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be")

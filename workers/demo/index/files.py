@@ -6,7 +6,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from coord.directory_sync import sync_directory_at
+from coord.process.directory_sync import sync_directory_at
 
 
 def publish_file(target: Path, write: Callable[[Path], object]) -> None:

@@ -15,8 +15,8 @@ import msgspec
 import structlog
 
 from coord import aio
-from coord.cli.parent_death import die_with_parent
 from coord.errors import MaybeDone, Unavailable
+from coord.process.parent_death import die_with_parent
 from coord.recipes.errors import SessionLost, session_ends
 from coord.workers.demo.index import keys
 from coord.workers.demo.index.app import app

@@ -7,7 +7,7 @@ from typing import TypeVar
 import msgspec
 from attrs import frozen
 
-from coord.model import KeyValue
+from coord.protocol.model import KeyValue
 from coord.recipes.progress import Progress
 from coord.workers.demo.index import keys
 from coord.workers.demo.index.pipeline import STAGES

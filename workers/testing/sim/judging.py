@@ -9,7 +9,7 @@ everything that programs were told with the log.
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 
-from coord.model import Cause, Event, EventKind
+from coord.protocol.model import Cause, Event, EventKind
 from coord.recipes.testing.hold_checks import Told
 from coord.recipes.testing.truth import lives
 from coord.testing.violation import Violation

@@ -5,7 +5,7 @@ import contextlib
 from collections import Counter, defaultdict
 
 from coord.errors import CoordError, Misuse
-from coord.model import Event, EventKind, KeyValue
+from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.testing.actor import Actor, Program
 from coord.recipes.testing.hold_checks import Told
 from coord.recipes.testing.journal import Order

@@ -14,8 +14,8 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from coord import limits
-from coord.model import KeyValue
+from coord.protocol import limits
+from coord.protocol.model import KeyValue
 
 Key = Annotated[bytes, Meta(min_length=1, max_length=limits.KEY_BYTES_MAX)]
 RangeEnd = Annotated[bytes, Meta(max_length=limits.KEY_BYTES_MAX + 1)]

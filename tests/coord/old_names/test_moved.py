@@ -9,7 +9,7 @@ import pytest
 
 from coord.workers.child.__main__ import NOT_LOADED
 
-NAMES = Path(__file__).parents[1] / "golden" / "names-0.1.txt"
+NAMES = Path(__file__).parents[2] / "golden" / "names-0.1.txt"
 """A line a module: its name, and the names it defined without a leading underscore."""
 
 GONE = {

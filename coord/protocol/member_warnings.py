@@ -1,8 +1,8 @@
 """What a member reports of its own machine, in words. Pure functions."""
 
 from coord.durations import span_text
-from coord.limits import SLOW_SYNC_MS
-from coord.requests import MachineStatus, StatusReply
+from coord.protocol.limits import SLOW_SYNC_MS
+from coord.protocol.requests import MachineStatus, StatusReply
 
 FILES_SHARE = 0.9
 MEMORY_SHARE = 0.1

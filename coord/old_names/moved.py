@@ -11,8 +11,23 @@ from types import CodeType, ModuleType
 from typing import Any
 
 MOVED = {
+    "coord.cli.text_files": "coord.process.text_files",
+    "coord.moved": "coord.old_names.moved",
+    "coord.old_names.recipes": "coord.old_names.on_path.recipes",
+    "coord.old_names.transport": "coord.old_names.on_path.transport",
+    "coord.old_names.workers": "coord.old_names.on_path.workers",
     "coord.celery.joint": "coord.celery.batch",
+    "coord.cli.parent_death": "coord.process.parent_death",
+    "coord.client.process": "coord.process.forks",
     "coord.client.pump": "coord.client.driver Pump=Driver",
+    "coord.clock": "coord.process.clock",
+    "coord.codec": "coord.protocol.codec",
+    "coord.directory_sync": "coord.process.directory_sync",
+    "coord.frames": "coord.protocol.frames",
+    "coord.ids": "coord.protocol.ids",
+    "coord.limits": "coord.protocol.limits",
+    "coord.model": "coord.protocol.model",
+    "coord.monitoring.echo": "coord.process.echo",
     "coord.recipes.batch_gate": "coord.recipes.gates.batch_gate",
     "coord.recipes.claims": "coord.recipes.parts.claims",
     "coord.recipes.conditions": (
@@ -36,6 +51,8 @@ MOVED = {
     "coord.recipes.testing.luck": "coord.recipes.testing.random_source",
     "coord.recipes.timer": "coord.recipes.parts.timer",
     "coord.recipes.waiting": "coord.recipes.parts.waiting",
+    "coord.requests": "coord.protocol.requests",
+    "coord.text_files": "coord.process.text_files",
     "coord.transport.zmtp_door": "coord.transport.zmtp_listener Door=Listener",
     "coord.wal.port": "coord.wal.interfaces",
     "coord.wal.shelf": "coord.wal.snapshot_files SnapshotShelf=SnapshotFiles",
@@ -93,7 +110,7 @@ MOVED = {
     ),
     "coord.workers.running.crew_settings": "coord.workers.worker.settings",
     "coord.workers.running.drawing": "coord.workers.worker.fetcher Drawing=Fetcher",
-    "coord.workers.running.echo": "coord.monitoring.echo",
+    "coord.workers.running.echo": "coord.process.echo",
     "coord.workers.running.errors": "coord.workers.errors",
     "coord.workers.running.exception_text": "coord.workers.child.exception_text",
     "coord.workers.running.forks": "coord.workers.child.process",
@@ -140,6 +157,7 @@ MOVED = {
     "coord.workers.running.worker": "coord.workers.worker.worker LUCK=RANDOM",
     "coord.workers.schedules.agenda": "coord.workers.schedules.chore",
     "coord.workers.schedules.asking": "coord.workers.schedules.manual_runs",
+    "coord.workers.schedules.author": "coord.process.user",
     "coord.workers.schedules.blocking": "coord.workers.blocking",
     "coord.workers.schedules.cancelling": "coord.workers.schedules.chore",
     "coord.workers.schedules.errors": "coord.workers.errors",
@@ -148,7 +166,8 @@ MOVED = {
     "coord.workers.schedules.seen": "coord.workers.schedules.cache Seen=ScheduleCache",
     "coord.workers.steps.hand": (
         "coord.workers.steps.enqueue hand=assign handed=coord.workers.worker.offers:handed "
-        "note_of=coord.workers.worker.offers:note_of slot_key=coord.workers.worker.offers:slot_key "
+        "note_of=coord.workers.worker.offers:note_of "
+        "slot_key=coord.workers.worker.offers:slot_key "
         "NUMBER_BYTES=coord.workers.worker.offers:NUMBER_BYTES"
     ),
     "coord.workers.steps.leave": "coord.workers.steps.held",
@@ -180,7 +199,7 @@ MOVED = {
     "coord.workers.wire.log_tail": "coord.workers.child_protocol",
     "coord.workers.wire.messages": "coord.workers.child_protocol",
     "coord.workers.worker.cancels": "coord.workers.worker.job_requests",
-    "coord.workers.worker.echo": "coord.monitoring.echo",
+    "coord.workers.worker.echo": "coord.process.echo",
     "coord.workers.worker.log_feeds": "coord.workers.worker.job_requests",
     "coord.workers.worker.tally": "coord.workers.worker.telemetry",
     "coord.workers.worker.verdict": "coord.workers.worker.held_job",
@@ -248,3 +267,14 @@ class MovedModules:
         if fullname in _FOLDERS:
             return ModuleSpec(fullname, None, is_package=True)
         return None
+
+
+def moved_attribute(package: str, name: str) -> ModuleType:
+    """Return a moved module for `package.name`, which needed no import while it was a file there.
+
+    Raises:
+        AttributeError: no module had this name.
+    """
+    if f"{package}.{name}" not in MOVED:
+        raise AttributeError(f"module {package!r} has no attribute {name!r}")
+    return importlib.import_module(f"{package}.{name}")

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from coord.errors import Misuse
-from coord.text_files import decode_text, read_input_lines, read_text_file
+from coord.process.text_files import decode_text, read_input_lines, read_text_file
 
 TEXT = "naïve\n\n语言 = 'x'\n"
 

@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar
 import msgspec
 
 from coord.errors import ErrorCode, ProtocolError
-from coord.frames import Batch, ClientFrame, NodeFrame
+from coord.protocol.frames import Batch, ClientFrame, NodeFrame
 
 T = TypeVar("T")
 

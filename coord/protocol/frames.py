@@ -11,9 +11,9 @@ from typing import Annotated
 import msgspec
 from msgspec import Meta
 
-from coord import limits
-from coord.model import Event
-from coord.requests import Id, Key, RangeEnd, ReadOp, Reply, Txn, TxnOp, WriteOp
+from coord.protocol import limits
+from coord.protocol.model import Event
+from coord.protocol.requests import Id, Key, RangeEnd, ReadOp, Reply, Txn, TxnOp, WriteOp
 
 PROTOCOL_VERSION = 1
 
