@@ -181,12 +181,12 @@ class EntryStore:
         self._last_runs = prefix + b"beat/last/"
         self._schedules = ScheduleStore(client)
 
-    async def update(self, entries: Sequence[BeatEntry], names: Iterable[str]) -> None:
+    async def update(self, entries: Sequence[BeatEntry], names: Iterable[str] = ()) -> None:
         """Write new and changed entries, and remove the schedules of those no longer there.
 
         Args:
             entries: those that can run.
-            names: the names of all entries. One that cannot run keeps its earlier schedule.
+            names: the names of other entries. One that cannot run keeps its earlier schedule.
         """
         found = await self._client.get(self._entries, prefix=True)
         known = {kv.key[len(self._entries) :]: kv.value for kv in found.kvs}
@@ -202,7 +202,7 @@ class EntryStore:
                     report_entry(entry.name, error)
                 else:
                     await self._client.put(self._entries + quoted(entry.name), value)
-        for name in known.keys() - set(map(quoted, names)):
+        for name in known.keys() - set(map(quoted, {*names, *(each.name for each in entries)})):
             with contextlib.suppress(UnknownSchedule):  # removed by somebody else
                 await self._schedules.remove(msgspec.json.decode(known[name])["name"], by=BY)
             await self._client.txn(
@@ -210,6 +210,11 @@ class EntryStore:
             )
 
     # --- entries that Celery times ----------------------------------------------------------
+
+    async def set_next_time(self, entry: BeatEntry) -> None:
+        """Write the next due time of an entry for which coord has no rule; see `plan`."""
+        if isinstance(rule := entry.schedule.rule, Once):
+            await self.plan(entry.schedule.name, rule.at_unix_ms)
 
     async def last_run(self, name: str) -> int:
         """Return the Unix milliseconds when an entry has last run, or else when it was new."""

@@ -22,11 +22,19 @@ from coord.celery.cluster_connection import ClusterConnection
 from coord.celery.result_watches import ResultWatches
 from coord.client.greenlets import Signal
 from coord.process import forks as process
+from coord.transport.waker import Waker
 
 INTERVAL_S = 1.0
 """How often a waiting program gets the chance to look around (`on_interval`), as with Redis."""
 
 OnMessage = Callable[[dict[str, Any]], object]
+
+
+class WakeUpEvent(Waker):
+    """A waker under its earlier names, for programs that import it."""
+
+    set = Waker.ring
+    fd = Waker.descriptor
 
 
 @define(eq=False)

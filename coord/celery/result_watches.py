@@ -8,6 +8,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from coord.celery.result_store import ResultStore
+from coord.client.client import Client
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch
@@ -43,6 +44,10 @@ class ResultWatches:
         """Those whose present state must be read, because it may be older than the watch."""
         self._has_unread = asyncio.Event()
         self._watching: asyncio.Task[None] | None = None
+
+    def uses(self, client: Client) -> bool:
+        """Whether it uses this client."""
+        return self._client is client
 
     def add(self, key: bytes) -> None:
         """Watch a result from now on, and pass on its present state."""

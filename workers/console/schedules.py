@@ -65,11 +65,11 @@ class SetBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     attempts_max: int | UnsetType = UNSET
     soft_limit_ms: int | UnsetType = UNSET
     hard_limit_ms: int | UnsetType = UNSET
-    total_limit_ms: int | UnsetType = UNSET
     result_ttl_ms: int | UnsetType = UNSET
     tags: tuple[str, ...] | UnsetType = UNSET
     revision: int | None = None
     why: str = ""
+    total_limit_ms: int | UnsetType = UNSET
 
     def schedule(self, name: str, old: Schedule | None) -> Schedule:
         """Return the changed schedule.
