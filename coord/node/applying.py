@@ -5,21 +5,50 @@ loaded, the old store still answers stale reads; then it is replaced as a whole.
 """
 
 from collections.abc import Callable, Iterator
+from typing import Protocol
 
 from coord.node.cluster_time import ClusterTime
 from coord.node.consensus import Consensus
-from coord.node.guard import Guard
-from coord.node.streams import Streams
-from coord.node.writes import Writes
 from coord.protocol.codec import decode_batch
-from coord.protocol.frames import Batch
+from coord.protocol.frames import Batch, WriteFrame
 from coord.protocol.ids import LogIndex, Revision
+from coord.protocol.requests import Reply
 from coord.raft.membership import decode_membership
 from coord.raft.messages import Entry, EntryKind, SnapshotMeta
 from coord.store.machine import Store
 from coord.store.restore import SnapshotLoader
 
 _LOAD_SLICE_MS = 10.0  # time per loop iteration for loading a snapshot
+
+
+class Writers(Protocol):
+    """The clients that wait for their writes."""
+
+    def recall(self, entry: Entry) -> Batch | None:
+        """Return the decoded form of an entry that this node proposed."""
+
+    def answer(self, frame: WriteFrame, replies: tuple[Reply, ...], leader: int) -> None:
+        """Take the replies to an applied frame."""
+
+
+class Watches(Protocol):
+    """The clients that wait for changes."""
+
+    def publish(self, store: Store, first: Revision, last: Revision, /) -> None:
+        """Take the revisions of an applied entry."""
+
+    def judge_again(self) -> None:
+        """Check all watches after a change of permissions."""
+
+    def all_fall_behind(self, revision: Revision, /) -> None:
+        """Go on from history: the store is replaced after this revision."""
+
+
+class Permissions(Protocol):
+    """The users and roles, which are keys of the store."""
+
+    def follow(self, store: Store) -> bool:
+        """Read them again if necessary, and return whether they have changed."""
 
 
 class Applying:
@@ -30,9 +59,9 @@ class Applying:
         store: Store,
         meta: SnapshotMeta,
         consensus: Consensus,
-        writes: Writes,
-        streams: Streams,
-        guard: Guard,
+        writes: Writers,
+        streams: Watches,
+        guard: Permissions,
     ) -> None:
         self.store = store
         self.membership = meta.membership

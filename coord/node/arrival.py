@@ -20,8 +20,8 @@ from collections.abc import Callable, Iterable, Mapping
 import attrs
 
 from coord.errors import ProtocolError
-from coord.node.intake import Report
 from coord.node.peers import Dismissal, Introduce, Knock, KnockReply, Verdict, peer_frames
+from coord.node.report import Report
 from coord.process.clock import Clock
 from coord.raft.messages import Member
 from coord.transport.base import PeerTransport, TransportError

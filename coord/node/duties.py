@@ -12,8 +12,8 @@ from collections.abc import Mapping, Set
 
 from coord.node.consensus import Consensus
 from coord.node.directory import Directory
-from coord.node.intake import Report
 from coord.node.peers import Trouble
+from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.protocol.ids import NodeId
 from coord.raft.leader import is_caught_up

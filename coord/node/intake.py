@@ -3,7 +3,7 @@
 Every message gets an answer or a clear refusal, and cannot harm the node.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 
 from coord.errors import ErrorCode, ProtocolError
 from coord.node.cluster_time import ClusterTime
@@ -12,6 +12,7 @@ from coord.node.guard import Guard
 from coord.node.outbox import Outbox
 from coord.node.reads import Reads, WaitingRead
 from coord.node.refusals import mend_write_frame, rejection, salvage
+from coord.node.report import Report as Report
 from coord.node.settings import NodeSettings
 from coord.node.streams import Streams
 from coord.node.writes import Writes
@@ -39,9 +40,6 @@ from coord.transport.base import ClientListener
 
 _TOLD_PER_TURN = 200
 _REFUSALS_MS = 1_000.0  # minimum interval between log lines about wrong passwords
-
-Report = Callable[[str, Mapping[str, object]], None]
-"""Reports events for the log: a name and fields."""
 
 
 class Intake:

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 import structlog
 
-from coord.node.intake import Report
+from coord.node.report import Report
 from coord.process.clock import Clock
 from coord.process.echo import Echo
 

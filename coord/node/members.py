@@ -15,7 +15,6 @@ from coord.node.applying import Applying
 from coord.node.callers import Callers
 from coord.node.consensus import Consensus
 from coord.node.directory import Directory
-from coord.node.intake import Report
 from coord.node.member_changes import Health
 from coord.node.peers import (
     Dismissal,
@@ -29,6 +28,7 @@ from coord.node.peers import (
 )
 from coord.node.reads import WaitingRead
 from coord.node.refusals import refusal_of
+from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.silence import Silence
 from coord.protocol.ids import LogIndex

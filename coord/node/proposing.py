@@ -13,8 +13,8 @@ from coord.node.cluster_time import ClusterTime
 from coord.node.consensus import Consensus
 from coord.node.directory import Directory
 from coord.node.guard import STRANGER, Guard
-from coord.node.intake import Report
 from coord.node.peers import USERS_LEVEL, Forward, ForwardRejected, peer_frames
+from coord.node.report import Report
 from coord.node.screening import Screening
 from coord.node.settings import NodeSettings
 from coord.node.writes import OWN, Drain, Origin, Writes

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from coord.node.intake import Report
+from coord.node.report import Report
 from coord.raft.messages import Member
 
 SILENT_TICKS = 250  # members introduce themselves every 50 ticks

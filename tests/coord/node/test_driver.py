@@ -397,7 +397,7 @@ def test_no_more_reads_wait_for_a_leader_than_memory_is_set_aside_for() -> None:
 
 def test_the_full_disk_of_a_dead_member_holds_up_the_others_for_a_minute_only() -> None:
     lone = LoneNode()
-    lone.node._writes.take_internal(internal_frame(SetAlarm(2, True)))
+    lone.node.parts.writes.take_internal(internal_frame(SetAlarm(2, True)))
     lone.settle()
     assert _code(lone.write(Put(b"k"))[0]) == ErrorCode.NO_SPACE
     lone.pass_ms(limits.ALARM_SILENCE_MS + 3_000)

@@ -28,7 +28,7 @@ _SECOND_MS = 1_000
 
 def _propose(leader: Leader) -> set[int]:
     """Propose an entry; return who gets it."""
-    leader.node._writes.take_internal(internal_frame(SetAlarm(99, False)))
+    leader.node.parts.writes.take_internal(internal_frame(SetAlarm(99, False)))
     leader.node.turn()
     sent = [each for each in leader.peers.sent if isinstance(each, Append) and each.entries]
     leader.settle()
@@ -79,7 +79,7 @@ def test_an_older_member_keeps_the_alarm_that_it_has_raised_itself() -> None:
     leader = Leader()
     leader.level = TROUBLES_LEVEL - 1
     leader.pass_ms(2 * _SECOND_MS)
-    leader.node._writes.take_internal(internal_frame(SetAlarm(3, True)))
+    leader.node.parts.writes.take_internal(internal_frame(SetAlarm(3, True)))
     leader.pass_ms(limits.ALARM_SILENCE_MS + 5 * _SECOND_MS)
     assert leader.node.store.alarms == (3,)
     leader.level = TROUBLES_LEVEL

@@ -301,7 +301,7 @@ def test_users_are_changed_only_together_with_the_stamp():
 def test_who_changes_users_and_members_is_logged():
     node = GuardedNode()
     told: list[tuple[str, Any]] = []
-    for part in (node.node._proposing, node.node._members):
+    for part in (node.node._frontend.proposing, node.node._group.members):
         part._report = lambda event, fields: told.append((event, dict(fields)))
     node.change(Put(user_key("eve"), _user()), DeleteRange(password_key("ann")), is_on=True)
     node.pass_ms(2_000)  # until the leader knows how its members are

@@ -82,7 +82,7 @@ def test_much_that_peers_forwarded_at_once_becomes_entries_of_bounded_size() -> 
     values = Put(b"k", b"v" * limits.VALUE_BYTES_MAX)
     for number in range(1, 31):
         frame = WriteFrame(WRITER, number, number, (values,))
-        lone.node._writes.take_internal(frame)
+        lone.node.parts.writes.take_internal(frame)
     lone.settle()
     assert len(sizes_bytes) > 1
     assert max(sizes_bytes) <= limits.ENTRY_BYTES_MAX
