@@ -19,7 +19,7 @@ from coord.cli.bench_ops import Operation, prepare
 from coord.cli.bench_plan import STAMP_DIGITS, WATCHED, LoadPlan
 from coord.client.event_loop import run
 from coord.errors import CoordError
-from coord.node.affinity import Affinity
+from coord.node.server.affinity import Affinity
 
 _COLLECT_AFTER = 200_000  # threshold for garbage collection; a load creates no reference cycles
 

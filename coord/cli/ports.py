@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from coord.cli.processes import NodePlan
 from coord.errors import Unavailable
-from coord.node.free_port import is_free
+from coord.node.server.free_port import is_free
 
 
 def refuse_taken_ports(plans: Iterable[NodePlan], *others: str) -> None:

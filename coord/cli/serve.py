@@ -157,8 +157,8 @@ def _members_at(typed: tuple[str, ...], config: NodeConfig) -> tuple[str, ...]:
 
 def _run(config: NodeConfig, etcd_urls: Callable[[], tuple[str, ...]]) -> int:
     # Imported here, so that a mistyped option is reported without loading the whole node.
-    from coord.node.logging import echo, make_log
     from coord.node.serve import serve as serve_node
+    from coord.node.server.logging import echo, make_log
 
     if found := sources():
         log = make_log(config.name, config.log_level, config.log_format)

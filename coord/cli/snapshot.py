@@ -163,7 +163,7 @@ def restore(
             --data-dir /var/lib/coord-2/n3 --initial-cluster n3=tcp://127.0.0.1:7431
     """
     # Imported here, so that other snapshot commands need not load a node.
-    from coord.node.restoring import restore_member
+    from coord.node.data_folder.restoring import restore_member
 
     members = parse_initial_cluster(initial_cluster)
     config = _config(name, data_dir, members, cluster_token)

@@ -10,18 +10,18 @@ from coord.cli.output import Format, print_json, print_table
 from coord.errors import Corruption, ErrorCode, Misuse
 
 if TYPE_CHECKING:
-    from coord.node.offline import OfflineMember
+    from coord.node.data_folder.offline import OfflineMember
 
 
 def read_folder(folder: Path, salvage: bool = False) -> "OfflineMember":
     """Read a stopped member's data folder without changing it; with `salvage`, a damaged one.
 
     Raises:
-        CoordError: those of coord.node.offline.read_offline; for damage, the message also names the
-            folder.
+        CoordError: those of coord.node.data_folder.offline.read_offline; for damage, the message
+            also names the folder.
     """
     # Imported here, so that other snapshot commands need not load a node.
-    from coord.node.offline import read_offline, salvage_offline
+    from coord.node.data_folder.offline import read_offline, salvage_offline
 
     try:
         return salvage_offline(folder) if salvage else read_offline(folder)

@@ -1,0 +1,1 @@
+"""One member of a cluster: driver.py is its loop, serve.py the process around it."""

@@ -14,18 +14,18 @@ applying.
 from collections.abc import Callable, Iterator
 
 from coord.errors import ProtocolError
-from coord.node.applying import Applying
-from coord.node.chores import internal_frame
-from coord.node.consensus import Consensus
-from coord.node.directory import Directory
-from coord.node.frontend import Connections, Frontend
-from coord.node.group import Group
+from coord.node.clients.frontend import Connections, Frontend
+from coord.node.clients.writes import Drain
+from coord.node.log.consensus import Consensus
+from coord.node.membership.directory import Directory
+from coord.node.membership.group import Group
 from coord.node.parts import NodeParts
 from coord.node.peers import Forward, ForwardRejected, peer_frames
-from coord.node.replica import Replica
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
-from coord.node.writes import Drain
+from coord.node.state.applying import Applying
+from coord.node.state.chores import internal_frame
+from coord.node.state.replica import Replica
 from coord.process.clock import Clock
 from coord.protocol.ids import LogIndex, NodeId
 from coord.raft.core import RaftCore

@@ -6,16 +6,16 @@ two values may belong to different iterations.
 
 import attrs
 
-from coord.node.applying import Applying
-from coord.node.consensus import Consensus
-from coord.node.directory import Directory
-from coord.node.outbox import Outbox
-from coord.node.saving import Saving
+from coord.node.clients.outbox import Outbox
+from coord.node.clients.streams import Streams
+from coord.node.clients.writes import Writes
+from coord.node.log.consensus import Consensus
+from coord.node.membership.directory import Directory
+from coord.node.membership.turns import Turns
+from coord.node.membership.vitals import Vitals
 from coord.node.settings import NodeSettings
-from coord.node.streams import Streams
-from coord.node.turns import Turns
-from coord.node.vitals import Vitals
-from coord.node.writes import Writes
+from coord.node.state.applying import Applying
+from coord.node.state.saving import Saving
 
 
 @attrs.frozen(eq=False)

@@ -18,21 +18,21 @@ from typing import TYPE_CHECKING, NoReturn
 
 from coord.config import NodeConfig
 from coord.errors import CoordError, Corruption, ErrorCode, Misuse
-from coord.node.affinity import Affinity
-from coord.node.arrival import Arrival, Newcomer
+from coord.node.data_folder.folder import Folder
+from coord.node.data_folder.repairs import explained
+from coord.node.data_folder.rescue import Rescue
 from coord.node.driver import Node
-from coord.node.ending import tell_ending
-from coord.node.exposure import exposure, without_users
-from coord.node.folder import Folder
-from coord.node.links import CLIENT_LINK as CLIENT_LINK
-from coord.node.links import PEER_LINK as PEER_LINK
-from coord.node.links import Links, links_of
-from coord.node.logging import echo, make_log, report_to
+from coord.node.membership.arrival import Arrival, Newcomer
 from coord.node.refusals import rejection
-from coord.node.repairs import explained
-from coord.node.rescue import Rescue
-from coord.node.resources import Resources
-from coord.node.round_trips import RoundTrips
+from coord.node.server.affinity import Affinity
+from coord.node.server.ending import tell_ending
+from coord.node.server.exposure import exposure, without_users
+from coord.node.server.links import CLIENT_LINK as CLIENT_LINK
+from coord.node.server.links import PEER_LINK as PEER_LINK
+from coord.node.server.links import Links, links_of
+from coord.node.server.logging import echo, make_log, report_to
+from coord.node.server.resources import Resources
+from coord.node.server.round_trips import RoundTrips
 from coord.node.settings import NodeSettings
 from coord.process.clock import SystemClock, unix_ms
 from coord.protocol.ids import ClusterId, NodeId
@@ -45,7 +45,7 @@ from coord.wal.origin import Origin
 from coord.wal.threaded import ThreadedStorage, exit_at_once, open_storage
 
 if TYPE_CHECKING:
-    from coord.node.monitoring import NodeHttp
+    from coord.node.server.monitoring import NodeHttp
 
 _LEAVE_MS = 1500.0  # time for handing over leadership and sending answers
 # Members contact each other every second, and reconnect within half a second.
@@ -131,7 +131,7 @@ def serve(
     if not config.listen_http:
         return _Process(config, links, None).run(on_ready, etcd_urls)
     # Imported here, because nodes without it need neither the HTTP server nor the metrics library.
-    from coord.node.monitoring import NodeHttp
+    from coord.node.server.monitoring import NodeHttp
 
     http = NodeHttp(config.listen_http, links.client.tls)
     try:

@@ -24,7 +24,7 @@ from typing import Any
 
 import attrs
 
-from coord.node.free_port import is_free
+from coord.node.server.free_port import is_free
 
 READY_S = 30.0
 STOP_S = 15.0

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from random import Random
 
 from coord.errors import Corruption
-from coord.node.folder import Folder
+from coord.node.data_folder.folder import Folder
 from coord.testing.disk import CAPACITY_BYTES, SimulatedCrash, SimulatedDisk
 from coord.testing.host import CannotStart
 from coord.testing.schedule import Schedule

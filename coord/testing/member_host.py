@@ -8,11 +8,11 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from coord.errors import Corruption, Misuse
-from coord.node.arrival import Arrival, Newcomer
+from coord.node.data_folder.folder import Folder
+from coord.node.data_folder.repairs import replace_text
+from coord.node.data_folder.rescue import rescue_name
 from coord.node.driver import Node
-from coord.node.folder import Folder
-from coord.node.repairs import replace_text
-from coord.node.rescue import rescue_name
+from coord.node.membership.arrival import Arrival, Newcomer
 from coord.node.settings import NodeSettings
 from coord.testing.host import CannotStart, Host, Ports
 from coord.testing.machine import WalMachine

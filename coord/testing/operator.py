@@ -13,7 +13,7 @@ import attrs
 from coord.client.client import Client
 from coord.client.settings import Settings
 from coord.errors import CoordError, ErrorCode
-from coord.node.arrival import Newcomer
+from coord.node.membership.arrival import Newcomer
 from coord.testing.faults import ChangeWish, MemberWish
 from coord.testing.host import client_address, peer_address
 from coord.testing.losses import Losses

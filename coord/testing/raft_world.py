@@ -10,7 +10,7 @@ from typing import Any
 
 import attrs
 
-from coord.node.consensus import Consensus
+from coord.node.log.consensus import Consensus
 from coord.node.peers import NodeFrame, peer_frames
 from coord.protocol.ids import LogIndex, NodeId
 from coord.raft.core import RaftCore

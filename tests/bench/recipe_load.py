@@ -19,7 +19,7 @@ import click
 
 from coord import aio
 from coord.client.event_loop import run
-from coord.node.affinity import Affinity
+from coord.node.server.affinity import Affinity
 from coord.recipes.consumer import Consumer
 from coord.recipes.lock import Lock
 from coord.recipes.queue import Queue

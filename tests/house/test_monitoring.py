@@ -8,7 +8,7 @@ import pytest
 import yaml  # type: ignore[import-untyped]
 
 from coord.monitoring.metrics import Kind, Metric
-from coord.node.metrics import METRICS as OF_NODES
+from coord.node.server.metrics import METRICS as OF_NODES
 from coord.workers.monitoring.metrics import OF_ALL_JOBS, OF_WORKER
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 import coord
-from coord.node.folder import Folder
+from coord.node.data_folder.folder import Folder
 from coord.raft.messages import Write
 from coord.testing.local_cluster import wait_for
 from coord.testing.node_fleet import NodeFleet, started_fleet

@@ -15,7 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 import coord
 from coord.monitoring.address import host_and_port
 from coord.monitoring.metrics import Kind
-from coord.node.metrics import METRICS
+from coord.node.server.metrics import METRICS
 from coord.testing.local_cluster import LocalProcesses, started_cluster, stop, wait_for
 from coord.testing.node_fleet import NodeFleet
 

@@ -11,8 +11,8 @@ import pytest
 
 import coord.client.leases
 import coord.client.packets
-import coord.node.reads
-import coord.node.streams
+import coord.node.clients.streams
+import coord.node.log.reads
 import coord.raft.leader
 import coord.raft.promises
 import coord.raft.quorum
@@ -104,9 +104,9 @@ def test_a_renewal_without_effect_is_noticed(monkeypatch: pytest.MonkeyPatch) ->
 def test_a_read_served_before_its_index_is_applied_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    ready = coord.node.reads.Reads.ready
+    ready = coord.node.log.reads.Reads.ready
     monkeypatch.setattr(
-        coord.node.reads.Reads, "ready", lambda self, _applied: ready(self, LogIndex(1 << 60))
+        coord.node.log.reads.Reads, "ready", lambda self, _applied: ready(self, LogIndex(1 << 60))
     )
     assert "real time" in _first_failure(run_seed, 20)
 
@@ -135,7 +135,7 @@ def test_a_client_that_trusts_its_lease_for_twice_its_time_is_noticed(
 def test_a_watch_that_skips_a_revision_when_it_falls_behind_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    streams = coord.node.streams.Streams
+    streams = coord.node.clients.streams.Streams
     fall_behind = streams._fall_behind
 
     def skip(self: Any, route: bytes, watches: list[int], first: int) -> None:

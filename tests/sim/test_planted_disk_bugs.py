@@ -60,7 +60,7 @@ def test_a_high_water_mark_ahead_of_the_log_is_noticed(monkeypatch):
 
 
 def test_an_alarm_for_one_full_disk_is_noticed(monkeypatch):
-    monkeypatch.setattr("coord.node.duties.has_quorum", lambda _, nodes: len(nodes) == 3)
+    monkeypatch.setattr("coord.node.membership.duties.has_quorum", lambda _, nodes: len(nodes) == 3)
     with pytest.raises(Violation, match="though a majority has space"):
         sick(_FULL, 3)
 

@@ -9,13 +9,13 @@ from typing import Any
 import attrs
 import pytest
 
-import coord.node.folder
-import coord.node.members
+import coord.node.data_folder.folder
+import coord.node.membership.members
 import coord.raft.leader
 import coord.raft.quorum
 import coord.testing.world
 from coord.config import member_id
-from coord.node.arrival import Arrival
+from coord.node.membership.arrival import Arrival
 from coord.raft.membership import all_nodes
 from coord.raft.messages import Member, Membership
 from coord.testing.disk import SimulatedDisk
@@ -73,7 +73,7 @@ def test_an_empty_folder_that_starts_as_the_member_it_was_is_noticed(
             write_origin(disk, origin)
         return origin
 
-    monkeypatch.setattr(coord.node.folder, "take_folder", take)
+    monkeypatch.setattr(coord.node.data_folder.folder, "take_folder", take)
     assert _is_noticed("recovered", 10, _WIPES)
 
 
@@ -137,7 +137,7 @@ def test_a_learner_that_counts_for_the_quorum_is_noticed(monkeypatch: pytest.Mon
 
 
 def test_a_vote_for_who_has_not_caught_up_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(coord.node.members.Members, "_has_caught_up", lambda *_: True)
+    monkeypatch.setattr(coord.node.membership.members.Members, "_has_caught_up", lambda *_: True)
     monkeypatch.setattr(coord.raft.leader, "is_caught_up", lambda *_: True)
     # Few new members take long enough to catch up, so many must join.
     assert _is_noticed("has not caught up", 50, _CHANGES | {"changes": 8.0})

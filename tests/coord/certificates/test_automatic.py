@@ -6,7 +6,7 @@ from pathlib import Path
 from coord.certificates.automatic import automatic_files
 from coord.certificates.reading import read_certificate
 from coord.config import NodeConfig
-from coord.node.links import links_of
+from coord.node.server.links import links_of
 
 NOW = datetime.now(UTC)
 

@@ -2,8 +2,8 @@
 
 Seeds drift as programs and recipes change; scenarios stay. Others stand beside what was wrong:
 watches left behind (tests/coord/client/test_client.py), a notice lost on a full queue
-(tests/coord/node/test_streams.py), compaction between read and watch (test_mirror.py), an error
-nobody heard (test_waiting.py).
+(tests/coord/node/clients/test_streams.py), compaction between read and watch (test_mirror.py), an
+error nobody heard (test_waiting.py).
 """
 
 import asyncio

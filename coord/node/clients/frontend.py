@@ -1,0 +1,136 @@
+"""The clients part of a node: takes their requests to the log or the store, and answers."""
+
+from collections.abc import Callable
+
+from coord.node.clients.answering import Answering
+from coord.node.clients.guard import Guard
+from coord.node.clients.intake import Intake
+from coord.node.clients.outbox import Outbox
+from coord.node.clients.probes import Probes
+from coord.node.clients.proposing import Proposing
+from coord.node.clients.streams import Streams
+from coord.node.clients.writes import Writes
+from coord.node.log.consensus import Consensus
+from coord.node.log.reads import Reads
+from coord.node.membership.group import Group
+from coord.node.peers import Forward, ForwardRejected
+from coord.node.report import Report
+from coord.node.settings import NodeSettings
+from coord.node.state.replica import Replica
+from coord.process.clock import Clock
+from coord.protocol.ids import NodeId
+from coord.transport.base import ClientListener, PeerTransport
+
+# Pause between two parts of a long read or of a lagging watch. Without it, the log thread could not
+# get the interpreter lock.
+_PART_WAKE_MS = 1.0
+_EXPIRE_TICKS = 50
+
+
+class Connections:
+    """What a node keeps for its clients between iterations; it knows no other part."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        listener: ClientListener,
+        draw: Callable[[int, int], int],
+        name_of: Callable[[int], str],
+    ) -> None:
+        self.listener = listener
+        self.outbox = Outbox(listener, settings.answer_window_bytes, settings.clients_max)
+        self.writes = Writes(self.outbox, settings.reply_bytes_max, name_of)
+        self.guard = Guard(listener, draw)
+        self.streams = Streams(settings, listener, self.guard)
+
+
+class Frontend:
+    """Serves the clients of a node. The loop calls receive, submit, answer and go_on in turn."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        connections: Connections,
+        peers: PeerTransport,
+        consensus: Consensus,
+        replica: Replica,
+        group: Group,
+        clock: Clock,
+        draw: Callable[[int, int], int],
+        report: Report,
+    ) -> None:
+        applying, time, directory = replica.applying, replica.time, group.directory
+        outbox, guard = connections.outbox, connections.guard
+        self._listener = connections.listener
+        self._writes = writes = connections.writes
+        self._streams = streams = connections.streams
+        self._consensus = consensus
+        self._applying = applying
+        self.proposing = Proposing(
+            settings, consensus, writes, time, peers, report, draw(0, 2**30) << 32, guard,
+            applying, directory,
+        )  # fmt: skip
+        self._reads = Reads(draw(0, 2**30) << 32)
+        self._answering = Answering(
+            settings, consensus, applying, self._reads, streams, directory, group.members, time,
+            outbox, clock, group.vitals, group.turns, guard,
+        )  # fmt: skip
+        self._intake = Intake(
+            settings, self._listener, outbox, writes, self._reads, streams, directory,
+            self._answering.answer, report, guard, time,
+        )  # fmt: skip
+        self.probes = Probes(consensus, applying)
+
+    def next_wake_ms(self, now_ms: float, tick_at_ms: float) -> float:
+        """Return when there is work without new input; at the latest `tick_at_ms`."""
+        if self._answering.busy or self.proposing.can_go_on:
+            return now_ms
+        if self._answering.reads_long or self._streams.can_move(self._applying.store):
+            return now_ms + _PART_WAKE_MS
+        retry_ms = self._reads.next_wake_ms()
+        return tick_at_ms if retry_ms is None else min(tick_at_ms, retry_ms)
+
+    def receive(self, now_ms: float) -> int:
+        """Handle the messages of clients that have arrived, and return their number."""
+        return self._intake.drain(self._applying.store, now_ms)
+
+    def hear(self, frame: Forward | ForwardRejected) -> None:
+        """Handle writes that a peer forwards, or its rejection of forwarded ones."""
+        if isinstance(frame, Forward):
+            self._consensus.unfollowed.discard(frame.sender)  # a client waits there
+            self.proposing.take_forwarded(frame)
+        else:
+            self.proposing.take_rejected(frame)
+
+    def submit(self, now_ms: float) -> None:
+        """Propose or forward the collected writes, and request one index for the reads."""
+        self.proposing.send(now_ms)
+        self._answering.ask(now_ms)
+
+    def answer(self, now_ms: float) -> None:
+        """Answer the reads that are ready, and send all answers and events."""
+        self.probes.turn(now_ms)
+        self._answering.answer_ready(now_ms)
+        self._intake.spread_news(self._applying.store)
+        self._listener.flush()
+
+    def go_on(self, now_ms: float) -> None:
+        """Do a part of the long reads, and of the watches that are behind."""
+        self._answering.go_on()
+        self._streams.pump(self._applying.store)
+        self._streams.tell_progress(self._applying.store, now_ms)
+
+    def tick(self, before: int, ticks: int, now_ms: float) -> None:
+        """Forget clients that are gone; the count of ticks has grown from `before` to `ticks`."""
+        if before == 0 or before // _EXPIRE_TICKS != ticks // _EXPIRE_TICKS:
+            self._writes.expire(now_ms)
+            self._streams.let_go_silent(now_ms)
+
+    def announce(self, leader: NodeId) -> None:
+        """Set the leader that clients are told of; 0 sends them to other nodes."""
+        self._intake.leader, self._intake.term = leader, self._consensus.standing.term
+
+    def step_down(self) -> None:
+        """Forget what was proposed as leader: its positions in the log may be used again."""
+        self._writes.forget_proposed()
+        self.proposing.screening.start_afresh()

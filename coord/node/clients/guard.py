@@ -1,0 +1,226 @@
+"""Log-ins on this node's connections, and permission checks for reads and watches.
+
+Reads and watches are checked here, against the users and roles that this node has applied when it
+answers. The leader checks writes when it proposes them (coord.node.clients.screening). Without
+users, nothing is checked.
+"""
+
+from collections.abc import Callable, Collection
+from typing import TypeVar
+
+import attrs
+
+from coord.auth import scram, tokens
+from coord.auth.places import ROLES, STAMP, USERS, is_system, narrowed, narrowed_op
+from coord.auth.policy import ANONYMOUS, Identity, Policy
+from coord.auth.records import Verifier
+from coord.auth.rights import Rights
+from coord.auth.rules import missing
+from coord.errors import ErrorCode
+from coord.protocol import limits
+from coord.protocol.frames import Challenge, LoggedIn, LogIn, LogInProof, LogInRefused, WatchCreate
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import ErrorReply, Range, RangeReply, ReadOp, Txn
+from coord.store.machine import Store
+from coord.transport.base import ClientListener
+
+_V = TypeVar("_V")
+
+STRANGER = "log in with a user and a password; this client may be too old for that"
+"""The message for clients that do not know the error code."""
+
+_SESSIONS_MAX = 2 * limits.CLIENTS_MAX  # then the oldest connection must log in again
+_FAILURES_MAX = 5  # wrong passwords per connection
+_PAGE_KEYS = 10_000
+_NONCE_BITS = 128
+
+
+@attrs.frozen
+class _Dialogue:
+    """A log-in in progress: the user, the signed text, and the data for checking the password."""
+
+    identity: Identity
+    said: bytes
+    verifier: Verifier
+
+
+class Guard:
+    """The users of the cluster as known to this node, and those logged in here."""
+
+    def __init__(self, clients: ClientListener, draw: Callable[[int, int], int]) -> None:
+        """Allow everything until follow() finds users.
+
+        Args:
+            clients: knows the certificates of connections.
+            draw: a random int between two bounds, inclusive.
+        """
+        self.policy = Policy()
+        self.edition = 0
+        """Increases when users or roles change, so that clients must be greeted again."""
+        self.failed_log_ins = 0
+        self._clients = clients
+        self._draw = draw
+        self._stamped = 0  # the revision of the current users and roles
+        self._sessions: dict[bytes, Identity] = {}
+        self._dialogues: dict[bytes, _Dialogue] = {}
+        self._failures: dict[bytes, int] = {}
+
+    def follow(self, store: Store) -> bool:
+        """Use the users and roles of a store; return whether they have changed."""
+        stamped = store.mod_revision(STAMP)
+        if stamped == self._stamped:
+            return False
+        self._stamped = stamped
+        self.policy = Policy(_kept_in(store))
+        self.edition += 1
+        for route, identity in list(self._sessions.items()):
+            if self.policy.edition(identity.name) != identity.edition:
+                del self._sessions[route]
+        return True
+
+    # --- who --------------------------------------------------------------------------------
+
+    def identity(self, route: bytes) -> Identity:
+        """Return the user of a connection, from its log-in or else its certificate."""
+        if not self.policy.exists:
+            return ANONYMOUS
+        found = self._sessions.get(route)
+        if found is None:
+            name = self._clients.identity(route)
+            edition = self.policy.edition(name) if name else None
+            found = ANONYMOUS if edition is None else Identity(name, edition)
+        return found
+
+    def wants_log_in(self, route: bytes) -> bool:
+        """Whether requests on a connection are refused until it logs in."""
+        return self.policy.is_on and self.identity(route) == ANONYMOUS
+
+    def challenge(self, route: bytes, frame: LogIn, time_ms: int) -> Challenge | LogInRefused:
+        """Start a log-in; unknown users get the same challenge as others.
+
+        `time_ms` is the cluster time, here and in log_in().
+        """
+        if not self.policy.exists:
+            return LogInRefused(ErrorCode.NOT_SUPPORTED, "authentication is not enabled")
+        if self._failures.get(route, 0) >= _FAILURES_MAX:
+            detail = "too many wrong passwords on this connection"
+            return LogInRefused(ErrorCode.TOO_MANY_REQUESTS, detail)
+        verifier = self.policy.verifier(frame.user)
+        if frame.token:
+            found = tokens.verifier(verifier, frame.user, frame.token, time_ms)
+            if found is None:
+                detail = "the token has expired, or the password was changed"
+                return LogInRefused(ErrorCode.LOG_IN_FAILED, detail)
+            verifier = found
+        nonce = f"{frame.nonce}{self._draw(0, 2**_NONCE_BITS - 1):032x}"
+        said = scram.dialogue(frame.user, frame.nonce, nonce, verifier.salt, verifier.iterations)
+        identity = Identity(frame.user, self.policy.edition(frame.user) or 0)
+        _keep(self._dialogues, route, _Dialogue(identity, said, verifier))
+        return Challenge(nonce, verifier.salt, verifier.iterations)
+
+    def log_in(self, route: bytes, frame: LogInProof, time_ms: int) -> LoggedIn | LogInRefused:
+        """Finish a log-in: with the right password, the connection belongs to the user."""
+        dialogue = self._dialogues.pop(route, None)
+        if dialogue is None:
+            return LogInRefused(ErrorCode.LOG_IN_FAILED, "no log-in is in progress")
+        identity = dialogue.identity
+        is_known = self.policy.edition(identity.name) == identity.edition
+        if not scram.is_proof(dialogue.verifier, dialogue.said, frame.proof) or not is_known:
+            self.failed_log_ins += 1
+            _keep(self._failures, route, self._failures.get(route, 0) + 1)
+            return LogInRefused(ErrorCode.LOG_IN_FAILED)
+        self._failures.pop(route, None)
+        _keep(self._sessions, route, identity)
+        signature = scram.signature(dialogue.verifier, dialogue.said)
+        return LoggedIn(identity.name, signature, time_ms)
+
+    # --- what -------------------------------------------------------------------------------
+
+    def judge_reads(
+        self, route: bytes, ops: tuple[ReadOp | ErrorReply, ...], store: Store
+    ) -> tuple[ReadOp | ErrorReply, ...] | None:
+        """Return the reads with an error in place of each that is not permitted.
+
+        None: the connection is not logged in.
+        """
+        if not self.policy.exists:
+            return ops
+        identity = self.identity(route)
+        if self.policy.is_on and identity == ANONYMOUS:
+            return None
+        rights = self.policy.rights(identity)
+        return tuple(self._judged(identity, rights, op, store) for op in ops)
+
+    def _judged(
+        self, identity: Identity, rights: Rights, op: ReadOp | ErrorReply, store: Store
+    ) -> ReadOp | ErrorReply:
+        if isinstance(op, ErrorReply) or self._is_own(identity, op):
+            return op
+        lacking = missing(rights, op, store.lease_keys)
+        if not lacking and isinstance(op, Range) and op.claimed and not rights.is_root:
+            lacking = _missing_for_claimed(rights, op, store)
+        if lacking:
+            return refusal(identity, lacking)
+        if isinstance(op, Range):
+            return narrowed(op)
+        return narrowed_op(op) if isinstance(op, Txn) else op  # type: ignore[return-value]
+
+    def _is_own(self, identity: Identity, op: ReadOp) -> bool:
+        """Whether a read is for the stored data of the user itself or of one of its roles."""
+        if not isinstance(op, Range) or op.range_end or not is_system(op.key) or not identity.name:
+            return False
+        if op.key == USERS + identity.name.encode() or op.key == STAMP:
+            return True
+        name = op.key.removeprefix(ROLES).decode(errors="replace")
+        return op.key.startswith(ROLES) and name in self.policy.roles_of(identity.name)
+
+    def judge_watch(self, route: bytes, wish: WatchCreate) -> tuple[WatchCreate, ErrorReply | None]:
+        """Return the watch that is permitted, or the reason why it is not."""
+        if not self.policy.exists:
+            return wish, None
+        identity = self.identity(route)
+        if self.policy.is_on and identity == ANONYMOUS:
+            return wish, ErrorReply(int(ErrorCode.LOG_IN_NEEDED), STRANGER)
+        rights = self.policy.rights(identity)
+        lacking = missing(rights, wish, _no_keys)
+        return narrowed(wish), refusal(identity, lacking) if lacking else None
+
+
+def refusal(identity: Identity, lacking: str) -> ErrorReply:
+    """Describe the permission that a user lacks."""
+    who = f"{identity.name} needs {lacking}" if identity.name else lacking
+    return ErrorReply(int(ErrorCode.PERMISSION_DENIED), who)
+
+
+def _missing_for_claimed(rights: Rights, op: Range, store: Store) -> str:
+    """Return the missing permission to see a claimed key at its current name."""
+    reply = store.read(op)
+    for kv in getattr(reply, "kvs", ()):
+        if lacking := missing(rights, Range(kv.key), _no_keys):
+            return lacking
+    return ""
+
+
+def _no_keys(_lease: int) -> Collection[bytes]:
+    return ()
+
+
+def _kept_in(store: Store) -> list[KeyValue]:
+    """Read every key of users, roles and passwords."""
+    found: list[KeyValue] = []
+    low = STAMP
+    while True:
+        reply = store.read(Range(low, USERS[:-1] + b"0", limit=_PAGE_KEYS))
+        assert isinstance(reply, RangeReply), reply
+        found += reply.kvs
+        if not reply.more:
+            return found
+        low = reply.kvs[-1].key + b"\0"
+
+
+def _keep(table: dict[bytes, _V], route: bytes, value: _V) -> None:
+    """Add an item; if there are too many, drop the oldest."""
+    table.pop(route, None)
+    table[route] = value
+    if len(table) > _SESSIONS_MAX:
+        del table[next(iter(table))]

@@ -1,0 +1,210 @@
+"""Receives client frames: decodes them once, checks them, and passes them on.
+
+Every message gets an answer or a clear refusal, and cannot harm the node.
+"""
+
+from collections.abc import Callable
+
+from coord.errors import ErrorCode, ProtocolError
+from coord.node.clients.guard import Guard
+from coord.node.clients.outbox import Outbox
+from coord.node.clients.streams import Streams
+from coord.node.clients.writes import Writes
+from coord.node.log.cluster_time import ClusterTime
+from coord.node.log.reads import Reads, WaitingRead
+from coord.node.membership.directory import Directory
+from coord.node.refusals import mend_write_frame, rejection, salvage
+from coord.node.report import Report as Report
+from coord.node.settings import NodeSettings
+from coord.protocol.codec import client_frames, node_frames
+from coord.protocol.frames import (
+    PROTOCOL_VERSION,
+    AnswerCredit,
+    Hello,
+    HelloReply,
+    LogIn,
+    LogInProof,
+    LogInRefused,
+    ReadFrame,
+    ReadRejected,
+    WatchCancel,
+    WatchCreate,
+    WatchCredit,
+    WriteFrame,
+)
+from coord.protocol.ids import NodeId, Revision, Term
+from coord.protocol.requests import ErrorReply, ReadOp
+from coord.store.machine import Store
+from coord.store.once import INTERNAL_WRITER
+from coord.transport.base import ClientListener
+
+_TOLD_PER_TURN = 200
+_REFUSALS_MS = 1_000.0  # minimum interval between log lines about wrong passwords
+
+
+class Intake:
+    """Handles the messages of a node's clients."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        clients: ClientListener,
+        outbox: Outbox,
+        writes: Writes,
+        reads: Reads,
+        streams: Streams,
+        directory: Directory,
+        serve_read: Callable[[WaitingRead], None],
+        report: Report,
+        guard: Guard,
+        time: ClusterTime,
+    ) -> None:
+        self._settings = settings
+        self._clients = clients
+        self._outbox = outbox
+        self._writes = writes
+        self._reads = reads
+        self._streams = streams
+        self._directory = directory
+        self._serve_read = serve_read
+        self._report = report
+        self.leader = NodeId(0)
+        self.term = Term(0)
+        self._guard = guard
+        self._time = time
+        self._members_told, self._users_told = directory.edition, guard.edition
+        self._to_tell: list[bytes] = []
+        self._tell_refusal_at_ms = 0.0
+
+    def drain(self, store: Store, now_ms: float) -> int:
+        """Handle the messages that have arrived, within the limits of one iteration.
+
+        Returns:
+            The number of messages handled.
+        """
+        arrived = self._clients.receive(
+            self._settings.drain_frames_max, self._settings.drain_bytes_max
+        )
+        for route, payload in arrived:
+            try:
+                frame = client_frames.decode(payload)
+            except ProtocolError:
+                self._take_malformed(route, payload, now_ms)
+                continue
+            if type(frame) is WriteFrame:
+                mended = mend_write_frame(frame)
+                if mended is None:
+                    self._take_write(route, payload, frame, now_ms)
+                else:
+                    self._take_write(route, client_frames.encode(mended), mended, now_ms)
+            elif type(frame) is ReadFrame:
+                self._take_read(route, frame.request, frame.serializable, frame.ops, now_ms)
+            elif type(frame) is WatchCredit:
+                self._streams.heard(route, now_ms)
+                self._streams.credit(route, frame.consumed_bytes)
+                self._streams.tell_progress_of(route, frame.progress_of, store)
+            elif type(frame) is AnswerCredit:
+                self._outbox.credit(route, frame.taken_bytes)
+            elif type(frame) is WatchCreate:
+                self._streams.create(route, frame, store, now_ms)
+            elif type(frame) is WatchCancel:
+                self._streams.cancel(route, frame.watch)
+            elif type(frame) is LogIn:
+                challenge = self._guard.challenge(route, frame, self._time.reckon_ms(now_ms))
+                self._outbox.send(route, node_frames.encode(challenge))
+            elif type(frame) is LogInProof:
+                self._log_in(route, frame, now_ms)
+            else:
+                assert type(frame) is Hello
+                self._streams.heard(route, now_ms)
+                self._greet(route, frame, store)
+        return len(arrived)
+
+    def _take_write(self, route: bytes, payload: bytes, frame: WriteFrame, now_ms: float) -> None:
+        if frame.writer == INTERNAL_WRITER:
+            self._refuse(route, ErrorCode.MALFORMED, f"writer {INTERNAL_WRITER} is reserved")
+            return
+        deadline_ms = now_ms + self._settings.request_timeout_ms
+        self._writes.take(route, payload, frame, deadline_ms, self._guard.identity(route))
+
+    def _take_read(
+        self,
+        route: bytes,
+        request: int,
+        serializable: bool,
+        ops: tuple[ReadOp | ErrorReply, ...],
+        now_ms: float,
+    ) -> None:
+        deadline_ms = now_ms + self._settings.request_timeout_ms
+        read = WaitingRead(route, request, ops, deadline_ms)
+        if serializable:
+            self._serve_read(read)
+        elif self._reads.waiting_ops >= self._settings.reads_waiting_max:
+            # Without a leader, they would accumulate until memory is exhausted.
+            rejected = ReadRejected(request, self.leader, ErrorCode.TOO_MANY_REQUESTS)
+            self._outbox.refuse(route, node_frames.encode(rejected), rejected.code)
+        else:
+            self._reads.take(read)
+
+    def _take_malformed(self, route: bytes, payload: bytes, now_ms: float) -> None:
+        found = salvage(payload)
+        if isinstance(found, WriteFrame):
+            self._take_write(route, client_frames.encode(found), found, now_ms)
+        elif isinstance(found, tuple):
+            request, ops = found
+            self._take_read(route, request, False, ops, now_ms)
+        else:
+            self._refuse(route, ErrorCode(found.code), found.detail)
+
+    def _greet(self, route: bytes, hello: Hello, store: Store) -> None:
+        if hello.version != PROTOCOL_VERSION:
+            detail = f"client speaks {hello.version}, this node speaks {PROTOCOL_VERSION}"
+            self._refuse(route, ErrorCode.WRONG_VERSION, detail)
+            return
+        own = self._settings.client_cluster
+        if hello.cluster not in (0, own):
+            detail = f"client wants {hello.cluster:x}, this is {own:x}"
+            self._refuse(route, ErrorCode.WRONG_CLUSTER, detail)
+            return
+        self._outbox.send(route, self._greeting(route, store))
+
+    def _log_in(self, route: bytes, frame: LogInProof, now_ms: float) -> None:
+        reply = self._guard.log_in(route, frame, self._time.reckon_ms(now_ms))
+        if isinstance(reply, LogInRefused) and now_ms >= self._tell_refusal_at_ms:
+            self._tell_refusal_at_ms = now_ms + _REFUSALS_MS
+            fields = {"route": route.hex(), "failed": self._guard.failed_log_ins}
+            self._report("log-in refused", fields)
+        self._outbox.send(route, node_frames.encode(reply))
+
+    def _greeting(self, route: bytes, store: Store) -> bytes:
+        reply = HelloReply(
+            PROTOCOL_VERSION,
+            self._settings.client_cluster,
+            self._settings.node,
+            self.leader,
+            self.term,
+            Revision(store.revision),
+            self._directory.for_clients(),
+            self._guard.wants_log_in(route),
+            self._guard.identity(route).name,
+        )
+        return node_frames.encode(reply)
+
+    def spread_news(self, store: Store) -> None:
+        """Greet all clients again after changes of members or users, some per iteration.
+
+        Otherwise, a client that uses only one node would not learn of new members, and could find
+        none when that node fails.
+        """
+        members, users = self._directory.edition, self._guard.edition
+        if self._members_told != members or self._users_told != users:
+            self._members_told, self._users_told = members, users
+            self._to_tell = self._outbox.routes()
+        if self._to_tell:
+            for route in self._to_tell[-_TOLD_PER_TURN:]:
+                self._outbox.send(route, self._greeting(route, store))
+            del self._to_tell[-_TOLD_PER_TURN:]
+
+    def _refuse(self, route: bytes, code: ErrorCode, detail: str) -> None:
+        self._report("frame refused", {"route": route.hex(), "code": code.name, "detail": detail})
+        self._outbox.refuse(route, rejection(code, detail), code)

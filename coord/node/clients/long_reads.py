@@ -1,0 +1,97 @@
+"""Processes reads over very many keys in parts, so that other requests are not blocked."""
+
+from collections import deque
+from collections.abc import Iterator
+from operator import attrgetter
+
+import attrs
+
+from coord.errors import ErrorCode, error_from
+from coord.node.log.reads import WaitingRead
+from coord.protocol.requests import Range, ReadOp, Reply, Txn
+from coord.store.checks import check_read
+from coord.store.machine import Store
+from coord.store.sizes import answer_bytes
+
+_KIND_OF_GETS = frozenset((Range,))
+_range_end = attrgetter("range_end")
+LONG_READS_MAX = 1024  # maximum number of waiting read frames
+
+
+@attrs.define
+class _Job:
+    """A read frame with its remaining long reads by position, and finished answers."""
+
+    read: WaitingRead
+    store: Store
+    left: deque[tuple[int, ReadOp]]
+    left_bytes: int
+    replies: dict[int, Reply] = attrs.field(factory=dict)
+    parts: Iterator[Reply | None] | None = None
+
+
+class LongReads:
+    """Read frames with long reads, in order of arrival.
+
+    Only one at a time keeps history from being freed.
+    """
+
+    def __init__(self) -> None:
+        self.jobs: deque[_Job] = deque()
+        """The frames that go_on() still has to answer."""
+
+    def take(self, read: WaitingRead, store: Store, bytes_max: int) -> bool:
+        """Accept a read frame if it has a long read.
+
+        Args:
+            read: the frame.
+            store: the store to read.
+            bytes_max: stop reading after the answers reach this size.
+
+        Raises:
+            Unavailable: too many are waiting.
+        """
+        if _KIND_OF_GETS.issuperset(map(type, read.ops)) and not any(map(_range_end, read.ops)):
+            return False
+        wide = [
+            (at, op)
+            for at, op in enumerate(read.ops)
+            if (type(op) is Range and op.range_end) or type(op) is Txn
+        ]
+        left: deque[tuple[int, ReadOp]] = deque(
+            (at, op)
+            for at, op in wide
+            if check_read(op) is None and store.read_in_parts(op) is not None
+        )
+        if not left:
+            return False
+        if any(_is_same(job.read, read) for job in self.jobs):
+            return True  # the client has repeated the request: one answer is enough
+        if len(self.jobs) >= LONG_READS_MAX:
+            raise error_from(ErrorCode.TOO_MANY_REQUESTS, "too many long reads wait")
+        self.jobs.append(_Job(read, store, left, bytes_max))
+        return True
+
+    def go_on(self) -> tuple[WaitingRead, dict[int, Reply]] | None:
+        """Process one part; return a frame with its answers once they are complete."""
+        job = self.jobs[0]
+        at, op = job.left[0]
+        if job.parts is None:
+            # Start the read only now, because it keeps history from being freed. It may have become
+            # short meanwhile.
+            job.parts = job.store.read_in_parts(op) or iter((job.store.read(op),))
+        reply = next(job.parts)
+        if reply is None:
+            return None
+        job.parts = None
+        job.replies[at] = reply
+        job.left.popleft()
+        job.left_bytes -= answer_bytes(reply)
+        if job.left and job.left_bytes > 0:
+            return None
+        self.jobs.popleft()
+        return job.read, job.replies
+
+
+def _is_same(one: WaitingRead, other: WaitingRead) -> bool:
+    return one.route == other.route and one.request == other.request

@@ -1,0 +1,65 @@
+"""Reports the state of a node."""
+
+from msgspec.structs import replace
+
+from coord.node.log.consensus import Consensus
+from coord.node.membership.directory import Directory
+from coord.node.membership.vitals import Vitals
+from coord.node.settings import NodeSettings
+from coord.node.state.applying import Applying
+from coord.protocol.requests import Caller, StatusReply
+from coord.version import VERSION
+
+
+def describe(
+    settings: NodeSettings,
+    consensus: Consensus,
+    applying: Applying,
+    directory: Directory,
+    watches: int,
+    cluster_time_ms: int,
+    longest_turn_ms: float,
+    vitals: Vitals,
+    callers: tuple[Caller, ...],
+    standing_ms: float,
+    now_ms: float,
+) -> StatusReply:
+    """Build the answer to a Status request."""
+    store = applying.store
+    standing = consensus.standing
+    others = [node for node in directory.members if node != settings.node]
+    return StatusReply(
+        cluster=settings.cluster,
+        node=settings.node,
+        name=settings.name,
+        role=standing.role.name.lower(),
+        leader=standing.leader,
+        term=standing.term,
+        commit_index=consensus.core.commit,
+        applied_index=applying.index,
+        revision=store.revision,
+        compact_revision=store.compact_revision,
+        keys=store.key_count,
+        leases=store.lease_count,
+        watches=watches,
+        cluster_time_ms=cluster_time_ms,
+        alarms=tuple(f"no space on member {directory.name_of(node)}" for node in store.alarms),
+        members=directory.for_status(applying.membership.voters),
+        version=VERSION,
+        longest_turn_ms=round(longest_turn_ms, 3),
+        unix_ms=vitals.unix_ms(),
+        applied_time_ms=store.time_ms,
+        installs_snapshot=applying.is_loading,
+        disk_free_bytes=vitals.free_bytes,
+        disk_reserve_bytes=settings.disk_reserve_bytes,
+        disk_shrinks_bytes_s=round(vitals.shrinks_bytes_s(now_ms), 3),
+        sync_ms=vitals.sync_ms(),
+        short_of_space=store.alarms,
+        callers=callers,
+        peers=tuple(
+            replace(peer, ending=directory.endings.get(peer.node, ""))
+            for peer in vitals.links.describe(others, directory.spoke_ms, now_ms)
+        ),
+        standing_ms=round(standing_ms),
+        machine=vitals.describe(now_ms),
+    )

@@ -1,0 +1,1 @@
+"""The data folder as a whole: its first start, restoring, reading offline, and repairs."""

@@ -1,0 +1,135 @@
+"""Reads the data folder of a stopped member without changing it.
+
+Used when a majority is lost for good. An acknowledged write is on the disks of a majority, but each
+member learns of the acknowledgement only with the next message. Therefore all entries of the log
+are used, committed or not. Omitting the last ones could lose acknowledged writes. If one of them
+was never acknowledged, its client does not know the result anyway.
+"""
+
+import contextlib
+from pathlib import Path
+
+import attrs
+
+from coord.config import member_id
+from coord.errors import Corruption, ErrorCode, Misuse, ProtocolError
+from coord.node.data_folder.rescue import check_not_rescued
+from coord.node.driver import load_store
+from coord.protocol.codec import decode_batch
+from coord.protocol.ids import LogIndex
+from coord.raft.membership import decode_membership
+from coord.raft.messages import EntryKind, Membership, SnapshotMeta
+from coord.store.machine import Store
+from coord.wal.disk import ReadOnlyDisk
+from coord.wal.identity import read_identity
+from coord.wal.image import LogImage
+from coord.wal.origin import Origin, read_origin
+from coord.wal.reading import read_log
+from coord.wal.salvage import salvage
+from coord.wal.segment import segment_name, segment_numbers
+from coord.wal.snapshot_files import open_chunks
+
+
+@attrs.frozen
+class OfflineMember:
+    """The contents of a stopped member's folder."""
+
+    name: str
+    """The member's name. Name and token are empty if only version 0.1.0 has used the folder."""
+    token: str
+    last_term: int
+    last_index: int
+    """Index of the last entry. Of two members, the one with the higher (term, index) has more."""
+    commit_index: int
+    """The last index known to be committed."""
+    written_s: float
+    """Unix time of the last write to the log; starting the member also writes."""
+    lineage: int
+    """The cluster id used by clients."""
+    voters: tuple[str, ...]
+    """The voters as of the last entry; ids if names are unknown, empty if there are none."""
+    store: Store
+    """The store after applying every entry."""
+    lost_entries: int = 0
+    """In a damaged folder: how many later entries are known to have been there."""
+
+
+def read_offline(folder: Path) -> OfflineMember:
+    """Read a member's data folder; the member cannot start meanwhile.
+
+    Raises:
+        Unavailable: the member runs.
+        Misuse: this is not a member's data folder, or it has no data yet.
+        Corruption: it is damaged; names file and offset.
+        OSError: the disk failed.
+    """
+    with contextlib.closing(ReadOnlyDisk(str(folder))) as disk:
+        origin, stored = read_origin(disk), read_identity(disk)
+        check_not_rescued(disk, origin)
+        if stored is None:
+            what = "holds no data yet" if origin is not None else "is no member's data folder"
+            raise Misuse(f"{folder} {what}", ErrorCode.INVALID_OPTION)
+        identity, log = stored
+        numbers = segment_numbers(disk)
+        if not numbers:
+            raise Corruption(f"{segment_name(1)}: the log is missing")
+        image = read_log(disk, identity, log, numbers).image
+        written_s = (folder / segment_name(numbers[-1])).stat().st_mtime
+        return _described(disk, identity.cluster, origin, image, written_s)
+
+
+def salvage_offline(folder: Path) -> OfflineMember:
+    """Read as much of a damaged data folder as is left without a gap; see coord.wal.salvage.
+
+    Raises:
+        Unavailable: the member runs.
+        Corruption: nothing is left.
+        OSError: the disk failed.
+    """
+    with contextlib.closing(ReadOnlyDisk(str(folder))) as disk:
+        found = salvage(disk)
+        try:
+            origin = read_origin(disk)
+        except Corruption:
+            origin = None  # it has only names, no data
+        written_s = max((folder / name).stat().st_mtime for name in disk.list())
+        member = _described(disk, found.cluster, origin, found.image, written_s)
+    return attrs.evolve(member, lost_entries=found.reached_index - member.last_index)
+
+
+def _described(
+    disk: ReadOnlyDisk, cluster: int, origin: Origin | None, image: LogImage, written_s: float
+) -> OfflineMember:
+    store = load_store(open_chunks(disk, image.mark)) if image.mark is not None else Store()
+    meta = image.mark.meta if image.mark is not None else SnapshotMeta(0, 0, Membership(()))
+    members = meta.membership
+    for entry in image.entries:
+        if entry.kind is EntryKind.NORMAL:
+            try:
+                store.apply(LogIndex(entry.index), decode_batch(entry.payload))
+            except ProtocolError as error:
+                raise Corruption(f"entry {entry.index}: {error}") from error
+        elif entry.kind is EntryKind.CONFIG:
+            # Unreadable lists were never in effect.
+            members = decode_membership(entry.payload) or members
+    return OfflineMember(
+        name=origin.name if origin is not None else "",
+        token=origin.token if origin is not None else "",
+        last_term=image.entries[-1].term if image.entries else meta.term,
+        last_index=image.last_index,
+        commit_index=min(max(image.hard_state.commit, meta.index), image.last_index),
+        written_s=written_s,
+        lineage=(origin.lineage if origin is not None else 0) or cluster,
+        voters=_voters(members, origin),
+        store=store,
+    )
+
+
+def _voters(members: Membership, origin: Origin | None) -> tuple[str, ...]:
+    names = {member.node: member.name for member in members.directory}
+    if origin is not None:
+        for first in origin.members:
+            derived = int(member_id(first.name, origin.token)) if origin.is_derived else first.node
+            names.setdefault(derived, first.name)
+    # Until the log has a member list, the initial members are the voters.
+    return tuple(sorted(names.get(node, f"{node:x}") for node in members.voters or names))

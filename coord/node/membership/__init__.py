@@ -1,0 +1,1 @@
+"""The members part of a node: the member list, and each one's health. Start at group.py."""

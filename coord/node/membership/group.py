@@ -1,0 +1,136 @@
+"""The members part of a node: who belongs to the cluster, how each is, and what this one tells."""
+
+from collections.abc import Callable
+
+from coord.node.log.consensus import Consensus
+from coord.node.membership.directory import Directory
+from coord.node.membership.duties import Duties, describe
+from coord.node.membership.members import Members
+from coord.node.membership.troubles import Troubles
+from coord.node.membership.turns import Turns
+from coord.node.membership.vitals import Vitals
+from coord.node.peers import FEATURE_LEVEL, Introduce, Trouble, peer_frames
+from coord.node.report import Report
+from coord.node.settings import NodeSettings
+from coord.node.state.replica import Replica
+from coord.protocol.requests import SetAlarm
+from coord.transport.base import PeerTransport
+from coord.version import VERSION
+from coord.wal.interfaces import Storage
+
+_INTRODUCE_TICKS = 50
+_MEET_TICKS = 5  # while a member has not been heard from yet
+
+
+class Group:
+    """The member list and the health of the members, as this node knows them."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        storage: Storage,
+        peers: PeerTransport,
+        consensus: Consensus,
+        replica: Replica,
+        directory: Directory,
+        report: Report,
+        accepts: Callable[[], bool],
+        etcd_urls: Callable[[], tuple[str, ...]],
+    ) -> None:
+        """Connect to the other members; see Node for `accepts` and `etcd_urls`."""
+        self.directory = directory
+        self.duties = Duties(settings, consensus, directory, report)
+        self.members = Members(settings, consensus, replica.applying, directory, peers, report)
+        self.vitals = Vitals()
+        self.turns = Turns()
+        self.is_watched = False
+        """Whether clients of this node wait for changes; set before tick() and follow()."""
+        self._settings = settings
+        self._storage = storage
+        self._peers = peers
+        self._consensus = consensus
+        self._replica = replica
+        self._report = report
+        self._accepts = accepts
+        self._etcd_urls = etcd_urls
+        self._troubles = Troubles(settings)
+        self._troubles_told = self._troubles.now
+        self._is_watched_told = False
+
+    def follow(self) -> None:
+        """Act on a new member list, and tell the others at once what they must know."""
+        consensus, applying = self._consensus, self._replica.applying
+        if consensus.members_changed or applying.members_changed:
+            consensus.members_changed = applying.members_changed = False
+            self.members.follow()
+            self._introduce()
+        if consensus.forgotten_after is not None:
+            self.members.forgot(consensus.forgotten_after)
+        if self.is_watched and not self._is_watched_told:
+            self._introduce()
+
+    def tick(self, before: int, ticks: int, now_ms: float) -> None:
+        """Do the periodic work; the node's count of ticks has grown from `before` to `ticks`."""
+        self._heed_troubles(now_ms)
+        every = _INTRODUCE_TICKS if self.directory.has_heard_all else _MEET_TICKS
+        is_due = before == 0 or before // every != ticks // every
+        if is_due or self.directory.etcd_urls(self._settings.node) != self._etcd_urls():
+            self._introduce()
+        self.members.tick(now_ms)
+
+    def alarm_due(self, now_ms: float) -> SetAlarm | None:
+        """Return the next change of a space alarm; the leader decides, unless it is too old."""
+        chores, store = self._replica.chores, self._replica.applying.store
+        consensus, directory = self._consensus, self.directory
+        if consensus.serves:
+            short = self.duties.short_of_space
+            alarm = chores.alarm_to_set(store, short, directory.reports_troubles, now_ms)
+            if alarm is not None or not store.alarms:
+                return alarm
+            followers = {int(peer.node): peer.is_active for peer in consensus.core.followers}
+            return chores.alarm_to_lift(store, followers, now_ms)
+        if directory.reports_troubles(consensus.standing.leader) is False:
+            return chores.alarm_due(store, self.vitals.free_bytes, now_ms)
+        return None
+
+    def _heed_troubles(self, now_ms: float) -> None:
+        """Notice the troubles of this member, tell the others, and step back if necessary."""
+        troubles, vitals, core = self._troubles, self.vitals, self._consensus.core
+        if self._replica.chores.space_check_due(now_ms):
+            free_bytes = self._storage.free_bytes()
+            self._storage.check()
+            vitals.note(now_ms, free_bytes)
+            machine = vitals.machine()
+            troubles.note_memory(machine.memory_bytes, machine.memory_left_bytes)
+            troubles.note_links(core.membership, vitals.links.lossy, now_ms)
+            troubles.note_space(free_bytes)
+            self._replica.saving.is_short_of_space = Trouble.LOW_SPACE in troubles.now
+        troubles.note_writes(*core.writes, now_ms)
+        troubles.note_connections(self._accepts(), now_ms)
+        lagging = self.duties.lagging
+        self.duties.look(troubles.now, now_ms)
+        if troubles.now != self._troubles_told:
+            self._troubles_told = troubles.now
+            vitals.note_troubles(troubles.now, now_ms)
+            fields = {
+                "now": describe(troubles.now) or "none",
+                "data_dir": vitals.machine().data_dir,
+            }
+            self._report("troubles", fields)
+            self._introduce()
+        elif lagging != self.duties.lagging:
+            self._introduce()
+
+    def _introduce(self) -> None:
+        own = self._settings
+        self._is_watched_told = self.is_watched
+        etcd_urls = self._etcd_urls()
+        self.directory.set_etcd_urls(etcd_urls)
+        for peer in (*sorted(self.directory.members), *self.members.searched):
+            if peer != own.node:
+                frame = Introduce(
+                    own.cluster, max(peer, 0), own.node, self._consensus.standing.term, own.name,
+                    own.client_address, own.peer_address, FEATURE_LEVEL, VERSION,
+                    self.is_watched, self._troubles.now, peer in self.duties.lagging, etcd_urls,
+                )  # fmt: skip
+                self._peers.send(peer, peer_frames.encode(frame))

@@ -1,0 +1,563 @@
+"""Tracks the member list on each node, and changes it on the leader.
+
+A change is one log entry with the complete new list, from member_changes.py. A new member first
+contacts the others (arrival.py), becomes a learner, and votes once it has caught up. Removed
+members, and nodes of other clusters, are informed when they send a message.
+"""
+
+from collections.abc import Iterable, Set
+
+import attrs
+
+from coord.errors import CoordError, ErrorCode, error_from
+from coord.node.log.consensus import Consensus
+from coord.node.log.reads import WaitingRead
+from coord.node.membership import member_changes
+from coord.node.membership.callers import Callers
+from coord.node.membership.directory import Directory
+from coord.node.membership.member_changes import Health
+from coord.node.membership.silence import Silence
+from coord.node.peers import (
+    Dismissal,
+    Ending,
+    Introduce,
+    Knock,
+    KnockReply,
+    NodeFrame,
+    Verdict,
+    peer_frames,
+)
+from coord.node.refusals import refusal_of
+from coord.node.report import Report
+from coord.node.settings import NodeSettings
+from coord.node.state.applying import Applying
+from coord.protocol.ids import LogIndex
+from coord.protocol.requests import (
+    Caller,
+    ChangeMembers,
+    ErrorReply,
+    MemberAct,
+    MembersReply,
+    MemberState,
+    Reply,
+)
+from coord.raft.membership import all_nodes
+from coord.raft.messages import Member, Membership, ProposeMembership
+from coord.raft.progress import Progress, ProgressState
+from coord.transport.base import PeerTransport, TransportError
+
+_GUEST_MS = 10_000.0  # how long a link to a non-member is kept after an answer
+_GUESTS_MAX = 16
+# Interval between checks of learners; one that had everything at the last check has caught up.
+_LOOK_MS = 100.0
+_CHANGE_MS = 10_000.0
+
+
+@attrs.frozen
+class _Change:
+    """A client's change that is not committed yet."""
+
+    read: WaitingRead
+    index: LogIndex
+    term: int
+    wanted: Membership
+    until_ms: float
+
+
+class Members:
+    """The member list of a node, and the nodes that want to join."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        consensus: Consensus,
+        applying: Applying,
+        directory: Directory,
+        peers: PeerTransport,
+        report: Report,
+    ) -> None:
+        self.departure = ""
+        """Why this node must exit and never return; normally empty."""
+        self.callers = Callers()
+        """Nodes that wrongly consider themselves members, or that want to join."""
+        self._settings = settings
+        self._consensus = consensus
+        self._applying = applying
+        self._directory = directory
+        self._peers = peers
+        self._report = report
+        self._guests: dict[int, tuple[str, float]] = {}
+        self.searched: tuple[int, ...] = ()
+        """Links to addresses where missing members may be, in case all have moved at once."""
+        self._changes: list[_Change] = []
+        self._doubted: dict[str, float] = {}  # by name: since when a replacement is requested
+        self._heard_ms: dict[int, float] = {}
+        self._led_since_ms = 0.0
+        self._since_ms: dict[tuple[int, str, bool], float] = {}  # by member, and whether it votes
+        self._patience_ms = settings.election_ticks * settings.tick_ms
+        # After this, no dead member counts as alive.
+        self._silence_ms = 2 * (self._patience_ms + _LOOK_MS)
+        self._held: dict[int, int] = {}  # by learner: the commit index at the last check
+        self._look_at_ms = 0.0
+        self._silence = Silence(int(settings.node), settings.tick_ms, report)
+        self._standing = consensus.standing.role, consensus.standing.leader
+        self.standing_since_ms = 0.0
+        """Since when this node has had its role and its leader, or none."""
+        self.follow()
+
+    # --- following --------------------------------------------------------------------------
+
+    def follow(self) -> None:
+        """Use the current list: connect to exactly its members."""
+        self._directory.follow(self._consensus.core.membership)
+        self._connect()
+
+    def _connect(self) -> None:
+        own = int(self._settings.node)
+        addresses = {node: address for node, (address, _) in self._guests.items()}
+        # A leader that removes itself still needs the acknowledgements of the others.
+        leaving = self._applying.membership.directory
+        addresses |= {member.node: member.address for member in leaving if member.node}
+        addresses |= self._directory.peer_addresses
+        addresses.pop(own, None)
+        addresses |= self._search(set(addresses.values()))
+        try:
+            self._peers.set_peers(addresses)
+        except TransportError as error:
+            self._report("peer unreachable", {"reason": str(error)})
+
+    def _search(self, known: Set[str]) -> dict[int, str]:
+        """Without a leader, return the addresses of the start options that are not in the list."""
+        told: Iterable[str] = self._settings.told_addresses
+        if self._consensus.standing.leader:
+            told = ()
+        unknown = [each for each in told if each not in (*known, self._settings.peer_address)]
+        found = {-number: address for number, address in enumerate(unknown, 1)}
+        self.searched = tuple(found)
+        return found
+
+    def tick(self, now_ms: float) -> None:
+        """Do periodic work: drop old links, promote learners, notice the removal of this node."""
+        if now_ms < self._look_at_ms:
+            return
+        self._look_at_ms = now_ms + _LOOK_MS
+        standing = self._consensus.standing.role, self._consensus.standing.leader
+        if standing != self._standing or not self.standing_since_ms:
+            self._standing, self.standing_since_ms = standing, now_ms
+        late = [node for node, (_, until_ms) in self._guests.items() if until_ms <= now_ms]
+        if late:
+            for node in late:
+                del self._guests[node]
+            self._connect()
+        if self.searched and self._consensus.standing.leader:
+            self._connect()
+        self._silence.look(self._directory.members, self._directory.spoke_ms, now_ms)
+        own = int(self._settings.node)
+        if any(member.node == own for member in self._applying.membership.removed):
+            self._depart_removed()
+        elif self._consensus.serves:
+            self._note_health(now_ms)
+            self._lead(now_ms)
+        else:
+            self._led_since_ms = now_ms
+
+    def forgot(self, last_index: int) -> None:
+        """Exit, because the leader knows that this node once had more of the log."""
+        name = self._settings.name
+        self.departure = (
+            f"the data folder of {name} lacks entries that {name} has acknowledged (its "
+            f"log ends at {last_index}): it is an old copy, or the disk lost data. Run "
+            f"`coord member replace {name}`, empty the folder and start {name} again"
+        )
+
+    def _depart_removed(self) -> None:
+        name = self._settings.name
+        self.departure = (
+            f"{name} was removed from this cluster. To use this machine for it again, empty the"
+            " data folder and start with --join"
+        )
+
+    # --- leading ----------------------------------------------------------------------------
+
+    def _note_health(self, now_ms: float) -> None:
+        for progress in self._consensus.core.followers:
+            if progress.is_active:
+                self._heard_ms[progress.node] = now_ms
+
+    def _health(self, now_ms: float) -> Health:
+        since_ms = now_ms - self._patience_ms
+        alive = {node for node, heard_ms in self._heard_ms.items() if heard_ms >= since_ms}
+        ready = {p.node for p in self._consensus.core.followers if self._has_caught_up(p)}
+        own = int(self._settings.node)
+        return Health(own, frozenset(alive | {own}), frozenset(ready & alive))
+
+    def _knows_health(self, now_ms: float) -> bool:
+        """Whether this node has been leader for long enough to know which members are silent.
+
+        At first, all members count as heard for one election timeout, and as alive for another.
+        Both times are accurate only to one check interval.
+        """
+        return now_ms - self._led_since_ms > self._silence_ms
+
+    def _has_caught_up(self, progress: Progress) -> bool:
+        """Whether a learner has all entries that were committed at the last check."""
+        held = self._held.get(progress.node)
+        return (
+            progress.state is ProgressState.REPLICATE
+            and held is not None
+            and progress.match >= held > 0
+        )
+
+    def _lead(self, now_ms: float) -> None:
+        """Promote learners that have caught up. A single member may also have moved."""
+        members = self._consensus.core.membership
+        own = int(self._settings.node)
+        if members.voters == (own,) and members.directory:
+            mine = self._directory.members[own]
+            address = self._settings.peer_address
+            if address and mine.address != address:
+                self._propose(member_changes.move(members, mine.name, address))
+                return
+        self._since_ms = {
+            key: self._since_ms.get(key, now_ms)
+            for key in (_standing(member, members) for member in members.directory)
+        }
+        health = self._health(now_ms)
+        commit = int(self._consensus.core.commit)
+        self._held = {learner: commit for learner in members.learners}
+        for member in members.directory:
+            if member.node in health.ready and member.node in members.learners:
+                if member.is_observer:
+                    continue
+                try:
+                    wanted = member_changes.promote(members, member.name, health)
+                except CoordError:
+                    continue  # too few would answer now: it remains a learner
+                if self._propose(wanted) is not None:
+                    self._report("member votes from now on", {"member": member.name})
+                return
+
+    def _propose(self, wanted: Membership) -> tuple[LogIndex, int] | None:
+        """Propose a list; None if the core does not accept it now."""
+        proposed = self._consensus.step(ProposeMembership(wanted))
+        if proposed is None or not proposed.first_index:
+            return None
+        self.follow()
+        return proposed.first_index, int(proposed.term)
+
+    # --- what clients ask -------------------------------------------------------------------
+
+    def listed(self, now_ms: float) -> Reply:
+        """Return the members and their state, which only the leader knows.
+
+        A change that is not committed yet is not shown, because it may be lost.
+        """
+        if not self._consensus.serves:
+            return ErrorReply(ErrorCode.NOT_LEADER, "ask the leader")
+        core, directory = self._consensus.core, self._directory
+        members = self._applying.membership
+        progress = {each.node: each for each in core.followers}
+        told = list(members.directory) or [
+            directory.members[n] for n in all_nodes(members) if n in directory.members
+        ]
+        states = []
+        for member in told:
+            node = member.node
+            role, behind, silent_ms, receives_snapshot = "expected", 0, -1, False
+            if node == self._settings.node:
+                role, silent_ms = "leader", 0
+            elif node:
+                role = "learner" if node in members.learners else "voter"
+                heard_ms = self._heard_ms.get(node)
+                silent_ms = -1 if heard_ms is None else int(now_ms - heard_ms)
+                if follower := progress.get(node):  # not one whose removal is under way
+                    behind = int(core.last_index) - follower.match
+                    receives_snapshot = follower.state is ProgressState.SNAPSHOT
+            since_ms = self._since_ms.get(_standing(member, members))
+            states.append(
+                MemberState(
+                    node, member.name, member.address, directory.client_address(node), role,
+                    member.is_observer, behind, silent_ms, directory.version(node),
+                    -1 if since_ms is None else int(now_ms - since_ms), receives_snapshot,
+                    directory.etcd_urls(node),
+                )
+            )  # fmt: skip
+        return MembersReply(int(self._settings.cluster), tuple(states))
+
+    def change(
+        self, read: WaitingRead, op: ChangeMembers, now_ms: float, user: str = ""
+    ) -> Reply | None:
+        """Start a change requested by a client.
+
+        Returns:
+            The answer, or None: it comes from `settled` once the change is committed.
+        """
+        if not self._consensus.serves:
+            return ErrorReply(ErrorCode.NOT_LEADER, "ask the leader")
+        if not self._knows_health(now_ms):
+            detail = "the leader has just changed: try again"
+            return ErrorReply(ErrorCode.TOO_MANY_REQUESTS, detail)
+        members = self._consensus.core.membership
+        try:
+            full = self._with_directory(members, op)
+            wanted = member_changes.changed(full, op, self._health(now_ms))
+        except CoordError as error:
+            if error.code is ErrorCode.MEMBER_IS_ALIVE and not self._still_lives(op.name, now_ms):
+                detail = f"{op.name} was alive a moment ago: try again"
+                return ErrorReply(ErrorCode.TOO_MANY_REQUESTS, detail)
+            return refusal_of(error)
+        if wanted == members:
+            if members == self._applying.membership:
+                return self.listed(now_ms)
+            # The change may still be lost with this leader, like one that is proposed now.
+            core = self._consensus.core
+            self._await(read, core.last_index, int(core.term), wanted, now_ms)
+            return None
+        proposed = self._propose(wanted)
+        if proposed is None:
+            detail = "another change of members is in progress, or the leader has just changed"
+            return ErrorReply(ErrorCode.TOO_MANY_REQUESTS, f"{detail}: try again")
+        self._await(read, *proposed, wanted, now_ms)
+        fields = {"act": MemberAct(op.act).name, "member": op.name}
+        self._report("members change", fields | ({"user": user} if user else {}))
+        return None
+
+    def _await(
+        self, read: WaitingRead, index: LogIndex, term: int, wanted: Membership, now_ms: float
+    ) -> None:
+        """Answer a client once the log is applied up to `index`."""
+        self._changes.append(_Change(read, index, term, wanted, now_ms + _CHANGE_MS))
+
+    def _still_lives(self, name: str, now_ms: float) -> bool:
+        """Whether a member has counted as alive for longer than one just stopped would."""
+        since_ms = self._doubted.pop(name, -_CHANGE_MS)
+        if now_ms - since_ms >= _CHANGE_MS:
+            since_ms = now_ms
+        if now_ms - since_ms > self._silence_ms:
+            return True
+        self._doubted[name] = since_ms
+        return False
+
+    def _with_directory(self, members: Membership, op: ChangeMembers) -> Membership:
+        """Add names and addresses to a list of version 0.1.0, which has none."""
+        if members.directory:
+            return members
+        leaving = op.name if op.act in (MemberAct.REMOVE, MemberAct.REPLACE) else ""
+        outdated = [name for name in self._directory.outdated() if name != leaving]
+        if outdated:
+            raise error_from(ErrorCode.MEMBERS_TOO_OLD, self._directory.explain_outdated(outdated))
+        told = self._directory.members
+        return member_changes.with_directory(members, [told[node] for node in all_nodes(members)])
+
+    def settled(self, now_ms: float) -> list[tuple[WaitingRead, Reply]]:
+        """Return finished changes with their answers."""
+        if not self._changes:
+            return []
+        done: list[tuple[WaitingRead, Reply]] = []
+        going = []
+        standing = self._consensus.standing
+        for change in self._changes:
+            if self._applying.index >= change.index and self._is_in_force(change):
+                reply = self.listed(now_ms)
+                if isinstance(reply, ErrorReply):  # this leader itself was removed
+                    reply = MembersReply(int(self._settings.cluster), _plain(change.wanted))
+                done.append((change.read, reply))
+            elif standing.term != change.term or change.until_ms <= now_ms:
+                # Repeated at the next leader, a completed change has no further effect.
+                refusal = ErrorReply(ErrorCode.NOT_LEADER, "the leader changed meanwhile")
+                done.append((change.read, refusal))
+            else:
+                going.append(change)
+        self._changes = going
+        return done
+
+    def _is_in_force(self, change: _Change) -> bool:
+        # Later lists are based on this one, unless another leader never had it.
+        leads_on = self._consensus.standing.term == change.term
+        return leads_on or self._applying.membership == change.wanted
+
+    # --- at the door ------------------------------------------------------------------------
+
+    def hear(self, frame: NodeFrame, now_ms: float) -> None:
+        """Handle a message about membership."""
+        if isinstance(frame, Introduce):
+            self._hear_introduction(frame, now_ms)
+        elif isinstance(frame, Knock):
+            self._hear_knock(frame, now_ms)
+        elif isinstance(frame, Dismissal):
+            self._hear_dismissal(frame, now_ms)
+        elif isinstance(frame, Ending) and frame.cluster == self._settings.cluster:
+            self._hear_ending(frame)
+
+    def _hear_ending(self, frame: Ending) -> None:
+        if frame.sender in self._directory.members:
+            self._directory.endings[frame.sender] = frame.reason
+            name = self._directory.name_of(frame.sender)
+            self._report("member has ended", {"member": name, "reason": frame.reason})
+
+    def _hear_introduction(self, frame: Introduce, now_ms: float) -> None:
+        own = self._settings
+        is_foreign = frame.cluster != own.cluster
+        if not is_foreign and frame.sender in self._directory.members:
+            if self._directory.learn(frame, now_ms):
+                self._connect()
+            unfollowed = self._consensus.unfollowed
+            (unfollowed.discard if frame.is_followed else unfollowed.add)(frame.sender)
+            return
+        if not frame.peer_address:
+            return
+        removed = {member.node for member in self._applying.membership.removed}
+        if not is_foreign and frame.sender not in removed:
+            # Probably a member that is added later in the log, perhaps the leader.
+            self._invite(frame.sender, frame.peer_address, now_ms)
+            return
+        if is_foreign:
+            self._note_stranger(Caller(frame.name, frame.peer_address, frame.cluster), now_ms)
+        dismissal = Dismissal(
+            own.cluster, frame.sender, own.node, self._consensus.standing.term, not is_foreign,
+            own.name,
+        )  # fmt: skip
+        self._answer(frame.sender, frame.peer_address, dismissal, now_ms)
+
+    def _note_stranger(self, caller: Caller, now_ms: float) -> None:
+        if self.callers.note(caller, now_ms):
+            its, own = f"{caller.cluster:x}", f"{self._settings.cluster:x}"
+            fields = {"member": caller.name, "its": its, "own": own}
+            self._report("a member belongs to another cluster", fields)
+
+    def _hear_dismissal(self, frame: Dismissal, now_ms: float) -> None:
+        if frame.to != self._settings.node:
+            return
+        if frame.cluster != self._settings.cluster:
+            members = self._directory.members.values()
+            address = next((each.address for each in members if each.name == frame.name), "")
+            self._note_stranger(Caller(frame.name, address, frame.cluster), now_ms)
+        elif frame.is_removed and frame.sender in self._directory.members:
+            self._depart_removed()
+
+    def _hear_knock(self, knock: Knock, now_ms: float) -> None:
+        verdict, detail = self._judge(knock, now_ms)
+        members = self._consensus.core.membership
+        founders = self._settings.founders
+        is_founder = any(member.node == knock.sender for member in founders)
+        if is_founder:
+            verdict, detail = Verdict.WELCOME, ""
+        is_refused = verdict in (Verdict.REFUSED, Verdict.DOUBTED)
+        if verdict is Verdict.WELCOME:
+            self.callers.forget(knock.name)
+        # Other members only answer that the leader decides.
+        elif is_refused or self._consensus.serves:
+            caller = Caller(knock.name, knock.address, 0, detail, is_refused)
+            self.callers.note(caller, now_ms)
+        told = founders if is_founder else members.directory
+        reply = KnockReply(
+            self._settings.cluster, knock.sender, self._settings.node,
+            self._consensus.standing.term, verdict, detail, is_founder, tuple(told),
+            self._settings.lineage,
+        )  # fmt: skip
+        self._answer(knock.sender, knock.address, reply, now_ms)
+
+    def _judge(self, knock: Knock, now_ms: float) -> tuple[Verdict, str]:
+        """Decide about a node that is no initial member; only the leader accepts and refuses."""
+        if knock.token != self._settings.token:
+            return Verdict.REFUSED, (
+                f"{self._settings.name} belongs to a cluster with another --cluster-token"
+            )
+        applied = self._applying.membership
+        if knock.sender in all_nodes(applied):
+            return Verdict.WELCOME, ""
+        members = self._consensus.core.membership
+        known = {member.name: member for member in self._directory.members.values()}
+        known |= {member.name: member for member in members.directory}
+        held = known.get(knock.name)
+        if not self._consensus.serves:
+            if self._consensus.standing.leader or held is None or not held.node:
+                return Verdict.WAIT, "a word of the leader"
+            if held.node == self._settings.node:
+                return Verdict.DOUBTED, _name_in_use(held)
+            return Verdict.DOUBTED, _data_lost(held)
+        if knock.sender in all_nodes(members):
+            return Verdict.WAIT, "the change to be committed"
+        if held is not None and held.node:
+            return self._refuse_namesake(held, now_ms)
+        if held is None and knock.first_names:
+            return Verdict.REFUSED, (
+                f"this cluster is already running and has no member {knock.name}: start "
+                f"it with --join, or run `coord member add {knock.name} {knock.address}` "
+                "first"
+            )
+        return self._admit(knock, held)
+
+    def _refuse_namesake(self, held: Member, now_ms: float) -> tuple[Verdict, str]:
+        """Refuse a new node with the name of a member, which either runs or has lost its data."""
+        if held.node != self._settings.node:
+            if not self._knows_health(now_ms):
+                return Verdict.WAIT, f"the leader, which has just changed, to hear {held.name}"
+            if held.node not in self._health(now_ms).alive:
+                return Verdict.REFUSED, _data_lost(held)
+            if not self._still_lives(held.name, now_ms):
+                return Verdict.WAIT, f"the leader to know whether another {held.name} runs"
+        return Verdict.REFUSED, _name_in_use(held)
+
+    def _admit(self, knock: Knock, expected: Member | None) -> tuple[Verdict, str]:
+        is_observer = knock.is_observer or (expected is not None and expected.is_observer)
+        newcomer = Member(knock.sender, knock.name, knock.address, is_observer)
+        op = ChangeMembers(MemberAct.ADD, knock.name)
+        try:
+            members = self._with_directory(self._consensus.core.membership, op)
+            wanted = member_changes.admit(members, newcomer)
+        except CoordError as error:
+            is_final = error.code in (ErrorCode.ADDRESS_EXISTS, ErrorCode.MEMBERS_TOO_OLD)
+            return (Verdict.REFUSED if is_final else Verdict.WAIT), str(error)
+        if self._propose(wanted) is not None:
+            self._report("member joins", {"member": knock.name, "address": knock.address})
+        return Verdict.WAIT, "the change to be committed"
+
+    def _answer(self, node: int, address: str, frame: NodeFrame, now_ms: float) -> None:
+        """Answer a node that may not be a member. Connecting takes a moment; it will ask again."""
+        if node not in self._directory.peer_addresses:
+            self._invite(node, address, now_ms)
+        self._peers.send(node, peer_frames.encode(frame))
+
+    def _invite(self, node: int, address: str, now_ms: float) -> None:
+        """Connect temporarily to a node that is not in the member list."""
+        known = self._guests.get(node)
+        if known is None and len(self._guests) >= _GUESTS_MAX:
+            return
+        self._guests[node] = (address, now_ms + _GUEST_MS)
+        if known is None or known[0] != address:
+            self._connect()
+
+
+def _name_in_use(held: Member) -> str:
+    return (
+        f"the name {held.name} is in use: the member at {held.address} runs and has its data. "
+        "Start this one with another --name"
+    )
+
+
+def _data_lost(held: Member) -> str:
+    return (
+        f"{held.name} is a member of this cluster, and its data folder is empty, so "
+        "its acknowledgements are lost. If the folder is lost for good, run `coord "
+        f"member replace {held.name}` and start {held.name} again"
+    )
+
+
+def _standing(member: Member, members: Membership) -> tuple[int, str, bool]:
+    return member.node, member.name, member.node in members.voters
+
+
+def _plain(members: Membership) -> tuple[MemberState, ...]:
+    """Return a description of the current members without state."""
+    states = []
+    for member in members.directory:
+        role = (
+            "voter" if member.node in members.voters else "learner" if member.node else "expected"
+        )
+        states.append(
+            MemberState(
+                member.node, member.name, member.address, "", role, member.is_observer, 0, -1
+            )
+        )
+    return tuple(states)

@@ -1,0 +1,212 @@
+"""The metrics of a node, as a table with the source of each value.
+
+They are read on the HTTP server's threads while the loop runs.
+"""
+
+import contextlib
+import os
+from collections import Counter
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import TypeVar
+
+import attrs
+
+from coord.errors import ErrorCode
+from coord.monitoring.metrics import Kind, Metric, Value, metrics_page, read_metrics
+from coord.monitoring.server import Page
+from coord.node.driver import Node
+from coord.node.parts import NodeParts
+from coord.node.peers import Trouble
+from coord.node.server.round_trips import RoundTrips
+from coord.process.clock import SystemClock
+from coord.transport.zmtp import NodeTransport
+from coord.version import VERSION
+from coord.wal.segment import segment_number
+from coord.wal.snapshot_files import is_snapshot_name
+from coord.wal.threaded import ThreadedStorage
+
+V = TypeVar("V", bound=Value)
+GAUGE, COUNTER, HISTOGRAM = Kind
+
+
+@attrs.frozen(eq=False)
+class Watched:
+    """A running node with its storage and transport."""
+
+    node: Node
+    storage: ThreadedStorage
+    transport: NodeTransport
+    round_trips: RoundTrips
+    data_dir: Path
+
+    @property
+    def parts(self) -> NodeParts:
+        """The parts of its loop."""
+        return self.node.parts
+
+    def by_name(self, values: Iterable[tuple[int, V]]) -> dict[str, V]:
+        """Return values by member name, or by id if the name is unknown."""
+        members = self.parts.directory.members
+        names = {node: member.name for node, member in list(members.items())}
+        return {names.get(node) or f"{node:x}": value for node, value in values}
+
+
+def _behind(it: Watched) -> dict[str, float]:
+    core = it.node.core
+    last_index = core.last_index
+    followers = core.followers
+    return it.by_name((one.node, max(0, last_index - one.match)) for one in followers)
+
+
+def _silent_s(it: Watched) -> dict[str, float]:
+    now_ms = SystemClock().now_ms()
+    spoke_ms = dict(it.parts.directory.spoke_ms)
+    return it.by_name((node, max(0.0, now_ms - at_ms) / 1000) for node, at_ms in spoke_ms.items())
+
+
+def _refused(it: Watched) -> dict[str, float]:
+    codes = Counter(dict(it.parts.outbox.refused)) + Counter(dict(it.parts.streams.refused))
+    return {ErrorCode(code).name.lower(): count for code, count in codes.items()}
+
+
+def _log_bytes(it: Watched) -> int:
+    return sum(file.st_size for file in _files(it.data_dir, segment_number))
+
+
+def _data_bytes(it: Watched) -> int:
+    return _log_bytes(it) + sum(file.st_size for file in _files(it.data_dir, is_snapshot_name))
+
+
+def _newest_snapshot(it: Watched) -> os.stat_result | None:
+    found = _files(it.data_dir, is_snapshot_name)
+    return max(found, key=lambda file: file.st_mtime, default=None)
+
+
+def _files(folder: Path, is_wanted: Callable[[str], object]) -> list[os.stat_result]:
+    """Return information about files of one kind; files may be removed meanwhile."""
+    found = []
+    for name in os.listdir(folder):
+        if is_wanted(name):
+            with contextlib.suppress(FileNotFoundError):
+                found.append(os.stat(folder / name))
+    return found
+
+
+METRICS: tuple[Metric[Watched], ...] = (
+    # --- who leads ---
+    Metric("coord_has_leader", GAUGE, "Whether this member knows a leader.",
+           lambda it: it.node.leader != 0, etcd="etcd_server_has_leader"),
+    Metric("coord_is_leader", GAUGE, "Whether this member leads.",
+           lambda it: it.node.core.is_leader, etcd="etcd_server_is_leader"),
+    Metric("coord_is_learner", GAUGE, "Whether this member is a learner, which has no vote.",
+           lambda it: it.parts.settings.node in it.node.core.membership.learners,
+           etcd="etcd_server_is_learner"),
+    Metric("coord_leader_changes_total", COUNTER, "Leader changes that this member has seen.",
+           lambda it: it.parts.consensus.leader_changes,
+           etcd="etcd_server_leader_changes_seen_total"),
+    Metric("coord_elections_total", COUNTER, "Elections in which this member was a candidate.",
+           lambda it: it.node.core.elections),
+    Metric("coord_term", GAUGE, "The current Raft term.", lambda it: it.node.core.term),
+    # --- the log ---
+    Metric("coord_proposals_committed_total", COUNTER, "Index of the last entry committed.",
+           lambda it: it.node.core.commit, etcd="etcd_server_proposals_committed_total"),
+    Metric("coord_proposals_applied_total", COUNTER, "Index of the last entry applied.",
+           lambda it: it.node.applied_index, etcd="etcd_server_proposals_applied_total"),
+    Metric("coord_proposals_pending", GAUGE,
+           "Writes of this member's clients that are not answered yet.",
+           lambda it: it.parts.writes.waiting, etcd="etcd_server_proposals_pending"),
+    Metric("coord_proposals_failed_total", COUNTER,
+           "Writes of this member's clients that were refused or timed out.",
+           lambda it: it.parts.writes.failed, etcd="etcd_server_proposals_failed_total"),
+    Metric("coord_uncommitted_entries", GAUGE, "Log entries that are not committed yet.",
+           lambda it: max(0, it.node.core.last_index - it.node.core.commit)),
+    Metric("coord_unapplied_entries", GAUGE, "Committed entries that are not applied yet.",
+           lambda it: max(0, it.node.core.commit - it.node.applied_index)),
+    Metric("coord_log_sync_duration_seconds", HISTOGRAM,
+           "Time to write to the log and sync it to disk.",
+           lambda it: it.storage.sync_times, etcd="etcd_disk_wal_fsync_duration_seconds"),
+    Metric("coord_log_sync_slow", GAUGE,
+           "Whether half of the log writes of the last ten seconds took longer than 0.1 seconds.",
+           lambda it: it.parts.vitals.slow_since_ms is not None),
+    # --- the other members ---
+    Metric("coord_peer_connected", GAUGE, "Whether another member is connected.",
+           lambda it: it.by_name(it.transport.peers.are_up.items()), labels=("peer",)),
+    Metric("coord_peer_silent_seconds", GAUGE,
+           "Time since another member was last heard, which should be every second.",
+           _silent_s, labels=("peer",)),
+    Metric("coord_peer_packets_sent_total", COUNTER, "Packets with data sent to another member.",
+           lambda it: it.by_name(
+               (node, link.counts.sent) for node, link in it.transport.peers.links.items()
+           ), labels=("peer",)),
+    Metric("coord_peer_packets_resent_total", COUNTER,
+           "Packets sent to another member again, because they were lost.",
+           lambda it: it.by_name(
+               (node, link.counts.again) for node, link in it.transport.peers.links.items()
+           ), labels=("peer",)),
+    Metric("coord_peer_behind_entries", GAUGE,
+           "Log entries that another member has not confirmed yet; only on the leader.",
+           _behind, labels=("peer",)),
+    Metric("coord_peer_round_trip_seconds", HISTOGRAM,
+           "Round-trip time of a heartbeat to another member.",
+           lambda it: it.by_name(it.round_trips.by_peer.items()), labels=("peer",),
+           etcd="etcd_network_peer_round_trip_time_seconds", etcd_labels=("To",)),
+    Metric("coord_peer_received_bytes_total", COUNTER, "Bytes received from other members.",
+           lambda it: it.transport.peers.traffic[0], etcd="etcd_network_peer_received_bytes_total"),
+    Metric("coord_peer_sent_bytes_total", COUNTER, "Bytes sent to other members.",
+           lambda it: it.transport.peers.traffic[1], etcd="etcd_network_peer_sent_bytes_total"),
+    # --- the disk ---
+    Metric("coord_log_size_bytes", GAUGE, "Size of the log files.", _log_bytes),
+    Metric("coord_data_size_bytes", GAUGE, "Size of the log files and the snapshots.",
+           _data_bytes, etcd="etcd_mvcc_db_total_size_in_bytes"),
+    Metric("coord_disk_free_bytes", GAUGE, "Free space on the disk of the data folder.",
+           lambda it: it.storage.free_bytes()),
+    Metric("coord_space_alarms", GAUGE,
+           "Members short of disk space; if there are any, the store refuses to grow.",
+           lambda it: len(it.node.store.alarms)),
+    Metric("coord_snapshot_under_way", GAUGE, "Whether a snapshot is being written.",
+           lambda it: it.parts.saving.is_under_way),
+    Metric("coord_snapshot_size_bytes", GAUGE, "Size of the newest snapshot.",
+           lambda it: found.st_size if (found := _newest_snapshot(it)) else None),
+    Metric("coord_snapshot_timestamp_seconds", GAUGE, "Unix time of the newest snapshot.",
+           lambda it: found.st_mtime if (found := _newest_snapshot(it)) else None),
+    # --- the store ---
+    Metric("coord_keys", GAUGE, "Keys in the store.",
+           lambda it: it.node.store.key_count, etcd="etcd_debugging_mvcc_keys_total"),
+    Metric("coord_revision", GAUGE, "The current revision.",
+           lambda it: it.node.store.revision, etcd="etcd_debugging_mvcc_current_revision"),
+    Metric("coord_compact_revision", GAUGE, "Oldest revision whose history is kept.",
+           lambda it: it.node.store.compact_revision, etcd="etcd_debugging_mvcc_compact_revision"),
+    Metric("coord_leases", GAUGE, "Active leases.", lambda it: it.node.store.lease_count),
+    # --- clients ---
+    Metric("coord_clients", GAUGE, "Clients connected to this member.",
+           lambda it: it.transport.listener.connection_count),
+    Metric("coord_watches", GAUGE, "Watches of this member's clients.",
+           lambda it: it.parts.streams.count, etcd="etcd_debugging_mvcc_watcher_total"),
+    Metric("coord_watches_lagging", GAUGE, "Watches that are catching up from history.",
+           lambda it: it.parts.streams.lagging_count,
+           etcd="etcd_debugging_mvcc_slow_watcher_total"),
+    Metric("coord_requests_refused_total", COUNTER,
+           "Requests answered with an error, by error code.", _refused, labels=("reason",)),
+    Metric("coord_client_received_bytes_total", COUNTER, "Bytes received from clients.",
+           lambda it: it.transport.listener.traffic[0],
+           etcd="etcd_network_client_grpc_received_bytes_total"),
+    Metric("coord_client_sent_bytes_total", COUNTER, "Bytes sent to clients.",
+           lambda it: it.transport.listener.traffic[1],
+           etcd="etcd_network_client_grpc_sent_bytes_total"),
+    # --- the process ---
+    Metric("coord_trouble", GAUGE, "Whether this member steps back because of a trouble.",
+           lambda it: {each.label: each in it.parts.vitals.troubles_since_ms for each in Trouble},
+           labels=("kind",)),
+    Metric("coord_longest_turn_seconds", GAUGE,
+           "The longest time in the last one to two minutes in which the node answered no request.",
+           lambda it: it.parts.turns.longest_ms / 1000),
+    Metric("coord_version_info", GAUGE, "Always 1; the label is the version of coord.",
+           lambda it: {VERSION: 1}, labels=("version",),
+           etcd="etcd_server_version", etcd_labels=("server_version",)),
+)  # fmt: skip
+
+
+def node_metrics(watched: Watched) -> Page:
+    """Return the page `/metrics` of a node."""
+    return metrics_page(lambda: read_metrics(METRICS, watched))

@@ -1,0 +1,122 @@
+"""The state part of a node: its copy of the store, with snapshots and cluster time."""
+
+from coord.node.log.cluster_time import ClusterTime
+from coord.node.log.consensus import Consensus
+from coord.node.report import Report
+from coord.node.settings import NodeSettings
+from coord.node.state.applying import Applying
+from coord.node.state.chores import Chores
+from coord.node.state.saving import Saving
+from coord.process.clock import Clock
+from coord.protocol.ids import LogIndex
+from coord.raft.messages import Compacted, SnapshotAvailable, SnapshotMeta
+from coord.wal.interfaces import SnapshotSaved, Storage
+
+_TIMED_TICKS = 5  # a longer iteration does not advance cluster time further
+_TIDY_ITEMS = 500
+
+
+class Replica:
+    """Keeps the store in step with the log, and the log short."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        storage: Storage,
+        consensus: Consensus,
+        applying: Applying,
+        clock: Clock,
+        report: Report,
+    ) -> None:
+        self.applying = applying
+        self.saving = Saving(settings, storage, storage.recovered.snapshot)
+        self.chores = Chores(settings)
+        self.time = ClusterTime(_TIMED_TICKS * settings.tick_ms)
+        self.time.restart(applying.store.time_ms, clock.now_ms())
+        self._settings = settings
+        self._storage = storage
+        self._consensus = consensus
+        self._clock = clock
+        self._report = report
+        self._compact_mark = LogIndex(0)
+        self._more_to_tidy = False
+        self._changes = 0  # revisions at the last tidying of the store
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether there is more to do without new input."""
+        return self.applying.backlog or self.saving.can_go_on or self._more_to_tidy
+
+    def apply(self, now_ms: float) -> None:
+        """Apply a slice of the committed entries; a new leader serves once it has caught up."""
+        applying, consensus, settings = self.applying, self._consensus, self._settings
+        replaced = applying.load_slice(self._clock.now_ms)
+        if replaced is not None:
+            self._report("store replaced", {"index": replaced.index})
+        applying.apply_slice(
+            settings.apply_slice_entries, settings.apply_slice_ops, self.time, now_ms
+        )
+        if applying.applied_bytes > settings.log_bytes_in_memory // 2:
+            # Compact only entries applied before the previous mark, and keep the others for
+            # followers that are slightly behind.
+            applying.applied_bytes = 0
+            if self._compact_mark:
+                consensus.step(Compacted(self._compact_mark))
+            self._compact_mark = applying.index
+        if consensus.leads and not consensus.serves and self._has_caught_up():
+            consensus.serving_term = consensus.standing.term
+            self.time.restart(applying.store.time_ms, now_ms)
+            self.chores.start_afresh()
+
+    def _has_caught_up(self) -> bool:
+        """Whether all entries of earlier terms, and one of this term, are applied."""
+        is_own = self.applying.term == self._consensus.standing.term
+        return is_own and not self._consensus.committed
+
+    def tick(self) -> None:
+        """Start a snapshot if one is due; checked only at ticks, so that it costs a put nothing."""
+        applying = self.applying
+        if self.saving.maybe_start(
+            applying.store, applying.index, applying.term, applying.membership
+        ):
+            self._report("snapshot started", {"index": applying.index})
+        self._more_to_tidy = True
+
+    def go_on(self) -> None:
+        """Save a slice of a snapshot, and free a slice of compacted history."""
+        wanted, self._consensus.snapshot_wanted = self._consensus.snapshot_wanted, None
+        if wanted is not None and (available := self.saving.want(wanted)) is not None:
+            self._consensus.step(available)
+        self.saving.go_on()
+        if self._more_to_tidy:
+            self._tidy()
+
+    def _tidy(self) -> None:
+        """Free compacted history, faster than new entries can add to it."""
+        store = self.applying.store
+        store.footprint.follow()
+        new = max(store.footprint.changes - self._changes, 0)
+        self._changes = store.footprint.changes
+        self._more_to_tidy = store.tidy(_TIDY_ITEMS + 2 * new)
+
+    def hear_saved(self, saved: SnapshotSaved) -> None:
+        """Handle the storage's answer about a snapshot of this node."""
+        self.saving.saved(saved)
+        if saved.size_bytes == 0:
+            self._report("snapshot not saved", {"index": saved.meta.index})
+            return
+        self._consensus.step(SnapshotAvailable(saved.meta, saved.size_bytes))
+        fields = {"index": saved.meta.index, "size_bytes": saved.size_bytes}
+        self._report("snapshot saved", fields)
+
+    def load_installed(self, meta: SnapshotMeta) -> None:
+        """Start to replace the store by the leader's snapshot, which is now on disk."""
+        self.saving.abandon()
+        self.saving.replaced(meta)
+        self._report("snapshot installed", {"index": meta.index})
+        if meta.index <= self.applying.index:
+            return  # the log has reached that index meanwhile
+        committed = self._consensus.committed
+        while committed and committed[0].index <= meta.index:
+            committed.popleft()
+        self.applying.start_loading(meta, self._storage.open_snapshot())

@@ -1,0 +1,55 @@
+"""What a node says at its start to whoever left it open to the network."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from coord.config import NodeConfig
+from coord.node.server.exposure import exposure, without_users
+
+
+def warnings(folder: Path, host: str, **more: Any) -> list[str]:
+    listen: dict[str, Any] = {
+        "listen_peer": f"tcp://{host}:7411",
+        "listen_client": f"tcp://{host}:7412",
+    }
+    reached: dict[str, Any] = {
+        "advertise_peer": "tcp://db1:7411",
+        "advertise_client": "tcp://db1:7412",
+    }
+    return list(exposure(NodeConfig(name="n1", data_dir=folder, **listen, **reached, **more)))
+
+
+@pytest.mark.parametrize("host", ["10.0.0.1", "*", "0.0.0.0", "[::]", "db1.example"])
+def test_ports_open_to_the_network_are_told_with_the_options_that_close_them(
+    tmp_path: Path, host: str
+) -> None:
+    (warning,) = warnings(tmp_path, host)
+    assert f"--listen-client tcp://{host}:7412 and --listen-peer tcp://{host}:7411" in warning
+    assert "--cert-file, --key-file and --trusted-ca-file" in warning
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "127.0.1.1", "localhost", "[::1]"])
+def test_ports_of_this_machine_alone_are_nothing_to_tell(tmp_path: Path, host: str) -> None:
+    assert warnings(tmp_path, host) == []
+
+
+def test_who_lets_everybody_in_is_told_how_to_have_users(tmp_path: Path) -> None:
+    def told(host: str, **more: Any) -> str:
+        client = f"tcp://{host}:7412"
+        config = NodeConfig(
+            name="n1", data_dir=tmp_path, listen_peer="tcp://127.0.0.1:7411", listen_client=client,
+            initial_cluster={"n1": "tcp://127.0.0.1:7411"}, **more,
+        )  # fmt: skip
+        return without_users(config)
+
+    assert "coord user add" in told("10.0.0.1")
+    assert told("127.0.0.1") == ""
+
+
+def test_a_port_with_tls_is_nothing_to_tell(tmp_path: Path) -> None:
+    (warning,) = warnings(tmp_path, "10.0.0.1", auto_tls=True)
+    assert "--listen-client" not in warning
+    assert "--peer-cert-file, --peer-key-file and --peer-trusted-ca-file" in warning
+    assert warnings(tmp_path, "10.0.0.1", auto_tls=True, peer_auto_tls=True) == []
