@@ -58,7 +58,7 @@ def gateway_beside(
         *(word for url in urls for word in ("--member-url", url)),
         *(word for option, (_, file) in files.items() if file for word in (option, file)),
     ]
-    with kept_running(options, dict(files.values())) as running:
+    with kept_running(options, environment=dict(files.values())) as running:
 
         def reached() -> tuple[str, ...]:
             listening = running.address
@@ -69,12 +69,13 @@ def gateway_beside(
 
 @contextlib.contextmanager
 def kept_running(
-    options: Iterable[str], environment: Mapping[str, str] | None = None
+    options: Iterable[str], said: bytes = b"", environment: Mapping[str, str] | None = None
 ) -> Iterator["KeptGateway"]:
     """Run `coord gateway` for the duration of a `with` block, and restart it whenever it exits.
 
     Args:
         options: options of the command.
+        said: ignored; the command no longer reads a key from its standard input.
         environment: additional environment variables.
     """
     kept = KeptGateway(options, {**os.environ, **(environment or {})})

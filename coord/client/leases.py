@@ -28,6 +28,7 @@ class KeptLease:
     ends_ms: float
     due_ms: float
     lose: Callable[[], None]
+    under_way: "Renewal | None" = None  # the newest renewal, until one is answered
     is_over: bool = False  # the holder was told, and a late answer does not change it
 
 
@@ -95,7 +96,9 @@ class LeaseKeeper:
 
     def release(self, lease: int) -> None:
         """Stop renewing."""
-        self._kept.pop(lease, None)
+        kept = self._kept.pop(lease, None)
+        if kept is not None:
+            kept.under_way = None
 
     def keeps(self, kept: KeptLease) -> bool:
         """Whether a lease is still renewed."""
@@ -115,6 +118,7 @@ class LeaseKeeper:
 
     def renewed(self, kept: KeptLease, sent_ms: float, ttl_ms: float) -> None:
         """Handle the answer to a renewal; `ttl_ms` 0 means that the lease has ended."""
+        kept.under_way = None
         if ttl_ms <= 0 or kept.is_over:
             self._lose(kept)
             return
@@ -125,6 +129,7 @@ class LeaseKeeper:
 
     def not_renewed(self, kept: KeptLease, error: BaseException) -> None:
         """Handle a failed renewal: retry soon, unless the error means that the lease has ended."""
+        kept.under_way = None
         if isinstance(error, CoordError) and error.code == ErrorCode.LEASE_NOT_FOUND:
             self._lose(kept)
             return
@@ -135,12 +140,14 @@ class LeaseKeeper:
     def _renew(self, kept: KeptLease, now_ms: float) -> None:
         kept.due_ms = now_ms + kept.ttl_ms / RENEW_FRACTION
         until_ms = now_ms + kept.ttl_ms - kept.ttl_ms / RENEW_FRACTION
+        kept.under_way = Renewal(self, kept, now_ms)
         try:
-            self._submit(LeaseKeepAlive(kept.lease), until_ms, Renewal(self, kept, now_ms))
+            self._submit(LeaseKeepAlive(kept.lease), until_ms, kept.under_way)
         except CoordError as error:
             self.not_renewed(kept, error)
 
     def _lose(self, kept: KeptLease) -> None:
+        kept.under_way = None
         if self._kept.pop(kept.lease, None) is not None:
             kept.lose()
 

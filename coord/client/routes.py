@@ -78,12 +78,12 @@ class Endpoint:
     leaderless_since_ms: float | None = None
     """Since when it has reported that it knows no leader."""
     shunned_until_ms: float = 0.0
+    untold_bytes: int = 0
+    """Bytes of answers processed on this connection that were not reported to the node yet."""
     failed_reads: int = 0
     """How many reads in a row it has left unanswered or refused for lack of a leader."""
     unread_until_ms: float = 0.0
     """Until when reads prefer other nodes because of that."""
-    untold_bytes: int = 0
-    """Bytes of answers processed on this connection that were not reported to the node yet."""
 
 
 class Routes:

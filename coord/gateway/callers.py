@@ -56,6 +56,7 @@ class Callers:
         nobody: Client,
         member: Member,
         connect: Connect,
+        key: bytes = b"",
         certified: Mapping[str, Client] | None = None,
     ) -> None:
         """Create it without logged-in users.
@@ -64,6 +65,7 @@ class Callers:
             nobody: the client for requests without a log-in.
             member: the member named in answers.
             connect: creates clients for users.
+            key: ignored; see `new_key`.
             certified: the clients of users who log in by certificate, by name.
         """
         self._nobody = Caller(nobody, member, self.log_in)
@@ -78,12 +80,22 @@ class Callers:
         self._checking = asyncio.Semaphore(_CHECKS_MAX)
         self._closing: set[asyncio.Future[None]] = set()
 
-    async def of(self, token: str, common_name: str = "") -> Caller:
+    async def find(self, token: str, common_name: str = "") -> Caller:
+        """Return the caller as `of` does, after checking a new token with the cluster.
+
+        Raises:
+            Fault: as `of`; or the cluster does not answer.
+        """
+        bare = token.removeprefix("Bearer ")
+        if token and bare not in self._by_token:
+            await self._once((bare,), lambda: self._check_token(bare))
+        return self.of(token, common_name)
+
+    def of(self, token: str, common_name: str = "") -> Caller:
         """Return the caller for a token; else for a verified certificate; else the anonymous one.
 
         Raises:
-            Fault: the token is invalid or expired, so that the client must log in again; or the
-                cluster does not answer.
+            Fault: the token is not in use here or has expired, so the client must log in again.
         """
         if not token:
             if common_name in self._certified:
@@ -95,12 +107,9 @@ class Callers:
                 )
                 raise fault(Code.PERMISSION_DENIED, words)
             return self._nobody
-        token = token.removeprefix("Bearer ")
-        found = self._by_token.get(token)
-        if found is None:
-            found = await self._once((token,), lambda: self._check_token(token))
+        found = self._by_token.get(token.removeprefix("Bearer "))
         now_s = time.monotonic()
-        if now_s > found.ends_s:
+        if found is None or now_s > found.ends_s:
             raise invalid_token()  # its streams go on; the client is closed once it is idle
         found.used_s = now_s
         return found.caller

@@ -29,7 +29,7 @@ class Election:
             if place.value != request.value:
                 await self._write(place.key, place.created, request.value, place.lease, caller)
             with caller.waiting():
-                await line.come_to_the_front(client, request.name, place)
+                await line.wait_for_turn(client, request.name, place)
         leader = _LeaderKey(name=request.name, key=place.key, rev=place.created, lease=place.lease)
         return _Campaign(header=caller.member.header(place.revision), leader=leader)
 

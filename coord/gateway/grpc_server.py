@@ -40,22 +40,25 @@ class Metadata:
     path: str
     token: str
     needs_leader: bool
-    timeout: str
-    is_grpc: bool
+    timeout: str = ""
+    is_grpc: bool = True
 
 
 class GrpcServer:
     """Serves calls by their path."""
 
     def __init__(
-        self, calls: Mapping[str, Mapping[str, Call]], callers: Callers, others: NewStream
+        self,
+        calls: Mapping[str, Mapping[str, Call]],
+        callers: Callers,
+        others: NewStream | None = None,
     ) -> None:
         """Begin.
 
         Args:
             calls: by service and name.
             callers: finds the caller of a request.
-            others: serves the streams that are not gRPC's.
+            others: serves the streams that are not gRPC's; None: all are taken for gRPC.
         """
         self.calls = {
             f"/{service}/{name}": call for service, methods in calls.items()
@@ -76,7 +79,7 @@ class GrpcServer:
         if headers is not known:  # repeated header fields are parsed once
             metadata = _read(headers)
             self._metadata = headers, metadata
-        if not metadata.is_grpc:
+        if not metadata.is_grpc and self._others is not None:
             return self._others(connection, number, headers)
         return _GrpcStream(connection, number, self, metadata)
 
@@ -256,7 +259,7 @@ class _GrpcStream(Stream):
 
     async def _response(self, call: Call, message: bytes) -> Message:
         token = "" if call.is_log_in else self._metadata.token
-        caller = await self._server.callers.of(token, self._connection.peer_name)
+        caller = await self._server.callers.find(token, self._connection.peer_name)
         if self._metadata.needs_leader:
             await caller.leader.check()
         read = call.method.request.FromString
@@ -277,7 +280,7 @@ class _GrpcStream(Stream):
         try:
             if self._caller is None:
                 token, name = self._metadata.token, self._connection.peer_name
-                self._caller = await self._server.callers.of(token, name)
+                self._caller = await self._server.callers.find(token, name)
                 self._caller.long_calls += 1
             while self._messages:
                 for response in await call.serve_batch(self._next_batch(call), self._caller):
@@ -291,7 +294,9 @@ class _GrpcStream(Stream):
 
     async def _serve_stream(self, call: Call, asked: Any) -> None:
         try:
-            caller = await self._server.callers.of(self._metadata.token, self._connection.peer_name)
+            caller = await self._server.callers.find(
+                self._metadata.token, self._connection.peer_name
+            )
             if isinstance(asked, bytes):
                 asked = call.method.request.FromString(asked)
             async with (

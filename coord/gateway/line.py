@@ -32,7 +32,7 @@ class Place:
     value: bytes
     revision: int
     """The store's revision when the key was created or found."""
-    is_new: bool
+    is_new: bool = True
     """Whether this call has created the key."""
 
 
@@ -45,13 +45,16 @@ def prefix_of(name: bytes) -> bytes:
 async def joined(
     client: Client, name: bytes, lease: int, value: bytes = b""
 ) -> AsyncIterator[Place]:
-    """Join a line at the end, and leave it if the `with` block fails or is cancelled.
-
-    An existing key with the same lease keeps its place.
-    """
-    place = await _enter(client, name, lease, value)
-    try:
+    """Enter a line, and leave it if the `with` block fails or is cancelled."""
+    place = await enter(client, name, lease, value)
+    async with _left_on_failure(client, name, place):
         yield place
+
+
+@contextlib.asynccontextmanager
+async def _left_on_failure(client: Client, name: bytes, place: Place) -> AsyncIterator[None]:
+    try:
+        yield
     except BaseException:
         with contextlib.suppress(CoordError):  # otherwise the key expires with its lease
             # An older key at the front belongs to an earlier call, which holds the lock with it.
@@ -60,7 +63,8 @@ async def joined(
         raise
 
 
-async def _enter(client: Client, name: bytes, lease: int, value: bytes) -> Place:
+async def enter(client: Client, name: bytes, lease: int, value: bytes = b"") -> Place:
+    """Join a line at the end; an existing key with the same lease keeps its place."""
     if not lease:
         lease = (await client.grant(LEASE_MS)).lease
     key = prefix_of(name) + f"{lease:x}".encode()
@@ -82,6 +86,12 @@ async def _enter(client: Client, name: bytes, lease: int, value: bytes) -> Place
 
 
 async def come_to_the_front(client: Client, name: bytes, place: Place) -> None:
+    """Wait for the turn of a place from `enter`. If cancelled, leave the line."""
+    async with _left_on_failure(client, name, place):
+        await wait_for_turn(client, name, place)
+
+
+async def wait_for_turn(client: Client, name: bytes, place: Place) -> None:
     """Wait until all earlier keys are gone."""
     while (ahead := await _next_ahead(client, name, place.created)) is not None:
         await _gone(client, *ahead)

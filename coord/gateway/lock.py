@@ -17,7 +17,7 @@ class Lock:
         client = caller.client
         async with line.joined(client, request.name, request.lease) as place:
             with caller.waiting():
-                await line.come_to_the_front(client, request.name, place)
+                await line.wait_for_turn(client, request.name, place)
             held = await client.get(place.key)
             if not held.kvs:
                 raise Fault(Code.UNKNOWN, "mutex: session is expired")

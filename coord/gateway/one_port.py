@@ -50,6 +50,11 @@ class OnePort:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
+    def close(self) -> None:
+        """End every connection of HTTP/1 at once."""
+        for task in self._tasks:
+            task.cancel()
+
 
 class _Visitor(asyncio.Protocol):
     """A connection whose protocol is not known yet."""

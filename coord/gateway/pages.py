@@ -35,7 +35,7 @@ _GAUGES: dict[str, tuple[str, Callable[[StatusReply], float]]] = {
 }  # fmt: skip
 
 
-async def health(caller: Caller, query: str) -> Page:
+async def health(caller: Caller, query: str = "") -> Page:
     """Return whether there is no alarm, a leader, and a read succeeds.
 
     In the query, `exclude=NOSPACE` ignores that alarm, and `serializable=true` looks only at the
@@ -53,13 +53,23 @@ async def health(caller: Caller, query: str) -> Page:
     return _page(healthy(f"RANGE ERROR:{why}" if why else ""))
 
 
-async def version(caller: Caller, query: str) -> Page:
+async def ready(caller: Caller, query: str = "") -> Page:
+    """Return the page `/readyz`."""
+    return await PAGES["/readyz"](caller, query)
+
+
+async def live(caller: Caller, query: str = "") -> Page:
+    """Return the page `/livez`."""
+    return await PAGES["/livez"](caller, query)
+
+
+async def version(caller: Caller, query: str = "") -> Page:
     """Return the version of the API."""
     versions = dict.fromkeys(("etcdserver", "etcdcluster", "storage"), API_VERSION)
     return Page(compact(versions))
 
 
-async def metrics(caller: Caller, query: str) -> Page:
+async def metrics(caller: Caller, query: str = "") -> Page:
     """Return the metrics of this process and its member."""
     registry = CollectorRegistry()
     ProcessCollector(registry=registry)

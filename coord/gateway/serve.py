@@ -84,7 +84,7 @@ async def serve(settings: GatewaySettings, ready: Callable[[str], None]) -> None
         }
         member = Member(client, settings.member, stranger)
         if await _unless(ending, _met(member, [client, *certified.values()])):
-            callers = Callers(client, member, connect, certified)
+            callers = Callers(client, member, connect, certified=certified)
             async with _listening(settings, callers) as address:
                 ready(address)
                 await ending.wait()
@@ -99,7 +99,7 @@ async def _listening(settings: GatewaySettings, callers: Callers) -> AsyncIterat
     context = None
     if settings.tls is not None:
         context = TlsContext(settings.tls, listens=True).for_server(_offer_protocols)
-    http = HttpServer(paths(served), PAGES, callers.of)
+    http = HttpServer(paths(served), PAGES, callers.find)
     grpc = GrpcServer(served, callers, http.stream)
     one_port = OnePort(grpc.protocol, http.serve)
     host, _, port = settings.listen.rpartition(":")

@@ -291,6 +291,6 @@ class Answering:
             self._turns.longest_ms,
             self._vitals,
             self._members.callers.told(now_ms),
-            now_ms - self._members.standing_since_ms,
             now_ms,
+            now_ms - self._members.standing_since_ms,
         )

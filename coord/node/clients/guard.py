@@ -95,10 +95,12 @@ class Guard:
         """Whether requests on a connection are refused until it logs in."""
         return self.policy.is_on and self.identity(route) == ANONYMOUS
 
-    def challenge(self, route: bytes, frame: LogIn, time_ms: int) -> Challenge | LogInRefused:
+    def challenge(
+        self, route: bytes, frame: LogIn, time_ms: int | None = None
+    ) -> Challenge | LogInRefused:
         """Start a log-in; unknown users get the same challenge as others.
 
-        `time_ms` is the cluster time, here and in log_in().
+        `time_ms` is the cluster time; without it, no token is accepted.
         """
         if not self.policy.exists:
             return LogInRefused(ErrorCode.NOT_SUPPORTED, "authentication is not enabled")
@@ -107,7 +109,9 @@ class Guard:
             return LogInRefused(ErrorCode.TOO_MANY_REQUESTS, detail)
         verifier = self.policy.verifier(frame.user)
         if frame.token:
-            found = tokens.verifier(verifier, frame.user, frame.token, time_ms)
+            found = None
+            if time_ms is not None:
+                found = tokens.verifier(verifier, frame.user, frame.token, time_ms)
             if found is None:
                 detail = "the token has expired, or the password was changed"
                 return LogInRefused(ErrorCode.LOG_IN_FAILED, detail)
@@ -118,7 +122,7 @@ class Guard:
         _keep(self._dialogues, route, _Dialogue(identity, said, verifier))
         return Challenge(nonce, verifier.salt, verifier.iterations)
 
-    def log_in(self, route: bytes, frame: LogInProof, time_ms: int) -> LoggedIn | LogInRefused:
+    def log_in(self, route: bytes, frame: LogInProof, time_ms: int = 0) -> LoggedIn | LogInRefused:
         """Finish a log-in: with the right password, the connection belongs to the user."""
         dialogue = self._dialogues.pop(route, None)
         if dialogue is None:

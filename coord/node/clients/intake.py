@@ -57,7 +57,7 @@ class Intake:
         serve_read: Callable[[WaitingRead], None],
         report: Report,
         guard: Guard,
-        time: ClusterTime,
+        time: ClusterTime | None = None,
     ) -> None:
         self._settings = settings
         self._clients = clients
@@ -71,7 +71,7 @@ class Intake:
         self.leader = NodeId(0)
         self.term = Term(0)
         self._guard = guard
-        self._time = time
+        self._time = time or ClusterTime()
         self._members_told, self._users_told = directory.edition, guard.edition
         self._to_tell: list[bytes] = []
         self._tell_refusal_at_ms = 0.0

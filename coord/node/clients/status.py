@@ -21,8 +21,8 @@ def describe(
     longest_turn_ms: float,
     vitals: Vitals,
     callers: tuple[Caller, ...],
-    standing_ms: float,
     now_ms: float,
+    standing_ms: float = -1,
 ) -> StatusReply:
     """Build the answer to a Status request."""
     store = applying.store

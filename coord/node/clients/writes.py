@@ -99,7 +99,9 @@ class Drain:
 class Writes:
     """The frames that are not answered yet."""
 
-    def __init__(self, outbox: Outbox, reply_bytes_max: int, name_of: Callable[[int], str]) -> None:
+    def __init__(
+        self, outbox: Outbox, reply_bytes_max: int, name_of: Callable[[int], str] = "{:x}".format
+    ) -> None:
         self._name_of = name_of
         self._reply_bytes_max = reply_bytes_max
         self.drain = Drain()

@@ -66,7 +66,7 @@ class Gateway:
 
 async def _code(gateway: Gateway, token: str) -> Code:
     with pytest.raises(Fault) as found:
-        await gateway.callers.of(token)
+        await gateway.callers.find(token)
     return found.value.code
 
 
@@ -78,7 +78,7 @@ def test_an_idle_user_is_logged_out_but_not_while_a_stream_is_open(
     async def use() -> None:
         gateway = Gateway()
         users = gateway.callers
-        ann = await users.of(await users.log_in("ann", "pw"))
+        ann = await users.find(await users.log_in("ann", "pw"))
         async with ann.streaming(needs_leader=False):
             await users.log_in("bob", "pw")
             await users.log_in("eve", "pw")
@@ -97,7 +97,7 @@ def test_a_token_of_another_gateway_lets_its_user_in_by_one_client() -> None:
     async def use() -> None:
         first, second = Gateway(), Gateway()
         token = await first.callers.log_in("ann", "pw")
-        found = await asyncio.gather(*(second.callers.of(token) for _ in range(20)))
+        found = await asyncio.gather(*(second.callers.find(token) for _ in range(20)))
         assert len(set(map(id, found))) == len(second.made) == 1
         assert found[0].client.user == "ann"
         # The same user with the password gets the same token, and streams under way go on.
@@ -157,7 +157,7 @@ def test_beside_an_old_member_a_log_in_holds_at_its_own_gateway() -> None:
     async def use() -> None:
         gateway, other = Gateway(is_old=True), Gateway(is_old=True)
         token = await gateway.callers.log_in("ann", "pw")
-        assert (await gateway.callers.of(token)).client.user == "ann"
+        assert (await gateway.callers.find(token)).client.user == "ann"
         assert await _code(other, token) is Code.UNAUTHENTICATED
         await gateway.callers.close()
 
