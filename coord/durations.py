@@ -11,3 +11,8 @@ def span_text(ms: float) -> str:
         if count or (unit == "s" and not told):
             told.append(f"{count} {unit}")
     return " ".join(told[:2])
+
+
+def seconds_text(time_ms: int) -> str:
+    """Return a time in seconds, without needless decimals."""
+    return f"{time_ms / 1000:.3f}".rstrip("0").rstrip(".")

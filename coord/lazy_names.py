@@ -1,6 +1,6 @@
 """Imports the public names of a package when they are first used.
 
-This keeps the start of commands fast. Type checkers read the imports beside the list.
+This keeps the start of commands fast. Type checkers read `__init__.pyi`, which `make api` writes.
 """
 
 import importlib

@@ -8,7 +8,7 @@ from coord.recipes.face import faces
 
 STORES = {
     "GateStore": "gates.store",
-    "JobStore": "store.jobs",
+    "JobStore": "jobs.store",
     "LimitStore": "limits.store",
     "PipelineStore": "pipelines.store",
     "ScheduleStore": "schedules.store",

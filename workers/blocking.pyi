@@ -1,35 +1,34 @@
 """Made by `make api` from the classes behind the faces; not to be edited."""
 
 import builtins
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from coord.client.blocking import Client
 from coord.recipes.face import Face as Face
 from coord.recipes.parts.timer import Timer
-from coord.workers.app.hooks import Hooks
-from coord.workers.gates.explaining import GateExplanation
 from coord.workers.gates.gate import Gate, GateState, Note
-from coord.workers.limits.reading import LimitView
+from coord.workers.gates.reading import GateExplanation
+from coord.workers.jobs.finding import Found
+from coord.workers.jobs.job import Ending, Job, JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.listing import Page
+from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+from coord.workers.jobs.waiting import Told
 from coord.workers.limits.rule import Limit
+from coord.workers.limits.store import LimitView
 from coord.workers.limits.store import Standing as LimitsStanding
-from coord.workers.model.job import Ending, Job, JobId
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
 from coord.workers.pipelines.explaining import PipelineExplanation
-from coord.workers.pipelines.places import PipelinePlaces
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.history import Version
-from coord.workers.schedules.places import SchedulePlaces
+from coord.workers.schedules.editing import Version
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.schedule import Schedule, StartedId
 from coord.workers.schedules.store import Fired, Listed
-from coord.workers.schedules.values import Schedule, StartedId
-from coord.workers.store.finding import Found
-from coord.workers.store.listing import Page
-from coord.workers.store.new_job import NewJob, WhenTaken
-from coord.workers.store.queues import QueueView
-from coord.workers.store.site import Site
-from coord.workers.store.waiting import Told
 
 class GateStore:
     """The gates of one space, accessed through one client."""
@@ -134,7 +133,7 @@ class PipelineStore:
         /,
         places: Places | None = ...,
         timer: Timer | None = ...,
-        hooks: Iterable[Hooks] = ...,
+        before_start: Callable[[Pipeline], Pipeline] | None = ...,
     ) -> None: ...
     @property
     def site(self) -> Site: ...

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-from coord.workers.model.functions import Parameters
+from coord.workers.jobs.functions import Parameters
 
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024
 LOG_BYTES_MAX = 16 * 1024

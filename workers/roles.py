@@ -10,10 +10,10 @@ from coord.auth.records import Permission
 from coord.client.auth import permission
 from coord.client.ops import prefix_end
 from coord.errors import ErrorCode, error_from
-from coord.workers.model.names import check_name
-from coord.workers.model.places import Places
-from coord.workers.schedules.places import SchedulePlaces
-from coord.workers.steps.enqueue import queue_limit
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.transitions import queue_limit
+from coord.workers.schedules.keys import SchedulePlaces
 
 
 def viewer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:

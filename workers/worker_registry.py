@@ -10,15 +10,15 @@ from coord.client import ops
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.model.functions import (
+from coord.workers.jobs.functions import (
     KnownFunctions,
     Wanted,
     decode_functions,
     decode_wanted,
     wanted_by,
 )
-from coord.workers.model.job import Job, JobId
-from coord.workers.model.places import Places
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.keys import Places
 
 JOBS_TOLD_MAX = 50
 KINDS_MAX = 16  # kinds of left jobs read per queue

@@ -7,11 +7,11 @@ Celery finds these by itself if coord is installed. A program that uses kombu wi
 import `coord.celery.registration` first, because kombu does not search for transports.
 """
 
-from typing import TYPE_CHECKING
-
 from coord.lazy_names import lazy_names
 
-if TYPE_CHECKING:
-    from coord.celery.batch import together as together
-else:
-    __all__, __getattr__ = lazy_names(__name__, {"coord.celery.batch": "together"})
+__all__, __getattr__ = lazy_names(
+    __name__,
+    {
+        "coord.celery.batch": "together",
+    },
+)

@@ -35,8 +35,8 @@ from coord.workers import (
     UnknownSchedule,
 )
 from coord.workers.schedules.checks import CATCH_UP_MS_MIN, decode_schedule
-from coord.workers.schedules.codec import encode
-from coord.workers.schedules.zones import iso
+from coord.workers.schedules.schedule import encode
+from coord.workers.schedules.times import iso
 
 BY = "celery beat"
 DAY_MS = 86_400_000

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from coord.durations import seconds_text as seconds_text
 from coord.protocol import limits
 
 
@@ -70,8 +71,3 @@ COUNT = click.IntRange(min=0, max=2**63 - 1)
 def lease_text(lease: int) -> str:
     """Return a lease id in hexadecimal."""
     return f"{lease:016x}"
-
-
-def seconds_text(time_ms: int) -> str:
-    """Return a time in seconds, without needless decimals."""
-    return f"{time_ms / 1000:.3f}".rstrip("0").rstrip(".")

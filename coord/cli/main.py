@@ -5,7 +5,6 @@ precedence.
 """
 
 import importlib
-import importlib.util
 import io
 import sys
 from collections.abc import Sequence
@@ -14,36 +13,13 @@ from typing import Any
 
 import click
 
+from coord.cli.commands import COMMANDS as COMMANDS
+from coord.cli.commands import GROUPS
 from coord.cli.exits import HELP, ExitCode, exit_code
 from coord.errors import CoordError
 from coord.version import VERSION
 
 EXTENSIONS = "coord.commands"
-
-COMMANDS: dict[str, str] = {
-    "auth": "coord.cli.auth:auth",
-    "bench": "coord.cli.bench:bench",
-    "cert": "coord.cli.cert:cert",
-    "compact": "coord.cli.compact:compact",
-    "del": "coord.cli.delete:delete",
-    "embedded": "coord.cli.embedded:embedded",
-    "gateway": "coord.cli.gateway:gateway",
-    "get": "coord.cli.get:get",
-    "health": "coord.cli.health:health",
-    "lease": "coord.cli.lease:lease",
-    "member": "coord.cli.member:member",
-    "put": "coord.cli.put:put",
-    "role": "coord.cli.role:role",
-    "serve": "coord.cli.serve:serve",
-    "snapshot": "coord.cli.snapshot:snapshot",
-    "status": "coord.cli.status:status",
-    "transfer-leader": "coord.cli.transfer_leader:transfer_leader",
-    "txn": "coord.cli.txn:txn",
-    "up": "coord.cli.up:up",
-    "user": "coord.cli.user:user",
-    "version": "coord.cli.version:version",
-    "watch": "coord.cli.watch:watch",
-}
 
 
 class CommandLine(click.Group):
@@ -51,13 +27,27 @@ class CommandLine(click.Group):
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the names of all subcommands."""
-        own = [name for name, place in COMMANDS.items() if _module_exists(place)]
-        return sorted({*own, *_extensions()})
+        return sorted({*COMMANDS, *_extensions()})
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the subcommands under their headings, without importing any."""
+        groups = {
+            heading: {name: line for name, (_, line) in group.items()}
+            for heading, group in GROUPS.items()
+        }
+        groups["From other packages"] = {
+            name: f"See coord {name} --help." for name in sorted(_extensions().keys() - COMMANDS)
+        }
+        width = max(len(name) for lines in groups.values() for name in lines)
+        for heading, lines in groups.items():
+            if lines:
+                with formatter.section(heading):
+                    formatter.write_dl([(name.ljust(width), line) for name, line in lines.items()])
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import and return one subcommand."""
         place = COMMANDS.get(cmd_name)
-        if place is not None and _module_exists(place):
+        if place is not None:
             module, _, name = place.partition(":")
             found = getattr(importlib.import_module(module), name)
         elif cmd_name in (extensions := _extensions()):
@@ -109,10 +99,6 @@ def show_what_can_be_shown() -> None:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and stream.errors == "strict":
             stream.reconfigure(errors="backslashreplace")
-
-
-def _module_exists(place: str) -> bool:
-    return importlib.util.find_spec(place.partition(":")[0]) is not None
 
 
 def _extensions() -> dict[str, EntryPoint]:

@@ -15,11 +15,11 @@ import click
 
 from coord import aio
 from coord.testing.local_cluster import started_cluster
-from coord.workers.model.job import Job
-from coord.workers.model.places import Places
-from coord.workers.schedules.places import SchedulePlaces
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import Cron, Schedule
 from tests.bench.console_pages import fill, served
 from tests.workers.console.chromium import Page, chromium
 

@@ -17,7 +17,7 @@ import click
 from coord import aio
 from coord.testing.local_cluster import started_cluster
 from coord.workers import Job, NewJob
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.store import JobStore
 
 ASKED = 50  # times each
 PATHS = {

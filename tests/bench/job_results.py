@@ -12,8 +12,8 @@ import click
 
 from coord import aio, ops
 from coord.workers import App, Job, JobId, NewJob, State
-from coord.workers.model.job import Ending, encode_ending
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Ending, encode_ending
+from coord.workers.jobs.store import JobStore
 from tests.bench.coord_cluster import CoordCluster
 
 CHUNK = 1000

@@ -10,8 +10,8 @@ import msgspec
 
 from coord import aio, ops
 from coord.testing.local_cluster import started_cluster
-from coord.workers.model.job import Ending, encode_ending
-from coord.workers.model.states import State
+from coord.workers.jobs.job import Ending, encode_ending
+from coord.workers.jobs.states import State
 from coord.workers.pipelines import Call, Pipeline, PipelineStore, Stage
 
 CHUNK = 500

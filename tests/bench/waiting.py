@@ -28,12 +28,12 @@ import msgspec
 from attrs import frozen
 
 from coord import aio
-from coord.workers.model.job import Job, decode_job
-from coord.workers.model.places import Places
+from coord.workers.jobs.job import Job, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.store import JobStore
+from coord.workers.schedules.schedule import Every, Overlap, schedule_for
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import Every, Overlap, schedule_for
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.new_job import NewJob
 from tests.bench.coord_cluster import CoordCluster, pause
 from tests.bench.cpu_time import children, cpu_seconds, resident_bytes
 from tests.bench.waiting_app import lateness, nothing

@@ -304,7 +304,11 @@ def _summary(kind: type) -> str:
 
 def stub(path: Path) -> str:
     """Return what a stub has to be."""
-    text = Stub(*STUBS[path]).text()
+    return tidied(Stub(*STUBS[path]).text(), path)
+
+
+def tidied(text: str, path: Path) -> str:
+    """Return the text of a stub as the linter wants it."""
     for words in (("check", "--fix", "--quiet", "--select", "I,F401"), ("format",)):
         command = [sys.executable, "-m", "ruff", *words, "--stdin-filename", str(path), "-"]
         done = subprocess.run(command, input=text, capture_output=True, text=True, check=True)

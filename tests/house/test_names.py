@@ -9,7 +9,7 @@ EMPTY_WORDS = {"util", "utils", "helper", "helpers", "manager", "managers", "mis
 DOCSTRING_LINES_MAX = 15
 # A file format, byte by byte, belongs where the code that writes it is.
 FORMATS = {
-    "coord/wal/segment.py", "coord/wal/record.py", "coord/wal/items.py", "workers/model/places.py",
+    "coord/wal/segment.py", "coord/wal/record.py", "coord/wal/items.py", "workers/jobs/keys.py",
     "coord/celery/keys.py",
 }  # fmt: skip
 

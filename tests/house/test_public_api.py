@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.house.blocking_types import write_stubs
+from tests.house.blocking_types import ROOT, tidied, write_stubs
 
 FACES = (
     "coord",
@@ -23,6 +23,14 @@ FACES = (
     "coord.workers",
     "coord.workers.blocking",
 )
+LAZY = (
+    "coord.celery",
+    "coord.recipes",
+    "coord.workers",
+    "coord.workers.gates",
+    "coord.workers.pipelines",
+)
+"""Packages that import their names on first use; type checkers read a stub."""
 PINNED = Path(__file__).with_name("public_api.txt")
 
 
@@ -50,21 +58,26 @@ def test_every_public_name_is_there_and_explains_itself(name: str) -> None:
         assert inspect.getdoc(found), f"{name} has no docstring"
 
 
-@pytest.mark.parametrize("face", ["coord.recipes", "coord.workers"])
-def test_type_checkers_see_the_names_that_are_imported_when_used(face: str) -> None:
-    package = importlib.import_module(face)
-    (typed,) = (
-        node
-        for node in ast.parse(inspect.getsource(package)).body
-        if isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING"
-    )
-    seen = {
-        alias.name: getattr(importlib.import_module(str(node.module)), alias.name)
-        for node in typed.body
-        if isinstance(node, ast.ImportFrom)
-        for alias in node.names
-    }
-    assert seen == {name: getattr(package, name) for name in vars(package)["__all__"]}
+def stub_path(package: str) -> Path:
+    return ROOT.joinpath(*package.split("."), "__init__.pyi").resolve()
+
+
+def lazy_stub(package: str) -> str:
+    """Return the stub of a package: the imports that its call of `lazy_names` stands for."""
+    tree = ast.parse(stub_path(package).with_suffix(".py").read_text())
+    (table,) = (node for node in ast.walk(tree) if isinstance(node, ast.Dict))
+    imports = [
+        f"from {module} import {name} as {name}\n"
+        for module, names in ast.literal_eval(table).items()
+        for name in names.split()
+    ]
+    head = '"""For type checkers; written by `make api` from the list in `__init__.py`."""\n\n'
+    return tidied(head + "".join(imports), stub_path(package))
+
+
+@pytest.mark.parametrize("package", LAZY)
+def test_type_checkers_see_the_names_that_are_imported_when_used(package: str) -> None:
+    assert stub_path(package).read_text() == lazy_stub(package), "run `make api`"
 
 
 def test_importing_everything_starts_nothing_and_reads_no_settings() -> None:
@@ -105,4 +118,6 @@ def test_the_client_does_not_bring_the_server_along() -> None:
 
 if __name__ == "__main__":
     write_stubs()
+    for name in LAZY:
+        stub_path(name).write_text(lazy_stub(name))
     PINNED.write_text("\n".join(public_names()) + "\n")

@@ -17,7 +17,7 @@ from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_fo
 pytestmark = pytest.mark.integration
 
 START = (
-    "from coord.recipes.commands.lock import lock; from coord.recipes.commands.elect import elect;"
+    "from coord.cli.recipes.lock import lock; from coord.cli.recipes.elect import elect;"
     " from coord.cli.main import main; main.add_command(lock); main.add_command(elect); main()"
 )
 TTL_S = 1.0

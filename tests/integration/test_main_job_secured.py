@@ -9,12 +9,12 @@ import pytest
 import coord
 from coord import aio
 from coord.auth.records import Access, Permission
+from coord.cli.demo.index import director, processes
+from coord.cli.demo.index.display import make_display
+from coord.cli.demo.index.keys import PUBLISHED, Root
+from coord.cli.demo.index.summary import Summary
 from coord.protocol.requests import Txn
 from coord.testing.users import apply_change, user_ops, users_on
-from coord.workers.demo.index import director, processes
-from coord.workers.demo.index.display import make_display
-from coord.workers.demo.index.keys import PUBLISHED, Root
-from coord.workers.demo.index.summary import Summary
 from tests.transport.certificates import Authority, authority
 
 __all__ = ["authority"]

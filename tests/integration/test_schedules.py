@@ -13,10 +13,10 @@ import pytest
 import coord
 from coord.testing.local_cluster import started_cluster, stop, wait_for
 from coord.workers.blocking import ScheduleStore
-from coord.workers.model.job import Job, decode_job
-from coord.workers.model.places import Places
-from coord.workers.schedules.values import Every, Overlap, Schedule
-from coord.workers.schedules.zones import parse_time
+from coord.workers.jobs.job import Job, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.schedules.schedule import Every, Overlap, Schedule
+from coord.workers.schedules.times import parse_time
 from coord.workers.testing.schedule_world import due_of
 
 pytestmark = pytest.mark.integration

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from coord.testing.local import LocalCluster
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.store import JobStore
 
 APP = "sample_app:app"
 

@@ -10,10 +10,10 @@ import pytest
 
 from coord.errors import ErrorCode, Unavailable
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
-from coord.workers.model.job import Job
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import DEADLINE_S, ended, shows, working
 from coord.workers.worker.registration import Registration
 from coord.workers.worker.shutdown import Shutdown, Urgency

@@ -1,68 +1,164 @@
-"""An application: its job functions by name, and its connection to a cluster.
+"""An application: its job functions by name, and its connections to a cluster."""
 
-    app = App()
-
-    @app.job(queue="mail", attempts_max=3)
-    def send(to: str, body: str = "") -> int: ...
-
-    handle = send.enqueue("ann@example.org")        # from anywhere
-    handle.result(timeout_s=30)                     # once a worker has run it
-
-Creating an App opens no connection. Methods ending in `_async` are for event loops, the others
-block.
-"""
-
+import asyncio
+import atexit
+import functools
 import inspect
+import os
+import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator
-from contextlib import AbstractAsyncContextManager, aclosing, contextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, contextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, Unpack, cast, overload
 from weakref import WeakKeyDictionary
 
 import msgspec
+from attrs import frozen
 
 from coord import aio, workers
 from coord.client.credentials import Access
 from coord.client.event_loop import refuse_to_stop_loop
 from coord.client.ops import Text, key_bytes
+from coord.client.outlasting import outlasting
+from coord.client.portal import Portal
 from coord.client.settings import ReadFrom, endpoints_from
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.face import Face
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.workers.app.call import Call
-from coord.workers.app.collecting import JobResult, collected
-from coord.workers.app.connections import Connect, Connections
+from coord.workers.app.arguments import Signature
+from coord.workers.app.call import Call, JobOptions, OptionChanges
 from coord.workers.app.context import Context
-from coord.workers.app.handle import AsyncJobHandle, JobHandle
-from coord.workers.app.hooks import Hooks
-from coord.workers.app.job_function import (
+from coord.workers.app.function import (
     Declaring,
+    JobType,
     Origin,
     RunIn,
     check_function,
     name_of,
     place_of,
 )
-from coord.workers.app.job_type import JobType
-from coord.workers.app.options import JobOptions, OptionChanges
+from coord.workers.app.handle import AsyncJobHandle, JobHandle, JobResult, collected
+from coord.workers.app.hooks import Hooks
 from coord.workers.app.running import Runnable
-from coord.workers.app.signature import Signature
+from coord.workers.app.stages import with_hooks
 from coord.workers.errors import UnknownFunction
 from coord.workers.interfaces import JobClient
-from coord.workers.model.job import JobId
-from coord.workers.model.places import SPACE_DEFAULT, Places
-from coord.workers.pipelines.from_app import with_hooks
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import SPACE_DEFAULT, Places
+from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.values import Schedule, When, rule_of, schedule_for
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.new_job import WhenTaken
+from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
+
+# Blocking programs get an event loop on a separate thread. Connections are opened on first use, and
+# a forked process opens its own.
+
+
+R = TypeVar("R")
+Connect = Callable[[], AbstractAsyncContextManager[JobClient]]
+
+
+@frozen
+class _Connected:
+    """A connected client, and the exit stack that closes it."""
+
+    store: JobStore
+    leaving: AsyncExitStack
+
+
+class Connections:
+    """The clients of one application in one process."""
+
+    def __init__(self, connect: Connect, places: Places, timer: Timer) -> None:
+        self._connect = connect
+        self._places = places
+        self._timer = timer
+        self._by_loop: dict[asyncio.AbstractEventLoop, asyncio.Task[_Connected]] = {}
+        self._pid = os.getpid()
+        self._portal: Portal | None = None
+        self._opening = threading.Lock()
+
+    async def store(self) -> JobStore:
+        """Return the job store of the running event loop; connects it on first use.
+
+        Raises:
+            CoordError: the connection failed; the next call tries again.
+        """
+        if self._pid != os.getpid():
+            # After a fork, the clients belong to the parent process, even those of the same loop.
+            self._pid = os.getpid()
+            self._by_loop.clear()
+        loop = asyncio.get_running_loop()
+        entering = self._by_loop.get(loop)
+        if entering is None:
+            self._forget_closed()
+            entering = loop.create_task(self._enter(), name="connect the application")
+            self._by_loop[loop] = entering
+        try:
+            return (await outlasting(entering)).store
+        except BaseException:
+            if entering.done() and self._by_loop.get(loop) is entering:
+                del self._by_loop[loop]
+            raise
+
+    def wait(self, work: Coroutine[Any, Any, R]) -> R:
+        """Run a coroutine on the application's own thread and wait for its result."""
+        try:
+            portal = self.portal
+        except Misuse:
+            work.close()
+            raise
+        return portal.run(work)
+
+    @property
+    def portal(self) -> Portal:
+        """The application's own thread, started on first use."""
+        with self._opening:
+            if self._portal is None or not self._portal.alive:
+                self._portal = Portal()
+                atexit.register(self.close)
+            return self._portal
+
+    async def leave(self) -> None:
+        """Close the client of the running event loop, if there is one."""
+        entering = self._by_loop.pop(asyncio.get_running_loop(), None)
+        if entering is not None:
+            await (await entering).leaving.aclose()
+
+    def close(self) -> None:
+        """Close the client of the application's own thread, and end the thread; can be repeated."""
+        atexit.unregister(self.close)
+        with self._opening:
+            portal, self._portal = self._portal, None
+        if portal is not None and portal.alive:
+            portal.run(self.leave())
+            portal.stop()
+
+    def _forget_closed(self) -> None:
+        """Forget clients whose event loop was closed without `leave`; they ended with the loop."""
+        for loop in [loop for loop in self._by_loop if loop.is_closed()]:
+            del self._by_loop[loop]
+
+    async def _enter(self) -> _Connected:
+        leaving = AsyncExitStack()
+        client = await leaving.enter_async_context(self._connect())
+        return _Connected(JobStore(client, self._places, self._timer), leaving)
+
+
+#     app = App()
+#     @app.job(queue="mail", attempts_max=3)
+#     def send(to: str, body: str = "") -> int: ...
+#     handle = send.enqueue("ann@example.org")        # from anywhere
+#     handle.result(timeout_s=30)                     # once a worker has run it
+# Creating an App opens no connection. Methods ending in `_async` are for event loops, the others
+# block.
+
 
 if TYPE_CHECKING:
     from coord.workers import blocking
-    from coord.workers.app.job_type import Declared
+    from coord.workers.app.function import Declared
 
 P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class App:
@@ -101,6 +197,8 @@ class App:
         self.places = Places(key_bytes(space))
         self.timer = timer or WallTimer()
         self.hooks = tuple(hooks)
+        self.before_start = functools.partial(with_hooks, hooks=self.hooks) if self.hooks else None
+        """Shows the jobs of a pipeline to the hooks, for a `PipelineStore`; None without hooks."""
         self.include = _modules(include)
         self._endpoints = tuple(endpoints) if isinstance(endpoints, Iterator) else endpoints
         self._read_from = read_from
@@ -396,7 +494,9 @@ class App:
     @property
     def pipelines(self) -> "blocking.PipelineStore":
         """The pipelines, with blocking versions of all methods of PipelineStore."""
-        return cast("blocking.PipelineStore", self._facing(workers.PipelineStore, self.hooks))
+        return cast(
+            "blocking.PipelineStore", self._facing(workers.PipelineStore, self.before_start)
+        )
 
     @property
     def gates(self) -> "blocking.GateStore":

@@ -1,9 +1,4 @@
-"""The context of a running job, passed to a first parameter of type Context.
-
-Code that the job calls, such as a handle of another job, finds the job it belongs to without being
-given its context. A job that waits for another one says so in its progress, because if all slots
-wait like this, no job ever ends; `coord doctor` reads that message.
-"""
+"""What a running job can use: its Context, and the exceptions that decide its next step."""
 
 import asyncio
 import contextvars
@@ -11,17 +6,52 @@ import logging
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.call import Call
-from coord.workers.model.job import Job
+from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
+from coord.workers.jobs.job import Job
 
-if TYPE_CHECKING:
-    from coord.workers.app.hooks import Hooks
+
+class Retry(Exception):
+    """This attempt has failed; retry after `after_ms`, or else after the job's backoff.
+
+    It counts as an attempt: after the last one, the job is dead, as after any other error.
+    """
+
+    def __init__(self, cause: str = "", *, after_ms: int | None = None) -> None:
+        if after_ms is not None:
+            check_whole("after_ms", after_ms, 0, TIME_MS_MAX)
+        super().__init__(cause or "the job asked for a retry")
+        self.cause = cause
+        self.after_ms = after_ms
+
+
+class NoRetry(Exception):
+    """The job has failed for good and is not retried."""
+
+    def __init__(self, cause: str = "") -> None:
+        super().__init__(cause or "the job asked not to be retried")
+        self.cause = cause
+
+
+class Snooze(Exception):
+    """Run the job again after `after_ms`. This is not a failure, and no attempt is counted."""
+
+    def __init__(self, after_ms: int) -> None:
+        check_whole("after_ms", after_ms, 0, TIME_MS_MAX)
+        super().__init__(f"the job asks to be run again in {after_ms} ms")
+        self.after_ms = after_ms
+
+
+# Code that the job calls, such as a handle of another job, finds the job it belongs to without
+# being given its context. A job that waits for another one says so in its progress, because if all
+# slots wait like this, no job ever ends; `coord doctor` reads that message.
+
 
 LOGGER = "job"
 WAITS_FOR = "waits for job "
@@ -110,6 +140,13 @@ class Running(Protocol):
         ...
 
 
+class EnqueueHook(Protocol):
+    """The part of `Hooks` that sees the jobs that a job spawns."""
+
+    def before_enqueue(self, call: Call[object]) -> Call[object]:
+        """Return the call to enqueue."""
+
+
 class Context:
     """One attempt of a job, for use by its function.
 
@@ -123,7 +160,7 @@ class Context:
         cancelled: true once the job is asked to end; check it regularly in long loops.
     """
 
-    def __init__(self, running: Running, timer: Timer, hooks: "Sequence[Hooks]" = ()) -> None:
+    def __init__(self, running: Running, timer: Timer, hooks: Sequence[EnqueueHook] = ()) -> None:
         self._hooks = hooks
         self._running = running
         self._timer = timer

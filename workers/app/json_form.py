@@ -8,9 +8,9 @@ from typing import Any
 import attrs
 import msgspec
 
-from coord.workers.app.collecting import JobResult
-from coord.workers.model.job import Ending
-from coord.workers.store.finding import Found
+from coord.workers.app.handle import JobResult
+from coord.workers.jobs.finding import Found
+from coord.workers.jobs.job import Ending
 
 
 def as_json(value: Any) -> Any:

@@ -12,15 +12,13 @@ import msgspec
 from attrs import frozen
 
 from coord.recipes.parts.timer import Timer
-from coord.workers.app.call import Call
-from coord.workers.app.context import Context, Running, part_of
-from coord.workers.app.control import NoRetry
+from coord.workers.app.arguments import Signature
+from coord.workers.app.call import Call, options_like
+from coord.workers.app.context import Context, NoRetry, Running, part_of
 from coord.workers.app.hooks import Hooks, seeing_calls
-from coord.workers.app.options import options_like
 from coord.workers.app.pydantic_types import validator_of
-from coord.workers.app.signature import Signature
-from coord.workers.model.functions import Parameters
-from coord.workers.model.job import Job, JobId
+from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.job import Job, JobId
 
 _HASH_CHARS = 8
 _ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+")

@@ -20,14 +20,14 @@ from coord.workers.chaos.nemesis import Hit, Nemesis
 from coord.workers.chaos.plan import FEW, PACED, Plan, draw_kind, make_call
 from coord.workers.chaos.stopping import start_and_stop
 from coord.workers.chaos.watching import Witness, check_pace
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import ENDED
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import QUEUE
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import Job
-from coord.workers.model.places import Places
-from coord.workers.model.states import ENDED
+from coord.workers.schedules.schedule import Every, Overlap, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import Every, Overlap, Schedule
-from coord.workers.store.jobs import JobStore
 from coord.workers.testing.job_rules import Gone
 
 ENQUEUERS = 8

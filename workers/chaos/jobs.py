@@ -14,7 +14,7 @@ from pathlib import Path
 
 from coord.workers.app.app import App
 from coord.workers.app.context import Context
-from coord.workers.model.job import Backoff
+from coord.workers.jobs.job import Backoff
 
 EFFECTS = "COORD_CHAOS_EFFECTS"
 QUEUE = "chaos"

@@ -8,8 +8,8 @@ from attrs import field, frozen
 
 from coord.workers.chaos.jobs import NO_NUMBER
 from coord.workers.chaos.plan import Kind
-from coord.workers.model.job import JobId
-from coord.workers.model.states import State
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.states import State
 from coord.workers.testing.job_rules import Entry
 from coord.workers.worker.held_job import INTERRUPTED, LOST
 

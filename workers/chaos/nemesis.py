@@ -16,7 +16,7 @@ from coord.recipes.election import Election
 from coord.testing.chaos.campaign import Cluster
 from coord.workers.chaos.fleet import Fleet, Member
 from coord.workers.chaos.plan import Plan
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
 
 LEADER_PAUSE_S = 2.0
 

@@ -6,8 +6,7 @@ from typing import Any
 
 from attrs import frozen
 
-from coord.workers.app.call import Call
-from coord.workers.app.options import JobOptions
+from coord.workers.app.call import Call, JobOptions
 from coord.workers.chaos import jobs
 from coord.workers.limits.rule import Rule
 

@@ -15,16 +15,16 @@ from coord.errors import CoordError
 from coord.protocol.model import Cause, Event, EventKind
 from coord.recipes.parts.timer import WallTimer
 from coord.workers.app.call import Call
+from coord.workers.app.stages import listed
 from coord.workers.chaos import jobs
 from coord.workers.chaos.judging import Effects
-from coord.workers.model.job import JobId, decode_job
-from coord.workers.model.places import Places
-from coord.workers.pipelines.from_app import listed
-from coord.workers.pipelines.places import PipelinePlaces, stage_of
+from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.stops import read_notice
 from coord.workers.pipelines.store import PipelineStore
-from coord.workers.store.jobs import JobStore
 from coord.workers.testing.job_keys import Kind, Spot
 from coord.workers.testing.job_rules import Entry
 

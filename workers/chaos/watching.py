@@ -8,10 +8,9 @@ from coord import aio
 from coord.protocol.model import Cause, Event, EventKind
 from coord.testing.violation import Violation
 from coord.workers.chaos.stopping import StopLog
-from coord.workers.limits.bucket import decode_bucket
-from coord.workers.limits.rule import Rule
-from coord.workers.model.job import JobId
-from coord.workers.model.places import Places
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.limits.rule import Rule, decode_bucket
 from coord.workers.testing.job_keys import Kind, Spot, spot_of
 from coord.workers.testing.job_rules import JobRules
 

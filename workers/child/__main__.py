@@ -31,10 +31,10 @@ from coord.workers.child.exception_text import import_failure
 from coord.workers.child.process import (
     ProcessState,
     address_space_bytes,
+    lead_group,
     mind_signals_in_forks,
     rss_bytes,
 )
-from coord.workers.child.programs import lead_group
 from coord.workers.child.sequential import KeptLoop, SequentialRunner
 from coord.workers.child_protocol import Begin, NotLoaded, sendable
 

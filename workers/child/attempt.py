@@ -18,8 +18,8 @@ from attrs import define, field
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.workers.app.app import App
-from coord.workers.app.control import NoRetry, Retry, Snooze
-from coord.workers.app.plain import to_plain
+from coord.workers.app.arguments import to_plain
+from coord.workers.app.context import NoRetry, Retry, Snooze
 from coord.workers.child.exception_text import (
     ANSWER_S,
     NoAnswer,
@@ -48,9 +48,9 @@ from coord.workers.child_protocol import (
     sendable,
 )
 from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
-from coord.workers.model.checks import TIME_MS_MAX
-from coord.workers.model.functions import Parameters
-from coord.workers.model.job import RESULT_BYTES_MAX, Job, decode_job, encode_job, is_json
+from coord.workers.jobs.checks import TIME_MS_MAX
+from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.job import RESULT_BYTES_MAX, Job, decode_job, encode_job, is_json
 from coord.workers.pipelines.spawning import joined
 
 CAUSE_CHARS_MAX = 8000

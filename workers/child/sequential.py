@@ -26,8 +26,7 @@ from coord.workers.child.attempt import (
 )
 from coord.workers.child.capture import current
 from coord.workers.child.channel import Channel, Listener
-from coord.workers.child.process import ProcessState
-from coord.workers.child.programs import ending_programs
+from coord.workers.child.process import ProcessState, ending_programs
 from coord.workers.child_protocol import (
     Begin,
     Cancel,

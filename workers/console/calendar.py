@@ -9,8 +9,8 @@ from starlette.routing import Route
 
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get
-from coord.workers.schedules.due import dues
-from coord.workers.schedules.values import Rule
+from coord.workers.schedules.schedule import Rule
+from coord.workers.schedules.times import dues
 
 HOUR_MS = 3_600_000
 HOURS = 24

@@ -8,14 +8,14 @@ from typing import Self
 from attrs import frozen
 from starlette.requests import Request
 
-from coord.workers.commands.schedule_store import this_person
+from coord.process.user import this_person
 from coord.workers.console.live_feed import LiveFeed
 from coord.workers.console.overview_cache import OverviewCache
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.store.jobs import JobStore
 
 
 @frozen

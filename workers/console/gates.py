@@ -7,13 +7,13 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.errors import Refused
-from coord.workers.commands.gate_text import explanation_json, gate_json
-from coord.workers.commands.plain import plain
+from coord.workers.app.json_form import as_json
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, post, read_body
 from coord.workers.gates.conditions import Condition
-from coord.workers.gates.explaining import GateExplanation
 from coord.workers.gates.gate import Gate
+from coord.workers.gates.reading import GateExplanation
+from coord.workers.views.gate_text import explanation_json, gate_json
 
 EXPLAINED_MAX = 100  # gates of a listing; the others are named with their state only
 
@@ -65,7 +65,7 @@ async def show_gate(request: Request) -> dict[str, Any]:
     """Return one gate, what it waits for, and what happened to it."""
     gates, name = console_of(request).gates, request.path_params["name"]
     found = _explained(await gates.explain(name))
-    return {**found, "history": plain(await gates.history(name))}
+    return {**found, "history": as_json(await gates.history(name))}
 
 
 async def set_gate(request: Request) -> dict[str, Any]:

@@ -8,11 +8,11 @@ import msgspec
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import SortOrder, SortTarget, TxnOp
-from coord.workers.model.job import PRIORITY_MAX, decode_ending, decode_job, rank
-from coord.workers.model.states import State
-from coord.workers.store.finding import range_replies
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.queues import QueueView
+from coord.workers.jobs.finding import range_replies
+from coord.workers.jobs.job import PRIORITY_MAX, decode_ending, decode_job, rank
+from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 
 QUEUES_MAX = 8  # only the queues with the most jobs are read
 ENDED_JOBS = 4  # last ended jobs read of each queue; few, because their results may be large

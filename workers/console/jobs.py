@@ -11,10 +11,7 @@ from starlette.routing import Route
 
 from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.workers.app.handle import AsyncJobHandle
-from coord.workers.commands.crowd import with_each
-from coord.workers.commands.job_text import attempts_of, job_json
-from coord.workers.commands.pipeline_text import explanation_json
-from coord.workers.commands.plain import plain
+from coord.workers.app.json_form import as_json
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.redaction import redacted
 from coord.workers.console.responses import (
@@ -25,16 +22,17 @@ from coord.workers.console.responses import (
     read_body,
     server_event,
 )
-from coord.workers.model.job import JobId
-from coord.workers.model.states import State
+from coord.workers.jobs.cancelling import CHUNK_JOBS, WAITING, drop
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.finding import Found, find_all, find_surely
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.listing import Page, search
+from coord.workers.jobs.logs import follow_log
+from coord.workers.jobs.states import State
 from coord.workers.overview.facts import why_in_short
 from coord.workers.pipelines.job_explaining import explain_job
-from coord.workers.store.cancelling import WAITING
-from coord.workers.store.finding import Found, find_all, find_surely
-from coord.workers.store.listing import Page
-from coord.workers.store.log_following import follow_log
-from coord.workers.store.purging import CHUNK_JOBS, drop
-from coord.workers.store.searching import search
+from coord.workers.views.job_text import attempts_of, job_json
+from coord.workers.views.pipeline_text import explanation_json
 
 PAGE_JOBS = 50
 PAGE_JOBS_MAX = 100
@@ -150,9 +148,9 @@ async def show_job(request: Request) -> dict[str, Any]:
     waits = await explain_job(console.pipelines, job_id)
     return {
         **details,
-        "attempts": plain(attempts_of(found)),
-        "progress": plain(progress),
-        "waits_for": plain(waits.reasons),
+        "attempts": as_json(attempts_of(found)),
+        "progress": as_json(progress),
+        "waits_for": as_json(waits.reasons),
         "is_cut": is_cut,
         "stage": waits.stage,
         "pipeline": None if waits.pipeline is None else explanation_json(waits.pipeline),
@@ -294,7 +292,7 @@ def _contains(found: Found, text: str) -> bool:
 def _searched_text(found: Found) -> str:
     known = found.job or found.ending
     causes = [attempt.cause for attempt in known.history] if known else []
-    args = msgspec.json.encode(plain(found.args)).decode() if found.args else ""
+    args = msgspec.json.encode(as_json(found.args)).decode() if found.args else ""
     ended = found.ending.cause if found.ending else ""
     return "\n".join((str(found.id), found.name, *found.tags, args, *causes, ended)).casefold()
 

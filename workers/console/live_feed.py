@@ -16,10 +16,10 @@ from attrs import define, field
 
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.recipes.parts.interfaces import Following, next_batch
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
 from coord.workers.overview.looking import look_at_members
 from coord.workers.overview.text import leader_text
-from coord.workers.store.jobs import JobStore
 
 INTERVAL_S = 0.25  # between two notifications of a topic
 BUSY_INTERVAL_S = 1.0  # the same, for topics that a busy cluster changes all the time

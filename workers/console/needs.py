@@ -10,15 +10,15 @@ from typing import Any
 import msgspec
 
 from coord.errors import Refused
-from coord.workers.commands.pipeline_text import at_work
 from coord.workers.console.console import Console
-from coord.workers.model.states import State
+from coord.workers.jobs.states import State
 from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.finding import Finding, Severity
 from coord.workers.overview.findings import findings
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explaining import GATE
 from coord.workers.pipelines.run import RunState
+from coord.workers.views.pipeline_text import at_work
 
 EXPLAINED_MAX = 20  # gates, and pipelines, checked for missing approvals
 

@@ -5,7 +5,7 @@ from typing import Any
 from starlette.requests import Request
 from starlette.routing import Route
 
-from coord.workers.commands.plain import plain
+from coord.workers.app import json_form
 from coord.workers.console.console import console_of
 from coord.workers.console.needs import find_needs
 from coord.workers.console.responses import get
@@ -19,8 +19,8 @@ async def show(request: Request) -> dict[str, Any]:
     return {
         **as_json(overview, rates),
         "head": [{"text": text, "bad": bad} for text, bad in head(overview)],
-        "needs": plain(await find_needs(console, overview)),
-        "samples": plain(list(console.overviews.samples)),
+        "needs": json_form.as_json(await find_needs(console, overview)),
+        "samples": json_form.as_json(list(console.overviews.samples)),
     }
 
 

@@ -6,10 +6,10 @@ from collections import deque
 import msgspec
 
 from coord.workers.console.job_times import read_job_times
-from coord.workers.model.states import State
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.overview.looking import look
 from coord.workers.overview.values import Overview, Rates, rates
-from coord.workers.store.jobs import JobStore
 
 FRESH_MS = 250  # how long an overview is used again
 SAMPLES_MAX = 600

@@ -6,9 +6,9 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
-from coord.workers.commands.pipeline_text import explanation_json, run_json
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, int_parameter, post, read_body
+from coord.workers.views.pipeline_text import explanation_json, run_json
 
 PAGE_PIPELINES = 50
 

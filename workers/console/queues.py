@@ -6,13 +6,13 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
-from coord.workers.commands.plain import plain
+from coord.workers.app.json_form import as_json
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, post, read_body
-from coord.workers.limits.reading import LimitView
+from coord.workers.jobs.queues import QueueView
 from coord.workers.limits.rule import Limit
+from coord.workers.limits.store import LimitView
 from coord.workers.overview.looking import look_at_queues
-from coord.workers.store.queues import QueueView
 from coord.workers.worker_registry import living_workers
 
 
@@ -92,7 +92,7 @@ def _queue(view: QueueView, served_by: list[str]) -> dict[str, Any]:
 def _limit(view: LimitView) -> dict[str, Any]:
     return {
         "name": view.name,
-        "rule": plain(view.rule),
+        "rule": as_json(view.rule),
         "text": str(view.rule or "no rule"),
         "pattern": view.pattern,
         "admitted": view.admitted,

@@ -3,7 +3,7 @@
 import re
 from typing import Any
 
-from coord.workers.commands.plain import plain
+from coord.workers.app.json_form import as_json
 
 TEXT_CHARS_MAX = 2_000
 PARTS_MAX = 100  # elements shown of a list or an object
@@ -21,7 +21,7 @@ def redacted(value: object, *, full: bool = False) -> Any:
         value: arguments or a result of a job.
         full: do not shorten long values.
     """
-    return _redacted(plain(value), full)
+    return _redacted(as_json(value), full)
 
 
 def restored(new: dict[str, object], old: dict[str, object]) -> dict[str, object]:

@@ -12,8 +12,8 @@ from coord.client import ops
 from coord.client.auth import Auth
 from coord.errors import ErrorCode, Refused
 from coord.workers.console.console import Console
-from coord.workers.model.places import Places
-from coord.workers.schedules.places import SchedulePlaces
+from coord.workers.jobs.keys import Places
+from coord.workers.schedules.keys import SchedulePlaces
 
 Allowed = dict[str, bool | list[str]]
 """For each action: whether it is allowed, or in which queues."""

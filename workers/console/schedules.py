@@ -10,18 +10,16 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.commands.schedule_text import as_json, changes, rule_text, version_json, zone_of
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.redaction import redacted, restored
 from coord.workers.console.responses import get, post, read_body
 from coord.workers.errors import UnknownSchedule
-from coord.workers.model.job import Job
-from coord.workers.schedules.checks import check_schedule
-from coord.workers.schedules.due import dues
-from coord.workers.schedules.pitfalls import as_meant
+from coord.workers.jobs.job import Job
+from coord.workers.schedules.checks import as_meant, check_schedule
+from coord.workers.schedules.schedule import CatchUp, Overlap, Rule, Schedule
 from coord.workers.schedules.store import Listed
-from coord.workers.schedules.values import CatchUp, Overlap, Rule, Schedule
-from coord.workers.schedules.zones import iso
+from coord.workers.schedules.times import dues, iso
+from coord.workers.views.schedule_text import as_json, changes, rule_text, version_json, zone_of
 
 NEXT_TIMES = 10
 _JOB_FIELDS = (

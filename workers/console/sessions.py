@@ -16,7 +16,7 @@ from attrs import define
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, Unavailable
 from coord.workers.console.console import Console
 from coord.workers.interfaces import user_of
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.store import JobStore
 
 AGE_S = 12 * 3600.0  # maximum length of a session
 IDLE_S = 3600.0  # a session ends after this time without a request; open pages send requests

@@ -9,7 +9,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.errors import Refused
-from coord.workers.commands.plain import plain
+from coord.workers.app.json_form import as_json
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, post, read_body
 from coord.workers.overview.looking import look_at_list, look_at_members
@@ -26,7 +26,7 @@ async def list_workers(request: Request) -> list[dict[str, Any]]:
     jobs = console_of(request).jobs
     found = await knowing_workers(jobs.client, jobs.places)
     return [
-        {**plain(each.worker), "functions": sorted(each.known.functions) if each.known else None}
+        {**as_json(each.worker), "functions": sorted(each.known.functions) if each.known else None}
         for each in found
     ]
 
@@ -38,7 +38,7 @@ async def list_members(request: Request) -> dict[str, Any]:
     return {
         "leader": leader_text(members),
         "members": [member_json(member) for member in members],
-        "listed": plain(list(listed)),
+        "listed": as_json(list(listed)),
     }
 
 

@@ -1,10 +1,4 @@
-"""Conditions of gates and pipelines: stored as values, and evaluated.
-
-Leaves are about queues, jobs, signals and times, and in a pipeline also about its stages. Unlike a
-condition of `coord.recipes`, one that holds may cease to hold. Evaluation is pure, because the
-caller provides the state of each leaf. The same tree therefore serves to decide, to explain, and to
-find the time at which the clock alone can change the result.
-"""
+"""Conditions of gates and pipelines, and the signals they wait for: stored, and evaluated."""
 
 import datetime
 from collections.abc import Callable, Iterator
@@ -16,10 +10,46 @@ from coord.errors import ErrorCode, error_from
 from coord.recipes.gates.condition_tree import DEPTH_MAX as DEPTH_MAX
 from coord.recipes.gates.condition_tree import Combination, shape_error
 from coord.recipes.gates.condition_tree import leaves as leaves
-from coord.workers.gates.given import Given
-from coord.workers.model.checks import UNIX_MS_MAX
-from coord.workers.model.job import JobId
-from coord.workers.model.names import check_name
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.checks import UNIX_MS_MAX
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.names import check_name
+
+
+class Given(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A signal: when and by whom it was given, its message, and the user ("" if unknown)."""
+
+    unix_ms: int
+    by: str = ""
+    message: str = ""
+    user: str = ""
+
+    def __str__(self) -> str:
+        who = f"by {self.by or self.user}" if self.by or self.user else ""
+        return f"{who}: {self.message}" if who and self.message else who or self.message
+
+
+_decoder = msgspec.json.Decoder(Given)
+
+
+def encode_given(given: Given) -> bytes:
+    """Return a signal as stored."""
+    return msgspec.json.encode(given)
+
+
+def decode_given(value: bytes) -> Given:
+    """Return a decoded signal; any other value, such as one put by hand, becomes its message."""
+    try:
+        return _decoder.decode(value)
+    except UNREADABLE:
+        return Given(0, message=value.decode(errors="replace"))
+
+
+# Leaves are about queues, jobs, signals and times, and in a pipeline also about its stages. Unlike
+# a condition of `coord.recipes`, one that holds may cease to hold. Evaluation is pure, because the
+# caller provides the state of each leaf. The same tree therefore serves to decide, to explain, and
+# to find the time at which the clock alone can change the result.
+
 
 PARTS_MAX = 100  # leaves per condition
 QueuePlace = Literal["ready", "held", "later", "parked", "dead", "done"]

@@ -15,9 +15,9 @@ from attrs import frozen
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.gates.conditions import Condition, JobThere, QueueSize, Signal, Time, check
-from coord.workers.model.checks import check_types
-from coord.workers.model.names import check_name
-from coord.workers.model.places import Places
+from coord.workers.jobs.checks import check_types
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import check_name
 
 ALLOWED = (QueueSize, JobThere, Signal, Time)
 NOTE_CHARS_MAX = 1000

@@ -13,15 +13,14 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.errors import UnknownGate
-from coord.workers.gates.conditions import signal_names_of
-from coord.workers.gates.explaining import GateExplanation, explain
+from coord.workers.gates.chore import changing, forgetting, noting
+from coord.workers.gates.conditions import Given, encode_given, signal_names_of
 from coord.workers.gates.gate import Gate, GatePlaces, GateState, Note, check_gate, decode, encode
-from coord.workers.gates.given import Given, encode_given
-from coord.workers.gates.keeper import changing, forgetting, noting
+from coord.workers.gates.reading import GateExplanation, explain
 from coord.workers.interfaces import user_of
-from coord.workers.model.names import check_name
-from coord.workers.model.places import Places
-from coord.workers.time_limit import time_limit
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.waiting import time_limit
 
 TRIES_MAX = 100  # attempts that fail because of concurrent changes
 

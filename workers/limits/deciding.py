@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from attrs import frozen
 
-from coord.workers.model.job import JobId
+from coord.workers.jobs.job import JobId
 
 
 @frozen

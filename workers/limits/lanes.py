@@ -1,19 +1,8 @@
-"""The order in which parked jobs get the free slots of their limits. No I/O.
-
-Jobs with the same priority and the same limits form a lane, oldest first. Lanes of one priority
-take turns: the first lane whose limits all have room admits one job, and goes to the back.
-
-That alone would starve a job whose limits are never free at the same moment. So a lane that waits
-for the same limit a second time in one turn reserves a slot at the other limits it has waited for,
-as far as they are less shared than that one. A limit has at most one reserved slot, and only lanes
-further back respect it. The first lane thus yields to nobody, and there is no deadlock.
-
-Each lane waits at one full limit, and is not looked at until that has room. Lanes that have waited
-for the same limits move between them as one group, so a decision costs the same however many wait.
-"""
+"""The order in which parked jobs get the free slots of their limits. No I/O."""
 
 import heapq
 import itertools
+import re
 from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -21,7 +10,37 @@ from operator import attrgetter
 
 from attrs import define, field
 
-from coord.workers.limits.tickets import Ticket
+from coord.workers.jobs.job import JobId
+
+Ticket = bytes
+"""The item of a job, then its queue. The first byte is thus the rank of its priority."""
+
+_ITEM_CHARS = 21
+_ID = re.compile(rb"([\w.@-]+):([0-9a-f]{%d})" % _ITEM_CHARS)
+
+
+def ticket_of(job_id: bytes) -> Ticket | None:
+    """Return the ticket for an id in a key; None if it is not an id."""
+    found = _ID.fullmatch(job_id)
+    return found[2] + found[1] if found else None
+
+
+def job_of(ticket: Ticket) -> JobId:
+    """Return the id that a ticket stands for."""
+    text = ticket.decode()
+    return JobId(text[_ITEM_CHARS:], text[:_ITEM_CHARS])
+
+
+# Jobs with the same priority and the same limits form a lane, oldest first. Lanes of one priority
+# take turns: the first lane whose limits all have room admits one job, and goes to the back.
+# That alone would starve a job whose limits are never free at the same moment. So a lane that waits
+# for the same limit a second time in one turn reserves a slot at the other limits it has waited
+# for, as far as they are less shared than that one. A limit has at most one reserved slot, and only
+# lanes further back respect it. The first lane thus yields to nobody, and there is no deadlock.
+# Each lane waits at one full limit, and is not looked at until that has room. Lanes that have
+# waited for the same limits move between them as one group, so a decision costs the same however
+# many wait.
+
 
 STEPS_MAX = 4096  # per decision, so that the event loop is never held for long
 _ENTRANCE = ""  # a limit that is never full, where lanes begin their turn

@@ -1,20 +1,203 @@
-"""LimitStore: sets and shows limits. The steward enforces them."""
+"""LimitStore: sets limits, and reads them at one revision. The steward enforces them."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from attrs import frozen
 
 from coord.client import ops
-from coord.protocol.requests import RangeReply, TxnOp
+from coord.errors import Misuse
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient, user_of
-from coord.workers.limits.reading import LimitView, limit_names, read_limits
-from coord.workers.limits.rule import Limit, check_rule, check_rule_name, encode_rule, queue_of
-from coord.workers.model.job import JobId, decode_job
-from coord.workers.model.names import check_name
-from coord.workers.model.places import Places
+from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import DEBOUNCE_LIMITS, check_name
+from coord.workers.limits.deciding import Line, order
+from coord.workers.limits.rule import (
+    Bucket,
+    Limit,
+    StoredRule,
+    check_rule,
+    check_rule_name,
+    decode_bucket,
+    encode_rule,
+    queue_of,
+    rule_for,
+    rule_names,
+    stored_rule,
+)
+from coord.workers.limits.usage import bucket_of, room_of
+
+# Jobs of many queues can wait for one limit, and their keys are sorted by queue. The first jobs of
+# each queue are therefore read, and merged by priority and time of arrival.
+
+
+LIMITS_MAX = 200  # per read
+QUEUES_MAX = 100  # queues whose first jobs are merged
+
+
+@frozen
+class LimitView:
+    """One limit.
+
+    Attributes:
+        name: its name.
+        rule: its rule; None if it has none and thus admits every job.
+        rule_revision: the revision of the rule; 0 if it has none.
+        bucket: what is left of its rate at the time of reading; None if it has no rate.
+        admitted: number of jobs that it counts.
+        waiting_count: number of jobs that wait for it.
+        waiting: the entries of the first of these, in order.
+        set_user: the user who set its rule; "" if unknown.
+        pattern: the pattern from which it has its rule, such as "tenant.*"; "" if from none.
+    """
+
+    name: str
+    rule: Limit | None
+    rule_revision: int
+    bucket: Bucket | None
+    admitted: int
+    waiting_count: int
+    waiting: tuple[tuple[JobId, KeyValue], ...] = ()
+    set_user: str = ""
+    pattern: str = ""
+
+    @property
+    def room(self) -> int | None:
+        """How many more jobs it admits now; None for any number."""
+        return room_of(self.rule, self.admitted, self.bucket)
+
+    @property
+    def rule_text(self) -> str:
+        """Its rule in words, with the pattern that it comes from."""
+        return f"{self.rule or 'no rule'}" + (f", from {self.pattern}" if self.pattern else "")
+
+    @property
+    def line(self) -> Line:
+        """The part of this view that `decide` needs."""
+        return Line(self.room, [job for job, _ in self.waiting])
+
+
+async def read_limits(
+    client: JobClient, places: Places, windows: Mapping[str, int], now_unix_ms: int
+) -> dict[str, LimitView]:
+    """Return the current state of limits.
+
+    Args:
+        client: connection to the store.
+        places: the keys of the space.
+        windows: for each limit, how many waiting jobs to read per queue.
+        now_unix_ms: the current time, for the buckets.
+    """
+    views: dict[str, LimitView] = {}
+    names = list(windows)
+    for first in range(0, len(names), LIMITS_MAX):
+        some = names[first : first + LIMITS_MAX]
+        reads: list[TxnOp] = []
+        for name in some:
+            reads += [
+                ops.txn(success=[ops.get(places.rule(each)) for each in rule_names(name)]),
+                ops.get(places.bucket(name)),
+                ops.get(places.admitted(name), prefix=True, count_only=True),
+                ops.get(places.waiting(name), prefix=True, limit=windows[name]),
+            ]
+        reply = await client.txn(success=reads)
+        answers = iter(reply.replies)
+        for name in some:
+            rule = _rule(name, next(answers))
+            bucket, admitted, waiting = (_read(next(answers)) for _ in range(3))
+            kvs = list(waiting.kvs)
+            if waiting.more and queue_of(name) is None:
+                waiting_at = places.waiting(name)
+                kvs += await _of_other_queues(client, waiting_at, kvs[-1].key, windows[name])
+            views[name] = _view(places, name, (rule, bucket, admitted, waiting), kvs, now_unix_ms)
+    return views
+
+
+async def limit_names(client: JobClient, places: Places) -> list[str]:
+    """Return the names of all limits that have a rule or jobs, in order.
+
+    Those of debounce keys are left out: there is one for each job.
+    """
+    prefix = places.limits
+    start, end = prefix, ops.prefix_end(prefix)
+    names: dict[str, None] = {}
+    while True:
+        reply = await client.get(start, range_end=end, limit=LIMITS_MAX)
+        names.update(dict.fromkeys(name_of(places, kv.key) for kv in reply.kvs))
+        if not reply.more:
+            return [name for name in names if not name.startswith(DEBOUNCE_LIMITS)]
+        last = next(reversed(names))
+        is_debounce = last.startswith(DEBOUNCE_LIMITS)
+        start = ops.prefix_end(places.debounce_limits if is_debounce else places.limit(last))
+
+
+def name_of(places: Places, key: bytes) -> str:
+    """Return the name of the limit a key belongs to."""
+    return key[len(places.limits) :].partition(b"/")[0].decode(errors="replace")
+
+
+async def _of_other_queues(
+    client: JobClient, prefix: bytes, last: bytes, window: int
+) -> list[KeyValue]:
+    """Return the first entries of every queue after the one that `last` belongs to."""
+    found: list[KeyValue] = []
+    end = ops.prefix_end(prefix)
+    for _ in range(QUEUES_MAX):
+        queue = last[len(prefix) :].partition(b":")[0]
+        reply = await client.get(ops.prefix_end(prefix + queue + b":"), range_end=end, limit=window)
+        found += reply.kvs
+        if not reply.more:
+            break
+        last = reply.kvs[-1].key
+    return found
+
+
+def _rule(limit: str, answer: object) -> StoredRule:
+    assert isinstance(answer, TxnReply), answer
+    found = zip(rule_names(limit), map(only, answer.replies), strict=True)
+    return rule_for(limit, {name: stored_rule(name, kv) for name, kv in found if kv})
+
+
+def _view(
+    places: Places,
+    name: str,
+    answers: tuple[StoredRule, RangeReply, RangeReply, RangeReply],
+    kvs: list[KeyValue],
+    now_unix_ms: int,
+) -> LimitView:
+    stored, bucket_reply, admitted, waiting = answers
+    kept = only(bucket_reply)
+    counted = (decode_bucket(kept.value), kept.mod_revision) if kept else (None, 0)
+    entries = [entry for kv in kvs if (entry := _entry(places.waiting(name), kv))]
+    entries.sort(key=lambda entry: order(entry[0]))
+    return LimitView(
+        name,
+        stored.rule,
+        stored.revision,
+        bucket_of(stored, *counted, now_unix_ms),
+        admitted.count,
+        waiting.count,
+        tuple(entries),
+        stored.user,
+        "" if stored.name == name else stored.name,
+    )
+
+
+def _entry(prefix: bytes, kv: KeyValue) -> tuple[JobId, KeyValue] | None:
+    """Return the job of an entry; None if the entry is invalid."""
+    try:
+        return JobId.parse(kv.key.removeprefix(prefix).decode()), kv
+    except (Misuse, UnicodeDecodeError):
+        return None
+
+
+def _read(answer: object) -> RangeReply:
+    assert isinstance(answer, RangeReply), answer
+    return answer
 
 
 @frozen

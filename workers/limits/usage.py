@@ -5,9 +5,20 @@ a little later. Its counts can thus be too high for a moment, but are never too 
 """
 
 from coord.protocol.model import KeyValue
-from coord.workers.limits.bucket import Bucket, filled, full, taken, tokens, tokens_unix_ms
-from coord.workers.limits.rule import Limit, StoredRule, rule_for, rule_names, stored_rule
-from coord.workers.limits.tickets import Ticket
+from coord.workers.limits.lanes import Ticket
+from coord.workers.limits.rule import (
+    Bucket,
+    Limit,
+    StoredRule,
+    filled,
+    full,
+    rule_for,
+    rule_names,
+    stored_rule,
+    taken,
+    tokens,
+    tokens_unix_ms,
+)
 
 
 def room_of(rule: Limit | None, admitted: int, bucket: Bucket | None) -> int | None:

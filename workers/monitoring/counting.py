@@ -7,16 +7,16 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.finding import range_replies
+from coord.workers.jobs.job import PRIORITY_MAX, decode_job, rank
+from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import PRIORITY_MAX, decode_job, rank
-from coord.workers.model.states import State
 from coord.workers.overview.findings import LATE_MS
 from coord.workers.overview.looking import look_at_queues
 from coord.workers.overview.values import SCHEDULES_MAX
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.store.finding import range_replies
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.queues import QueueView
 
 
 @frozen

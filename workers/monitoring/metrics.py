@@ -1,7 +1,7 @@
 """The metrics of a worker, and those of all jobs, which only the steward reports."""
 
 from coord.monitoring.metrics import Kind, Metric
-from coord.workers.model.states import State
+from coord.workers.jobs.states import State
 from coord.workers.monitoring.counting import JobNumbers
 from coord.workers.worker.worker import Worker
 

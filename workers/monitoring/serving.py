@@ -19,10 +19,10 @@ from coord.monitoring.metrics import metrics_page, read_metrics
 from coord.monitoring.server import HttpServer, Page, version_page
 from coord.version import VERSION
 from coord.workers.interfaces import JobClient
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
 from coord.workers.monitoring.counting import JobNumbers, count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS, OF_WORKER
-from coord.workers.store.jobs import JobStore
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 

@@ -8,17 +8,16 @@ from collections.abc import Iterable
 from attrs import field, frozen
 
 from coord.errors import CoordError
-from coord.workers.limits.reading import LimitView
-from coord.workers.limits.store import LimitStore
-from coord.workers.model.causes import headline
-from coord.workers.model.states import State
+from coord.workers.jobs.finding import Found
+from coord.workers.jobs.job import headline
+from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import due_unix_ms
+from coord.workers.limits.store import LimitStore, LimitView
 from coord.workers.overview.cluster_facts import ClusterFacts, find_cluster_facts
 from coord.workers.overview.looking import look, look_at_members
 from coord.workers.overview.values import Member, Overview
-from coord.workers.steps.due import due_unix_ms
-from coord.workers.store.finding import Found
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.queues import QueueView
 
 DEAD_LOOKED_AT = 50  # per queue
 UNMOVED_MS = 1_000

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from coord.workers.app.context import WAITS_FOR
-from coord.workers.model.states import State
+from coord.workers.jobs.states import State
 from coord.workers.overview.cluster_findings import LAG_ENTRIES as LAG_ENTRIES
 from coord.workers.overview.cluster_findings import SLOW_TURN_MS as SLOW_TURN_MS
 from coord.workers.overview.cluster_findings import cluster_findings, off_text, version_findings

@@ -14,6 +14,8 @@ from coord.errors import CoordError
 from coord.protocol.requests import MembersReply, MemberState, StatusReply
 from coord.recipes.election import Election
 from coord.recipes.progress import Progress
+from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.store import JobStore
 from coord.workers.overview.unrun import look_for_unrun
 from coord.workers.overview.values import (
     PIPELINES_MAX,
@@ -26,8 +28,6 @@ from coord.workers.overview.values import (
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import Listed, ScheduleStore
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.queues import QueueView
 from coord.workers.worker_registry import living_workers
 
 LIST_TIMEOUT_MS = 2_000.0

@@ -8,10 +8,10 @@ import msgspec
 from attrs import frozen
 
 from coord.durations import span_text as span_text
-from coord.workers.model.states import State
+from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.states import State
 from coord.workers.overview.values import Member, Overview, Rates
 from coord.workers.pipelines.run import STAGE_ENDED, Run, StageState
-from coord.workers.store.queues import QueueView
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
 
 QUEUE_STATES = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)

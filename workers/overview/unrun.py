@@ -5,12 +5,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from attrs import frozen
 
 from coord.client import ops
-from coord.workers.model.functions import wanted_by
-from coord.workers.model.states import State
+from coord.workers.jobs.finding import range_replies
+from coord.workers.jobs.functions import wanted_by
+from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.store import Listed
-from coord.workers.store.finding import range_replies
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.queues import QueueView
 from coord.workers.worker_registry import (
     Knowing,
     WorkerEntry,

@@ -7,10 +7,10 @@ from attrs import evolve, frozen
 from coord.errors import CoordError
 from coord.protocol.requests import MemberState, StatusReply
 from coord.recipes.progress import Progress
+from coord.workers.jobs.queues import QueueView
 from coord.workers.overview.unrun import Unrun
 from coord.workers.pipelines.run import Run
 from coord.workers.schedules.store import Listed
-from coord.workers.store.queues import QueueView
 from coord.workers.worker_registry import WorkerEntry
 
 QUEUES_MAX = 200

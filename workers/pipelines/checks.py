@@ -9,12 +9,12 @@ import msgspec
 
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import LEASE_TTL_MS_MAX
-from coord.workers.app.templates import without
 from coord.workers.gates.conditions import Ended, Signal, Size, Time, leaves
 from coord.workers.gates.conditions import check as check_condition
-from coord.workers.model.checks import TIME_MS_MAX, check_job, check_types, check_whole
-from coord.workers.model.job import encode_job, rank
-from coord.workers.model.names import check_name
+from coord.workers.jobs.checks import TIME_MS_MAX, check_job, check_types, check_whole
+from coord.workers.jobs.job import encode_job, rank
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.templates import without
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
 
 STAGES_MAX = 200  # all are in one value, which every step rewrites

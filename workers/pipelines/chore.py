@@ -13,12 +13,11 @@ from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of, until_told
+from coord.workers.jobs.site import Site
 from coord.workers.pipelines.forgetting import forget_for_ever
-from coord.workers.pipelines.places import PipelinePlaces
-from coord.workers.pipelines.stepping import Stepper
-from coord.workers.pipelines.view import View
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.stepping import Stepper, View
 from coord.workers.steward.chore import Term
-from coord.workers.store.site import Site
 
 STEPS_AT_ONCE = 32
 

@@ -16,13 +16,12 @@ from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of
-from coord.workers.model.job import JobId
-from coord.workers.pipelines.places import PipelinePlaces, group_of
+from coord.workers.jobs.finding import range_replies
+from coord.workers.jobs.job import JobId
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.run import decode_run
 from coord.workers.pipelines.spec import Stage
-from coord.workers.steward.chore import Term
-from coord.workers.steward.news import SoonerNews
-from coord.workers.store.finding import range_replies
+from coord.workers.steward.chore import SoonerNews, Term
 
 PAGE_ENTRIES = 64
 SLICE_KEYS = 2_000  # deleted at once, in a few milliseconds

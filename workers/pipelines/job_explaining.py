@@ -7,14 +7,14 @@ import msgspec
 from coord.workers.errors import UnknownGate, UnknownJob, UnknownPipeline
 from coord.workers.gates.conditions import time_text
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.finding import Found, find
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.queues import view
+from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import JobId
-from coord.workers.model.states import ENDED, State
 from coord.workers.pipelines.explaining import PipelineExplanation
-from coord.workers.pipelines.places import stage_of
+from coord.workers.pipelines.keys import stage_of
 from coord.workers.pipelines.store import PipelineStore
-from coord.workers.store.finding import Found, find
-from coord.workers.store.queues import view
 from coord.workers.worker_registry import left_as, why_unrun
 
 GATE = "gate-"

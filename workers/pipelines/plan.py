@@ -1,24 +1,20 @@
-"""Decides the next step of a pipeline from its definition, run and jobs. Pure functions.
-
-`advance` carries out all steps that only change the run: stages end, gates open, a failure stops
-the pipeline. `next_work` then returns the next step that changes jobs. The caller writes both in
-transactions that require the run to be unchanged, so nothing is done twice.
-
-The job counts come from a watch and may be outdated, but only in one direction: jobs that have
-ended may still count as open. For the other direction, the transaction has a condition.
-"""
+"""Decides the next step of a pipeline from its definition, run and jobs. Pure functions."""
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import TypeAlias
 
 import msgspec
-from attrs import field, frozen
+from attrs import define, field, frozen
 
+from coord.errors import ErrorCode, Refused, error_from
+from coord.protocol.model import Event, EventKind, KeyValue
+from coord.workers.errors import NothingToRetry
 from coord.workers.gates.conditions import (
     AllOf,
     Condition,
     Ended,
+    Given,
     Leaf,
     LeafState,
     Signal,
@@ -30,12 +26,13 @@ from coord.workers.gates.conditions import (
     signal_state,
     time_state,
 )
-from coord.workers.gates.given import Given
-from coord.workers.model.states import State
+from coord.workers.jobs.job import decode_ending
+from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,
     STAGE_ENDED_WELL,
+    Cursor,
     Run,
     RunState,
     StageRun,
@@ -43,7 +40,123 @@ from coord.workers.pipelines.run import (
 )
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.stops import failure_cause
-from coord.workers.pipelines.tally import Tally
+
+
+@define
+class Tally:
+    """The jobs of one stage: `open` ones, and the states of `ended` ones."""
+
+    open: set[str] = field(factory=set)
+    ended: dict[str, State] = field(factory=dict)
+    failed: set[str] = field(factory=set)
+    """The ended jobs that did not succeed."""
+    failed_at: dict[str, int] = field(factory=dict)
+    """The revisions of their endings."""
+
+    @property
+    def done(self) -> int:
+        """Number of successful jobs."""
+        return len(self.ended) - len(self.failed)
+
+    @property
+    def total(self) -> int:
+        """Number of all jobs."""
+        return len(self.open) + len(self.ended)
+
+    def forget_ending(self, job: str) -> None:
+        """Count a job no longer as ended."""
+        self.ended.pop(job, None)
+        self.failed.discard(job)
+        self.failed_at.pop(job, None)
+
+
+EMPTY = Tally()
+
+
+class Tallies:
+    """The job counts of groups under a prefix, by what follows it: "STAGE" of "STAGE/open/ID"."""
+
+    def __init__(self, prefix: bytes) -> None:
+        self._prefix = prefix
+        self._tallies: dict[str, Tally] = {}
+
+    def of(self, name: str) -> Tally:
+        """Return the job counts of a group; do not change them."""
+        return self._tallies.get(name, EMPTY)
+
+    def take(self, event: Event) -> None:
+        """Add one change."""
+        if event.kind is EventKind.PUT:
+            self.put(event.kv)
+        else:
+            self._delete(event.kv.key)
+
+    def put(self, kv: KeyValue) -> None:
+        """Add one key."""
+        name, kind, job = self._parse(kv.key)
+        tally = self._tallies.setdefault(name, Tally())
+        if kind == "open":
+            tally.open.add(job)
+            tally.forget_ending(job)
+        elif kind == "ended" and job not in tally.open:  # a large ending is written ahead
+            ending = decode_ending(kv.value)
+            state = State.DEAD if ending is None else ending.state
+            tally.ended[job] = state
+            if state is State.DONE:
+                tally.failed.discard(job)
+            else:
+                tally.failed.add(job)
+                tally.failed_at[job] = kv.mod_revision
+
+    def _delete(self, key: bytes) -> None:
+        name, kind, job = self._parse(key)
+        tally = self._tallies.setdefault(name, Tally())
+        if kind == "open":
+            tally.open.discard(job)
+        elif kind == "ended":
+            tally.forget_ending(job)
+
+    def _parse(self, key: bytes) -> tuple[str, str, str]:
+        name, _, rest = key.removeprefix(self._prefix).decode(errors="replace").partition("/")
+        kind, _, job = rest.partition("/")
+        return name, kind, job
+
+
+class FollowedTallies(Tallies):
+    """The job counts of one pipeline, which are watched before they are read.
+
+    No change is thus missed. The counts are valid at `revision`, which is 0 until they are read.
+    """
+
+    def __init__(self, prefix: bytes) -> None:
+        super().__init__(prefix)
+        self._early: list[Event] = []
+        self.revision = 0
+
+    def read(self, found: Iterable[KeyValue], revision: int) -> None:
+        """Add the keys read under the prefix at a revision."""
+        for kv in found:
+            self.put(kv)
+        self.revision = revision
+        early, self._early = self._early, []
+        for event in early:
+            self.take(event)
+
+    def take(self, event: Event) -> None:
+        """Add one change, in the order of revisions; changes already known are skipped."""
+        if not self.revision:
+            self._early.append(event)
+        elif event.kv.mod_revision >= self.revision:
+            self.revision = event.kv.mod_revision
+            super().take(event)
+
+
+# `advance` carries out all steps that only change the run: stages end, gates open, a failure stops
+# the pipeline. `next_work` then returns the next step that changes jobs. The caller writes both in
+# transactions that require the run to be unchanged, so nothing is done twice.
+# The job counts come from a watch and may be outdated, but only in one direction: jobs that have
+# ended may still count as open. For the other direction, the transaction has a condition.
+
 
 _IN_HAND = frozenset({StageState.OPEN, StageState.RUNNING})
 
@@ -346,3 +459,94 @@ def _failures(tally: Tally) -> str:
     failed = _own_failures(tally) or tally.failed
     first, others = min(failed), len(failed) - 1
     return f"job {first} is {tally.ended[first].value}" + (f", and {others} more" if others else "")
+
+
+# Jobs that are dead, cancelled or expired return to their queues unchanged, and stages that never
+# opened wait again. A stage that runs anew is cleared first, and then gets new jobs.
+
+
+def taken_up(spec: Pipeline, run: Run, stage: str, now_unix_ms: int, *, again: bool = False) -> Run:
+    """Return the new run for a pipeline that has ended.
+
+    Args:
+        spec: the definition of the pipeline.
+        run: the ended run.
+        stage: the first stage to retry; "" for all stages that did not succeed.
+        now_unix_ms: the current time.
+        again: whether `stage` and all that follows from it run anew.
+
+    Raises:
+        Misuse: there is no such stage.
+        NothingToRetry: all stages have succeeded, and none was named.
+        Refused: a stage would not be retried, or would lose jobs; the message names it.
+    """
+    if (stage or again) and stage not in run.stages:
+        detail = f"stage {stage!r}; there are {', '.join(run.stages)}"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    asked = later_than(spec, stage) if stage else set(run.stages)
+    for name, at in run.stages.items():
+        if at.state is StageState.FAILED and name not in asked:
+            raise Refused(f"stage {name} failed, and it does not come after {stage}: retry that")
+    unfinished = {name for name, at in run.stages.items() if at.state not in STAGE_ENDED_WELL}
+    if not unfinished and not stage:
+        raise NothingToRetry
+    anew = set(asked) if again else set()
+    for each in spec.stages:
+        if each.when != "success" and unfinished.intersection(each.awaits):
+            anew |= later_than(spec, each.name)  # it has answered a failure that is being undone
+    _check_feeds(spec, run, anew)
+    stages = dict(run.stages)
+    for each in spec.stages:
+        if each.name in {stage, *unfinished, *anew}:
+            stages[each.name] = _again(each, stages[each.name], now_unix_ms, anew=each.name in anew)
+    return msgspec.structs.replace(
+        run,
+        stages=stages,
+        state=RunState.RUNNING,
+        cause="",
+        failed=False,
+        ended_unix_ms=0,
+        retries=run.retries + 1,
+    )
+
+
+def later_than(spec: Pipeline, stage: str) -> set[str]:
+    """Return a stage and all stages that wait for it, directly or indirectly."""
+    found = {stage}
+    grown = True
+    while grown:
+        grown = False
+        for other in spec.stages:
+            if other.name not in found and found & set(other.needs):
+                found.add(other.name)
+                grown = True
+    return found
+
+
+def _check_feeds(spec: Pipeline, run: Run, anew: set[str]) -> None:
+    """Refuse to clear added jobs that would not come back; they do not say who added them."""
+    opened = [each for each in spec.stages if run.stages[each.name].opened_unix_ms]
+    cleared = {fed for each in opened if each.name in anew for fed in each.feeds}
+    for each in opened:
+        if each.name not in anew and (shared := cleared.intersection(each.feeds)):
+            raise Refused(
+                f"stage {min(shared)} would lose the jobs that {each.name} added to it: run again "
+                "from a stage before all that feed it, or start the pipeline anew"
+            )
+
+
+def _again(stage: Stage, at: StageRun, now_unix_ms: int, *, anew: bool) -> StageRun:
+    at = msgspec.structs.replace(
+        at,
+        since_unix_ms=now_unix_ms,
+        rounds=0,
+        cause="",
+        when=stage.when,
+        last_round=stage.last_round,
+    )
+    if at.opened_unix_ms and not anew:
+        return msgspec.structs.replace(at, state=StageState.OPEN, reviving=True)
+    state = StageState.CLEARING if at.opened_unix_ms else StageState.WAITING
+    return msgspec.structs.replace(
+        at, state=state, cursor=Cursor(), released=0, reviving=False, opened_unix_ms=0, opened_by=()
+    )

@@ -17,10 +17,10 @@ from coord.recipes.live import Live
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.progress import Progress
-from coord.workers.model.places import Places
-from coord.workers.pipelines.places import PipelinePlaces
+from coord.workers.jobs.keys import Places
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.plan import Tallies, Tally
 from coord.workers.pipelines.run import RUN_ENDED, Run, StageState, decode_run
-from coord.workers.pipelines.tally import Tallies, Tally
 
 
 class Rollup(msgspec.Struct, frozen=True):

@@ -14,16 +14,14 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.model.job import is_json
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
-from coord.workers.pipelines.codec import Calls, decode_calls
-from coord.workers.pipelines.places import INLINE_PAGE, PipelinePlaces, group_of
+from coord.workers.jobs.job import is_json
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import enqueue, limits_of
+from coord.workers.pipelines.keys import INLINE_PAGE, PipelinePlaces, group_of
 from coord.workers.pipelines.results import endings, failures, result_of, results
-from coord.workers.pipelines.run import Cursor, StageRun, StageState
+from coord.workers.pipelines.run import Calls, Cursor, StageRun, StageState, decode_calls
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Stage
-from coord.workers.steps.enqueue import enqueue
-from coord.workers.steps.waiting import limits_of
 
 COLLECTED_MAX = 100_000  # passed to a job as an argument; it must read more results itself
 PAGES_AT_ONCE = 4

@@ -11,11 +11,10 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_page
-from coord.workers.model.causes import headline
-from coord.workers.model.job import Ending, JobId, decode_ending, decode_job, encode_ending
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
-from coord.workers.pipelines.places import group_of
+from coord.workers.jobs.job import Ending, JobId, decode_ending, decode_job, encode_ending, headline
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.stops import STOPPED
 
 PAGE_ENDINGS = 64

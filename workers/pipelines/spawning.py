@@ -10,10 +10,10 @@ import msgspec
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import Put
-from coord.workers.model.job import Job
-from coord.workers.model.places import Places
-from coord.workers.pipelines.codec import encode
-from coord.workers.pipelines.places import PipelinePlaces, group_of, stage_of
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.pipelines.keys import PipelinePlaces, group_of, stage_of
+from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Call
 
 

@@ -11,9 +11,9 @@ from typing import Literal, Self
 import msgspec
 from msgspec.structs import astuple
 
-from coord.workers.app.templates import limit_names
 from coord.workers.gates.conditions import Condition, Ended, Size, leaves, signal_names_of
-from coord.workers.model.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
+from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
+from coord.workers.jobs.templates import limit_names
 
 KEEP_MS_DEFAULT = 7 * DAY_MS
 StageWhen = Literal["success", "failure", "always"]

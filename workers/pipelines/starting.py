@@ -15,13 +15,12 @@ from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Compare, PutReply, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeptLease, only
 from coord.workers.interfaces import user_of
-from coord.workers.model.names import check_name
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.site import Site
 from coord.workers.pipelines.checks import check
-from coord.workers.pipelines.codec import Calls, encode
-from coord.workers.pipelines.places import PipelinePlaces
-from coord.workers.pipelines.run import Run, StageRun, encode_run
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.run import Calls, Run, StageRun, encode, encode_run
 from coord.workers.pipelines.spec import Call, CheckedCall, Pipeline, Stage
-from coord.workers.store.site import Site
 
 SPEC_BYTES_MAX = 256 * 1024  # a larger pipeline has its listed jobs in pages
 PAGE_BYTES = 64 * 1024

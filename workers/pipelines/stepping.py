@@ -1,8 +1,4 @@
-"""Carries out one step of a pipeline: reads its state, decides with `plan`, and writes.
-
-Every transaction requires that the run is unchanged and that this process is still the steward. If
-two stewards act at once, or a step is sent twice, only one of them takes effect.
-"""
+"""What the steward knows of living pipelines, and how it carries out one step of each."""
 
 import asyncio
 from collections.abc import Sequence
@@ -13,19 +9,27 @@ from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.protocol.model import KeyValue
+from coord.protocol.model import Event, KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
-from coord.recipes.parts.interfaces import only
-from coord.workers.model.job import Ending, JobId, decode_job, encode_ending
-from coord.workers.model.states import ENDED, Move, State
+from coord.recipes.mirror import Mirror, read_all
+from coord.recipes.parts.interfaces import KeyStore, next_batch, only
+from coord.workers.gates.conditions import Given, decode_given
+from coord.workers.jobs.cancelling import cancelled
+from coord.workers.jobs.finding import Found, find
+from coord.workers.jobs.job import Ending, JobId, decode_job, encode_ending
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import ENDED, Move, State
+from coord.workers.jobs.transitions import ask_to_end, replay
 from coord.workers.pipelines.forgetting import clear_stage
-from coord.workers.pipelines.places import PipelinePlaces, group_of
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.plan import (
     Clear,
     EndJobs,
     Facts,
+    FollowedTallies,
     Release,
     Revive,
+    Tallies,
     advance,
     newly_ended,
     next_look,
@@ -33,19 +37,146 @@ from coord.workers.pipelines.plan import (
     stopped_stages,
     with_failure,
 )
-from coord.workers.pipelines.release import Batch, StagePages, limit_reads, next_batch
-from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, StageState, decode_run, encode_run
+from coord.workers.pipelines.release import Batch, StagePages, limit_reads
+from coord.workers.pipelines.release import next_batch as next_jobs
+from coord.workers.pipelines.run import (
+    RUN_ENDED,
+    Run,
+    RunState,
+    StageState,
+    decode_pipeline,
+    decode_run,
+    encode_run,
+)
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stops import STOPPED, failed_stages
-from coord.workers.pipelines.view import View, open_jobs
-from coord.workers.schedules.places import SchedulePlaces
-from coord.workers.steps.cancel import ask_to_end
-from coord.workers.steps.waiting import replay
-from coord.workers.steward.chore import Term
-from coord.workers.steward.moving import make_moves
-from coord.workers.store.cancelling import cancelled
-from coord.workers.store.finding import Found, find
-from coord.workers.store.site import Site
+from coord.workers.steward.chore import Term, make_moves
+
+# Two watches keep all of it up to date, without polling. Job counts may be slightly older or newer
+# than the runs; `plan` explains why that does no harm.
+
+
+ID_CHARS = 20
+
+
+class View:
+    """The living pipelines; run `follow_runs` and `follow_groups` as tasks."""
+
+    def __init__(self, client: KeyStore, places: PipelinePlaces, runs: Mirror) -> None:
+        """Prepare; nothing is sent.
+
+        Args:
+            client: connection to the store.
+            places: the keys of pipelines.
+            runs: a mirror of `places.live`, already entered.
+        """
+        self._client = client
+        self._places = places
+        self._runs = runs
+        self._tallies: dict[str, FollowedTallies] = {}
+        self._specs: dict[str, Pipeline] = {}
+        self._changed: set[str] = {self._id_of(key) for key in runs.keys}
+        self.news = asyncio.Event()
+
+    def take_changed(self) -> list[str]:
+        """Return the pipelines that have changed since the last call."""
+        changed, self._changed = sorted(self._changed), set()
+        self.news.clear()
+        return changed
+
+    def look_again(self, pipeline: str) -> None:
+        """Treat a pipeline as changed."""
+        self._changed.add(pipeline)
+        self.news.set()
+
+    def run(self, pipeline: str) -> KeyValue | None:
+        """Return the key of a pipeline's run; None once it has ended."""
+        return self._runs.keys.get(self._places.run(pipeline))
+
+    async def spec(self, pipeline: str) -> Pipeline | None:
+        """Return the definition of a pipeline; None if it is missing or unreadable."""
+        if pipeline not in self._specs:
+            kv = only(await self._client.get(self._places.spec(pipeline)))
+            if kv is None:
+                return None
+            try:
+                self._specs[pipeline] = decode_pipeline(kv.value)
+            except Misuse:
+                return None
+        return self._specs[pipeline]
+
+    async def tallies(self, pipeline: str) -> FollowedTallies:
+        """Return the job counts of a pipeline, read on the first call."""
+        tallies = self._tallies.get(pipeline)
+        if tallies is None:
+            groups = self._places.groups(pipeline)
+            # Register it with the watch before reading, so that no change is missed in between.
+            tallies = self._tallies[pipeline] = FollowedTallies(groups)
+            found, revision = await read_all(self._client, groups, prefix=True)
+            tallies.read(found.values(), revision)
+        return tallies
+
+    def facts(self, pipeline: str, spec: Pipeline, tallies: Tallies, now_unix_ms: int) -> Facts:
+        """Return what is known about a pipeline besides its run."""
+        return Facts(tallies.of, self._signals(pipeline, spec), self.cancel(pipeline), now_unix_ms)
+
+    def cancel(self, pipeline: str) -> str | None:
+        """Return why a pipeline is to be cancelled; None if that was not requested."""
+        kv = self._runs.keys.get(self._places.cancel(pipeline))
+        return None if kv is None else kv.value.decode(errors="replace")
+
+    def forget(self, pipeline: str) -> None:
+        """Forget a pipeline that has ended."""
+        self._tallies.pop(pipeline, None)
+        self._specs.pop(pipeline, None)
+
+    async def follow_runs(self) -> None:
+        """Follow changes of the runs, until cancelled."""
+        while True:
+            self._tell(await self._runs.change())
+
+    async def follow_groups(self, revision: int) -> None:
+        """Follow changes of the groups after `revision`, until cancelled.
+
+        Raises:
+            Refused: COMPACTED; start again.
+        """
+        prefix = self._places.groups("").removesuffix(b".")
+        async with self._client.watch(prefix, prefix=True, start_revision=revision + 1) as watch:
+            while True:
+                for event in (await next_batch(watch)).events:
+                    pipeline = event.kv.key[len(prefix) :][:ID_CHARS].decode(errors="replace")
+                    tallies = self._tallies.get(pipeline)
+                    if tallies is not None:
+                        tallies.take(event)
+                        self._changed.add(pipeline)
+                        self.news.set()
+
+    def _signals(self, pipeline: str, spec: Pipeline) -> dict[str, Given]:
+        given = {}
+        for name in spec.signal_names:
+            kv = self._runs.keys.get(self._places.signal(pipeline, name))
+            if kv is not None:
+                given[name] = decode_given(kv.value)
+        return given
+
+    def _tell(self, events: tuple[Event, ...]) -> None:
+        for event in events:
+            self._changed.add(self._id_of(event.kv.key))
+        self.news.set()
+
+    def _id_of(self, key: bytes) -> str:
+        return key.removeprefix(self._places.live)[:ID_CHARS].decode(errors="replace")
+
+
+def open_jobs(places: PipelinePlaces, pipeline: str, stage: str) -> Compare:
+    """Return the condition that no job of a stage is open."""
+    return ops.missing(places.groups(pipeline) + stage.encode() + b"/open/", prefix=True)
+
+
+# Every transaction requires that the run is unchanged and that this process is still the steward.
+# If two stewards act at once, or a step is sent twice, only one of them takes effect.
+
 
 JOBS_A_STEP = 1024  # cancelled or retried at once; other pipelines wait meanwhile
 ASK_AGAIN_MS = 10_000  # interval of checks for the open jobs of a stopping pipeline
@@ -135,7 +266,7 @@ class Stepper:
         while True:
             now_unix_ms = self._site.timer.now_unix_ms()
             try:
-                batch = await next_batch(
+                batch = await next_jobs(
                     pages, after.stages[name], now_unix_ms, self._limited, after.tags
                 )
             except Misuse as error:
@@ -231,7 +362,7 @@ def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
     """Return the operations that store the progress of a pipeline, or its end."""
     if after.state not in RUN_ENDED:
         return [ops.put(places.run(pipeline), encode_run(after))]
-    standing = SchedulePlaces(places.space).standing(after.schedule) + pipeline.encode()
+    standing = places.space.standing(after.schedule) + pipeline.encode()
     return [
         *([ops.delete(standing)] if after.schedule else []),
         ops.delete(places.run(pipeline), prefix=True),

@@ -14,7 +14,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Range, RangeReply
 from coord.recipes.parts.interfaces import only
-from coord.workers.pipelines.places import PipelinePlaces
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import Run, StageRun, StageState, decode_run
 
 STOPPED = "its pipeline was stopped: "  # begins the cause of each job that is cancelled for it

@@ -6,7 +6,7 @@ MaybeDone. Repeating it does no harm, except for `start`, which starts a second 
 has a key.
 """
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable
 
 from coord.client import ops
 from coord.protocol.model import EventKind, KeyValue
@@ -15,38 +15,36 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.workers.app.hooks import Hooks
 from coord.workers.errors import (
     NothingToRetry,
     PipelineEnded,
     PipelineRuns,
     UnknownPipeline,
 )
-from coord.workers.gates.given import Given, encode_given
+from coord.workers.gates.conditions import Given, encode_given
 from coord.workers.interfaces import JobClient, user_of
-from coord.workers.model.names import check_name
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.jobs.waiting import time_limit
 from coord.workers.pipelines import explaining, starting
 from coord.workers.pipelines import results as reading
-from coord.workers.pipelines.codec import decode_pipeline
 from coord.workers.pipelines.explaining import PipelineExplanation
 from coord.workers.pipelines.forgetting import clear, removal
-from coord.workers.pipelines.from_app import with_hooks
-from coord.workers.pipelines.places import PipelinePlaces
-from coord.workers.pipelines.reruns import later_than as later_than
-from coord.workers.pipelines.reruns import taken_up as taken_up
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.plan import later_than as later_than
+from coord.workers.pipelines.plan import taken_up as taken_up
 from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     Run,
     RunState,
+    decode_pipeline,
     decode_run,
     encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stops import cancel_steps
-from coord.workers.store.site import TRIES_MAX, Site
-from coord.workers.time_limit import time_limit
 
 LIST_PIPELINES = 100
 
@@ -59,10 +57,10 @@ class PipelineStore:
         client: JobClient,
         places: Places | None = None,
         timer: Timer | None = None,
-        hooks: Iterable[Hooks] = (),
+        before_start: Callable[[Pipeline], Pipeline] | None = None,
     ) -> None:
-        """Prepare; `hooks` are those of an application, for the jobs of pipelines started here."""
-        self._hooks = tuple(hooks)
+        """Prepare; with `before_start=app.before_start`, an application's hooks see new jobs."""
+        self._before_start = before_start
         timer = timer or WallTimer()
         self.site: Site = Site(client, places or Places(), timer, ExpiryLeases(client, timer))
         self.places: PipelinePlaces = PipelinePlaces(self.site.places)
@@ -83,8 +81,9 @@ class PipelineStore:
             MaybeDone: it may have been started; with `once`, call again.
             Exception: whatever a hook raises; nothing was started.
         """
-        pipeline = with_hooks(pipeline, self._hooks)
-        return await starting.start(self.site, pipeline, once, hooked=bool(self._hooks))
+        if self._before_start is None:
+            return await starting.start(self.site, pipeline, once, hooked=False)
+        return await starting.start(self.site, self._before_start(pipeline), once, hooked=True)
 
     async def status(self, pipeline: str) -> Run:
         """Return the progress of a pipeline, or how it ended.

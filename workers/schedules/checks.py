@@ -1,20 +1,23 @@
-"""Checks schedules; errors name the field and what is allowed."""
+"""Checks schedules: what is not allowed, and rules that do not mean what they seem to."""
 
+import logging
+import re
 from functools import lru_cache
+from pathlib import Path
 
-from coord.errors import CoordError, ErrorCode, error_from
-from coord.workers.model.checks import UNIX_MS_MAX, YEAR_MS, check_job, check_types
-from coord.workers.model.job import encode_job, rank
-from coord.workers.model.names import check_name
+import msgspec
+
+from coord.errors import CoordError, ErrorCode, Misuse, error_from
+from coord.workers.jobs.checks import UNIX_MS_MAX, YEAR_MS, check_job, check_types
+from coord.workers.jobs.job import encode_job, rank
+from coord.workers.jobs.names import check_name
 from coord.workers.pipelines.checks import check as check_pipeline
-from coord.workers.pipelines.codec import encode as encode_pipeline
+from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.run import encode_run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.starting import first_run
-from coord.workers.schedules.codec import decode
-from coord.workers.schedules.due import check_line
-from coord.workers.schedules.values import Cron, Every, Once, Rule, Schedule
-from coord.workers.schedules.zones import find_zone
+from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule, decode
+from coord.workers.schedules.times import check_line, find_zone
 
 INTERVAL_MS_MIN = 100
 CATCH_UP_MS_MIN = 1_000  # every due time fires slightly late
@@ -116,3 +119,66 @@ def _within(field: str, number: int, lowest: int, highest: int) -> None:
     if not lowest <= number <= highest:
         detail = f"{field} {number}: {lowest} to {highest} are allowed"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
+# Schedules already stored are not affected.
+
+
+_OF_THE_MACHINE = frozenset({"localtime", "posixrules"})
+_MACHINE_ZONE = Path("/etc/localtime")
+_STEP = re.compile(r"(?:\*|(\d+)(?:-(\d+))?)/(\d+)")
+_FIELDS = (
+    ("second", 0, 59),
+    ("minute", 0, 59),
+    ("hour", 0, 23),
+    ("day-of-month", 1, 31),
+    ("month", 1, 12),
+    ("day-of-week", 0, 6),
+)
+
+log = logging.getLogger("coord.workers")
+
+
+def as_meant(schedule: Schedule) -> Schedule:
+    """Return a schedule with a time zone that is the same on every machine.
+
+    Steps longer than their field are logged.
+
+    Raises:
+        Misuse: its zone is that of this machine, and has no known name.
+    """
+    rule = schedule.rule
+    if not isinstance(rule, Cron):
+        return schedule
+    for fault in long_steps(rule.line):
+        log.warning("schedule %s: cron line %r: %s", schedule.name, rule.line, fault)
+    zone = _named(rule.zone)
+    if zone == rule.zone:
+        return schedule
+    return msgspec.structs.replace(schedule, rule=Cron(rule.line, zone))
+
+
+def long_steps(line: str) -> list[str]:
+    """Return a message for each step that is longer than its range."""
+    fields = line.split()
+    found: list[str] = []
+    for field, (name, lowest, highest) in zip(fields, _FIELDS[-len(fields) :], strict=False):
+        for part in field.split(","):
+            if step := _STEP.fullmatch(part):
+                first = int(step[1] or lowest)
+                last = int(step[2] or highest)
+                if int(step[3]) > last - first + 1:
+                    words = f"the step {step[3]} is beyond {name} {first}-{last}"
+                    found.append(f"{words}, so only {first} is due; for longer intervals use Every")
+    return found
+
+
+def _named(zone: str) -> str:
+    if zone not in _OF_THE_MACHINE:
+        return zone
+    _, is_link, name = str(_MACHINE_ZONE.resolve()).rpartition("/zoneinfo/")
+    if not is_link or name in _OF_THE_MACHINE:
+        detail = f"zone {zone!r} differs between machines; use a name such as Europe/Berlin"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    find_zone(name)
+    return name

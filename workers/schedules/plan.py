@@ -9,8 +9,8 @@ from itertools import islice
 import msgspec
 from attrs import frozen
 
-from coord.workers.schedules.due import count_dues, dues, fire_unix_ms, next_due
-from coord.workers.schedules.values import Backfill, CatchUp, Cause, Overlap, Schedule, State
+from coord.workers.schedules.schedule import Backfill, CatchUp, Cause, Overlap, Schedule, State
+from coord.workers.schedules.times import count_dues, dues, fire_unix_ms, next_due
 
 DUES_MAX = 32  # decided in one step; the rest follows in the next
 AHEAD_MS_MAX = 600_000  # clocks differ by less; times settled further ahead came from a wrong clock

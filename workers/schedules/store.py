@@ -19,19 +19,16 @@ from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.errors import UnknownSchedule
-from coord.workers.model.names import check_name
-from coord.workers.model.places import Places
-from coord.workers.schedules import manual_runs
-from coord.workers.schedules.checks import check_schedule, decode_schedule
-from coord.workers.schedules.codec import decode
-from coord.workers.schedules.due import dues
-from coord.workers.schedules.editing import Desk, Signed, there
-from coord.workers.schedules.history import Version, read_history
-from coord.workers.schedules.pitfalls import as_meant
-from coord.workers.schedules.places import SchedulePlaces
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import check_name
+from coord.workers.schedules import editing as manual_runs
+from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
+from coord.workers.schedules.editing import Desk, Signed, Version, read_history, there
+from coord.workers.schedules.firing import read_schedule, standing_job, started_id
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.plan import wake_unix_ms
-from coord.workers.schedules.reading import read_schedule, standing_job, started_id
-from coord.workers.schedules.values import Firing, Schedule, StartedId, State
+from coord.workers.schedules.schedule import Firing, Schedule, StartedId, State, decode
+from coord.workers.schedules.times import dues
 
 
 @frozen

@@ -1,17 +1,23 @@
-"""Interfaces of the steward's chores, which run while the steward is in office.
-
-Every transaction of a chore contains `Term.guard()`, so that a steward that was replaced without
-noticing changes nothing.
-"""
+"""What the steward's chores are built from: interfaces, fenced steps, and the next due time."""
 
 import asyncio
+from collections.abc import Callable, Iterator, Sequence
 from typing import Protocol
 
 from attrs import field, frozen
 
-from coord.protocol.requests import Compare
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
+from coord.recipes.errors import NotLeader
+from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
+from coord.recipes.parts.timer import Timer
+from coord.recipes.parts.waiting import until_told
 from coord.workers.interfaces import JobClient
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import Move
+
+# Every transaction of a chore contains `Term.guard()`, so that a steward that was replaced without
+# noticing changes nothing.
 
 
 class Office(Protocol):
@@ -59,3 +65,144 @@ class Chore(Protocol):
         this term.
         """
         ...
+
+
+# Each transaction contains several steps as nested transactions, and several transactions are sent
+# at once. A hundred thousand jobs that fall due at the same time thus take seconds. All conditions
+# of a transaction are checked before it changes anything, so no job may be in it twice.
+
+
+MOVES_MAX = 32  # per transaction, whose cost grows faster than their number
+MOVES_BYTES = 256 * 1024  # per transaction; one more step always fits
+ON_THEIR_WAY = 16
+_KEY_BYTES = 150  # assumed for each condition and operation
+
+
+async def make_moves(term: Term, moves: Sequence[Move], *beside: TxnOp) -> list[bool]:
+    """Carry out steps, each if its conditions hold.
+
+    Args:
+        term: the current term.
+        moves: steps of different jobs.
+        beside: operations to send with the first step, whether or not that succeeds.
+
+    Returns:
+        Whether each step succeeded, in the order given.
+
+    Raises:
+        NotLeader: the term is over; some of the steps may have been carried out.
+        MaybeDone: the result of some steps is unknown; read the jobs again.
+    """
+    slots = asyncio.Semaphore(ON_THEIR_WAY)
+    parts = list(_parts(moves)) or ([()] if beside else [])
+
+    async def send(part: Sequence[Move], more: tuple[TxnOp, ...]) -> list[bool]:
+        async with slots:
+            return await _send(term, part, more)
+
+    sending = [send(part, beside if number == 0 else ()) for number, part in enumerate(parts)]
+    answers = await asyncio.gather(*sending, return_exceptions=True)
+    taken: list[bool] = []
+    for answer in answers:
+        if isinstance(answer, BaseException):
+            raise answer
+        taken += answer
+    return taken
+
+
+async def make_moves_after(term: Term, first: Sequence[Move], moves: Sequence[Move]) -> list[bool]:
+    """Carry out `moves` like `make_moves`, but none of them before all of `first`."""
+    together = [*first, *moves]
+    if first and len(next(_parts(together))) < len(together):
+        await make_moves(term, first)
+        return await make_moves(term, moves)
+    return (await make_moves(term, together))[len(first) :]
+
+
+async def _send(term: Term, part: Sequence[Move], beside: tuple[TxnOp, ...]) -> list[bool]:
+    nested = [move.nested() for move in part]
+    reply = await term.client.txn([term.guard()], [*nested, *beside])
+    if not reply.succeeded:
+        raise NotLeader
+    taken = []
+    for answer in reply.replies[: len(nested)]:
+        assert isinstance(answer, TxnReply)
+        taken.append(answer.succeeded)
+    return taken
+
+
+def _parts(moves: Sequence[Move]) -> Iterator[Sequence[Move]]:
+    first, size_bytes = 0, 0
+    for at, move in enumerate(moves):
+        size_bytes += sum(len(op.value) for op in move.ops if type(op) is Put)
+        size_bytes += _KEY_BYTES * (len(move.compare) + len(move.ops))
+        if at + 1 - first >= MOVES_MAX or size_bytes > MOVES_BYTES:
+            yield moves[first : at + 1]
+            first, size_bytes = at + 1, 0
+    if first < len(moves):
+        yield moves[first:]
+
+
+# This stores a single number, however many entries there are. Entries from before the start of the
+# watch must be read; only later ones are reported here.
+
+
+LONG_AGO = 0
+
+
+class SoonerNews:
+    """Run `follow` as a task; call `clear` before reading the entries, and `sleep` afterwards."""
+
+    def __init__(self, client: KeyStore, prefix: bytes, when: Callable[[KeyValue], int]) -> None:
+        """Prepare; nothing is sent.
+
+        Args:
+            client: the client for the watch.
+            prefix: the prefix of the entries.
+            when: returns the time of an entry in Unix milliseconds.
+        """
+        self._client = client
+        self._prefix = prefix
+        self._when = when
+        self._soonest_unix_ms: int | None = None
+        self._told = asyncio.Event()
+
+    async def follow(self, revision: int) -> None:
+        """Watch entries written after `revision`, until cancelled.
+
+        Raises:
+            Unavailable: the cluster cannot be reached.
+        """
+        while True:
+            with UntilCompacted():
+                async with self._client.watch(
+                    self._prefix, prefix=True, start_revision=revision + 1, no_delete=True
+                ) as watch:
+                    while True:
+                        batch = await next_batch(watch)
+                        for event in batch.events:
+                            self._tell(self._when(event.kv))
+                        revision = batch.revision
+            revision = (await self._client.get(self._prefix)).revision
+            self._tell(LONG_AGO)  # wake the sleeper to read all entries up to here
+
+    def clear(self) -> None:
+        """Forget the reported times; a read that starts now includes their entries."""
+        self._soonest_unix_ms = None
+        self._told.clear()
+
+    async def sleep(self, until_unix_ms: int | None, timer: Timer) -> None:
+        """Return at `until_unix_ms` (None: never), or at an earlier time reported since `clear`."""
+        while True:
+            soonest = self._soonest_unix_ms
+            if until_unix_ms is not None:
+                soonest = until_unix_ms if soonest is None else min(soonest, until_unix_ms)
+            if soonest is not None and timer.now_unix_ms() >= soonest:
+                return
+            self._told.clear()
+            await until_told(self._told, timer, soonest)
+
+    def _tell(self, unix_ms: int) -> None:
+        if self._soonest_unix_ms is None or unix_ms < self._soonest_unix_ms:
+            self._soonest_unix_ms = unix_ms
+            self._told.set()

@@ -18,16 +18,21 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of
-from coord.workers.model.job import Ending, Job, JobId, decode_job
-from coord.workers.model.places import Places
-from coord.workers.model.states import Move, State
-from coord.workers.steps.cancel import end_waiting
-from coord.workers.steps.debounce import is_debounced
-from coord.workers.steps.due import Due, DueKind, drop_due, due_unix_ms, forget_unique, read_due
-from coord.workers.steps.waiting import fall_due
-from coord.workers.steward.chore import Term
-from coord.workers.steward.moving import make_moves
-from coord.workers.steward.news import SoonerNews
+from coord.workers.jobs.debounce import is_debounced
+from coord.workers.jobs.job import Ending, Job, JobId, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import Move, State
+from coord.workers.jobs.transitions import (
+    Due,
+    DueKind,
+    drop_due,
+    due_unix_ms,
+    end_waiting,
+    fall_due,
+    forget_unique,
+    read_due,
+)
+from coord.workers.steward.chore import SoonerNews, Term, make_moves
 from coord.workers.steward.reading import read_keys
 
 ENTRIES_MAX = 256  # entries handled per read

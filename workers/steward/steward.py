@@ -20,7 +20,7 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import LOOK_S, Timer
 from coord.recipes.parts.waiting import while_kept
 from coord.workers.interfaces import JobClient
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
 from coord.workers.steward.chore import Chore, Term
 
 PAUSE_MS_MIN = 100  # before a failed chore is run again

@@ -7,10 +7,10 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import ClaimReply, TxnOp
 from coord.workers.interfaces import JobClient
-from coord.workers.model.job import Attempt, Ending, Job, JobId, decode_job
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
-from coord.workers.steps.held import end_held
+from coord.workers.jobs.job import Attempt, Ending, Job, JobId, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import end_held
 
 _NOTHING = msgspec.Raw(b"null")
 

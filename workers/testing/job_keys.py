@@ -5,8 +5,8 @@ from enum import Enum
 from attrs import frozen
 
 from coord.errors import Misuse
-from coord.workers.model.job import JobId
-from coord.workers.model.places import Places
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import Places
 
 
 class Kind(Enum):

@@ -16,11 +16,11 @@ from attrs import define, field
 
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.testing.violation import Violation
+from coord.workers.jobs.debounce import is_debounced
+from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import ENDED, STEPS, State
 from coord.workers.limits.rule import rule_for, rule_names, stored_rule
-from coord.workers.model.job import Ending, Job, JobId, decode_ending, decode_job
-from coord.workers.model.places import Places
-from coord.workers.model.states import ENDED, STEPS, State
-from coord.workers.steps.debounce import is_debounced
 from coord.workers.testing.job_keys import Kind, Spot, spot_of
 
 _ALLOWED = {(state, after) for (state, _), afters in STEPS.items() for after in afters}

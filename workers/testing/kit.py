@@ -26,13 +26,13 @@ from coord.testing.local import LocalClient
 from coord.workers.app.app import App
 from coord.workers.app.hooks import enter_process
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.finding import Found
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.store.finding import Found
-from coord.workers.store.jobs import JobStore
 from coord.workers.testing.kit_calls import Driver
 from coord.workers.testing.kit_log import words_to_logging
 from coord.workers.testing.kit_reach import KitConnections, KitPortal, refuse_in_a_loop, waiting_in
@@ -169,7 +169,8 @@ class Kit(_Common):
     def pipelines(self) -> "blocking.PipelineStore":
         """A blocking PipelineStore."""
         return cast(
-            "blocking.PipelineStore", self._face(partial(PipelineStore, hooks=self._app.hooks))
+            "blocking.PipelineStore",
+            self._face(partial(PipelineStore, before_start=self._app.before_start)),
         )
 
     @property
@@ -259,7 +260,7 @@ class AsyncKit(_Common):
     @property
     def pipelines(self) -> PipelineStore:
         """The pipelines."""
-        return _made(partial(PipelineStore, hooks=self._app.hooks), self._world)
+        return _made(partial(PipelineStore, before_start=self._app.before_start), self._world)
 
     @property
     def limits(self) -> LimitStore:

@@ -11,7 +11,7 @@ from coord.workers.app.app import App
 from coord.workers.app.running import Runnable
 from coord.workers.child.attempt import CancelFlag, JobContext
 from coord.workers.errors import WorkerStopping
-from coord.workers.model.functions import Parameters
+from coord.workers.jobs.functions import Parameters
 
 
 class KitFunctions:

@@ -6,8 +6,8 @@ from typing import Any, TypeVar
 
 from coord.client.portal import Portal
 from coord.errors import ErrorCode, Misuse
-from coord.workers.app.connections import Connections
-from coord.workers.store.jobs import JobStore
+from coord.workers.app.app import Connections
+from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")
 CLOSED = "the test kit is closed"

@@ -13,10 +13,10 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import ReadOp, WriteOp
 from coord.testing.local import LocalClient, LocalCluster
 from coord.workers.app.app import App
-from coord.workers.model.states import State
-from coord.workers.schedules.zones import parse_time
-from coord.workers.store.finding import Found
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.finding import Found
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+from coord.workers.schedules.times import parse_time
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChildPool, Place
 from coord.workers.testing.kit_functions import KitFunctions

@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 from attrs import define, evolve, field
 
 from coord.testing.local import LocalClient, LocalCluster, settle
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.store import PipelineStore

@@ -9,8 +9,8 @@ import msgspec
 
 from coord.recipes.progress import Board
 from coord.workers.interfaces import JobClient
-from coord.workers.model.job import Ending, Job
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Ending, Job
+from coord.workers.jobs.store import JobStore
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker

@@ -6,9 +6,9 @@ from coord.client import ops
 from coord.protocol.requests import MemberStatus, StatusReply
 from coord.testing.local import LocalClient
 from coord.version import VERSION
-from coord.workers.model.job import Job
-from coord.workers.model.places import Places
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
 
 VOTERS = tuple(MemberStatus(node, f"n{node}", f"p{node}", f"c{node}", True) for node in (1, 2, 3))

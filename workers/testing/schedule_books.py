@@ -12,12 +12,11 @@ from attrs import Factory, define
 from coord.protocol.model import Event, EventKind
 from coord.recipes.testing.truth import Events
 from coord.testing.violation import Violation
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.codec import decode
-from coord.workers.schedules.due import dues
-from coord.workers.schedules.places import SchedulePlaces
-from coord.workers.schedules.values import Cause, Firing, Schedule, State
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.schedule import Cause, Firing, Schedule, State, decode
+from coord.workers.schedules.times import dues
 
 
 @define

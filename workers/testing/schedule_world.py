@@ -12,17 +12,17 @@ from coord.errors import MaybeDone
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient, LocalCluster, settle
-from coord.workers.model.job import Ending, Job, JobId, decode_job
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
+from coord.workers.jobs.job import Ending, Job, JobId, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import end_held
 from coord.workers.schedules.chore import ScheduleChore
-from coord.workers.schedules.places import SchedulePlaces
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.schedule import Cron, Overlap, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import Cron, Overlap, Schedule
-from coord.workers.schedules.zones import parse_time
-from coord.workers.steps.held import end_held
+from coord.workers.schedules.times import parse_time
 from coord.workers.steward.chore import Term
-from coord.workers.store.jobs import JobStore
 from coord.workers.testing.faulty_client import FaultyClient
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.steward_term import new_term

@@ -22,12 +22,12 @@ from coord.workers.errors import (
     StillFilling,
     UnknownSchedule,
 )
-from coord.workers.model.job import Job
-from coord.workers.model.places import Places
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
 from coord.workers.schedules.chore import ScheduleChore
-from coord.workers.schedules.places import SchedulePlaces
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.schedule import CatchUp, Cron, Every, Overlap, Rule, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import CatchUp, Cron, Every, Overlap, Rule, Schedule
 from coord.workers.steward.steward import Steward
 from coord.workers.testing.schedule_books import check_books
 

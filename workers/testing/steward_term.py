@@ -3,7 +3,7 @@
 from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.workers.interfaces import JobClient
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
 from coord.workers.steward.chore import Term
 
 

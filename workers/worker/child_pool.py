@@ -29,8 +29,8 @@ from coord.workers.child_protocol import (
     TellLog,
 )
 from coord.workers.errors import AppNotLoaded
-from coord.workers.model.functions import KnownFunctions
-from coord.workers.model.job import Job
+from coord.workers.jobs.functions import KnownFunctions
+from coord.workers.jobs.job import Job
 from coord.workers.worker.child_process import ChildProcess, last_words
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.settings import CrewSettings

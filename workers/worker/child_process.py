@@ -1,8 +1,4 @@
-"""One child process from the worker's point of view: the jobs it was given, its answers, its end.
-
-A child that runs one job at a time may be given more ahead of time. The first unanswered one is the
-running one. If the child dies, that job has failed, with the cause of death as its cause.
-"""
+"""One child process from the worker's point of view: its jobs, answers, event loop and end."""
 
 import asyncio
 import os
@@ -11,9 +7,11 @@ import sys
 from asyncio.subprocess import PIPE
 from collections.abc import Iterable
 from contextlib import suppress
+from enum import Enum
 from typing import Protocol, cast
 
 import msgspec
+import structlog
 
 from coord.client.outlasting import outlasting
 from coord.process.echo import Echo
@@ -37,7 +35,63 @@ from coord.workers.child_protocol import (
     pack,
 )
 from coord.workers.worker.held_job import HeldJob
-from coord.workers.worker.loop_watch import LoopWatch, Step
+
+PROBE_S = 0.5
+SILENT_PROBES = 10  # without an answer; then not even the thread that answers them can run
+
+log = structlog.get_logger("workers")
+
+
+class Step(Enum):
+    """What to do next."""
+
+    WAIT = "wait"
+    PROBE = "probe"
+    DUMP_STACKS = "dump stacks"  #: by a signal, whose handler needs no interpreter lock
+
+
+class LoopWatch:
+    """The probes of one child; logs each blockage once.
+
+    Attributes:
+        trouble: what blocks the loop, for people; "" if nothing does.
+    """
+
+    def __init__(self) -> None:
+        self.trouble = ""
+        self._due_s = 0.0
+        self._unanswered = 0
+
+    def step(self, now_s: float, jobs: Iterable[HeldJob]) -> Step:
+        """Return what to do about a child that runs these jobs; call this often."""
+        if now_s < self._due_s:
+            return Step.WAIT
+        self._due_s = now_s + PROBE_S
+        self._unanswered += 1
+        if self._unanswered == 1:
+            return Step.PROBE
+        if self._unanswered != SILENT_PROBES:
+            return Step.WAIT
+        names = ", ".join(sorted({held.job.name for held in jobs}))
+        self.trouble = f"a job ({names}) holds the interpreter lock; the log has the stacks"
+        log.warning("a job holds the interpreter lock; stacks follow", names=names)
+        return Step.DUMP_STACKS
+
+    def answered(self, held: HeldJob | None, line: str) -> None:
+        """Take the answer to a probe: the job and the line that block the loop, if any."""
+        self._unanswered = 0
+        who = f"job {held.job.name} ({held.id})" if held else "a task"
+        start = f"{who} blocks the event loop"
+        if line and not self.trouble.startswith(start):
+            about = {"job": str(held.id), "name": held.job.name} if held else {}
+            hint = "await asyncio.to_thread(...), or declare the job without async"
+            log.warning("the event loop is blocked", **about, at=line, hint=hint)
+        self.trouble = f"{start} at {line}" if line else ""
+
+
+# A child that runs one job at a time may be given more ahead of time. The first unanswered one is
+# the running one. If the child dies, that job has failed, with the cause of death as its cause.
+
 
 _ANSWERS, _WORDS = 1, 2  # file descriptors of the child
 EXIT_S = 30.0  # for the hooks and threads of a child that is replaced; then it is killed

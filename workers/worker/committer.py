@@ -26,14 +26,22 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.workers.child_protocol import Spawned
 from coord.workers.interfaces import JobClient
-from coord.workers.model.functions import Wanted
-from coord.workers.model.job import Job, decode_ending, decode_job
-from coord.workers.model.places import Places
-from coord.workers.model.states import Move, State
-from coord.workers.pipelines.places import PipelinePlaces
+from coord.workers.jobs.functions import Wanted
+from coord.workers.jobs.job import Job, decode_ending, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import Move, State
+from coord.workers.jobs.transitions import (
+    end_held,
+    enqueue,
+    leave,
+    put_back,
+    queue_limit,
+    retry,
+    snooze,
+    tell,
+)
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.spawning import adding
-from coord.workers.steps.enqueue import enqueue, queue_limit
-from coord.workers.steps.held import end_held, leave, put_back, retry, snooze, tell
 from coord.workers.worker.fetcher import Fetched, QueueFetcher
 from coord.workers.worker.held_job import (
     End,

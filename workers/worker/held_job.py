@@ -13,9 +13,9 @@ from attrs import Factory, define, frozen
 
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff, Spawned, Stopped
-from coord.workers.model.functions import Wanted
-from coord.workers.model.job import Attempt, Backoff, Ending, Job, JobId
-from coord.workers.model.states import State
+from coord.workers.jobs.functions import Wanted
+from coord.workers.jobs.job import Attempt, Backoff, Ending, Job, JobId
+from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
 
 Claim = tuple[bytes, int]

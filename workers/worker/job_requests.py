@@ -11,9 +11,9 @@ from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.workers.child_protocol import Said
 from coord.workers.interfaces import JobClient
-from coord.workers.model.job import JobId
-from coord.workers.model.log_piece import LogPiece, encode_piece
-from coord.workers.model.places import Places
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.logs import LogPiece, encode_piece
 from coord.workers.worker.held_job import HeldJob
 
 RETRY_S = 0.2

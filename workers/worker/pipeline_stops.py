@@ -14,9 +14,10 @@ from coord.errors import MaybeDone, Unavailable
 from coord.protocol.model import EventKind
 from coord.recipes.parts.waiting import first_of
 from coord.workers.interfaces import JobClient
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
-from coord.workers.pipelines.places import PipelinePlaces, stage_of
+from coord.workers.jobs.finding import range_replies
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.stops import (
     STOPPED,
     Stop,
@@ -25,7 +26,6 @@ from coord.workers.pipelines.stops import (
     read_stops,
     stop_reads,
 )
-from coord.workers.store.finding import range_replies
 from coord.workers.worker.held_job import End, HeldJob, Verdict
 from coord.workers.worker.job_requests import RETRY_S, Requests
 

@@ -26,10 +26,10 @@ from coord.recipes.progress import Reporter
 from coord.workers.child_protocol import Failed, Finished, Outcome, Report, Said
 from coord.workers.gates.chore import GateChore
 from coord.workers.interfaces import JobClient
-from coord.workers.model.job import Job, JobId, decode_job
+from coord.workers.jobs.job import Job, JobId, decode_job
+from coord.workers.limits.chore import AdmissionChore
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.schedules.chore import ScheduleChore
-from coord.workers.steward.admission import AdmissionChore
 from coord.workers.steward.chore import Chore
 from coord.workers.steward.due import DueChore
 from coord.workers.steward.steward import Steward

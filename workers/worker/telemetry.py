@@ -22,8 +22,8 @@ from attrs import Factory, define
 
 from coord.monitoring.histogram import Histogram, doubling
 from coord.process.echo import LAST_WORDS_S, Echo
-from coord.workers.model.causes import headline
-from coord.workers.model.states import State
+from coord.workers.jobs.job import headline
+from coord.workers.jobs.states import State
 from coord.workers.worker.held_job import End, HeldJob, Leave, PutBack, Retry, Settled, Verdict
 
 _is_plain = re.compile(r"[!-~]+").fullmatch

@@ -24,11 +24,11 @@ from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine, Listen
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.timer import Timer
-from coord.workers.model.functions import KnownFunctions, Wanted, decode_wanted, wanted_by
-from coord.workers.model.job import JobId, decode_job
-from coord.workers.model.places import Places
-from coord.workers.model.states import Move
-from coord.workers.steps.held import LIMITED, line_up, tell_no_more
+from coord.workers.jobs.functions import KnownFunctions, Wanted, decode_wanted, wanted_by
+from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import Move
+from coord.workers.jobs.transitions import LIMITED, line_up, tell_no_more
 from coord.workers.worker.held_job import HeldJob, Leave, Verdict, bury
 from coord.workers.worker.joining import join
 from coord.workers.worker_registry import Knowing, knowing_workers

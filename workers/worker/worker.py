@@ -21,7 +21,7 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import SteadyTimer, Timer, WallTimer
 from coord.version import VERSION
 from coord.workers.interfaces import JobClient
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
 from coord.workers.worker.child_pool import ChildPool, Pace
 from coord.workers.worker.clock_check import ClockCheck
 from coord.workers.worker.held_job import Draw

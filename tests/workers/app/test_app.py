@@ -37,11 +37,11 @@ from coord.workers.errors import (
     UnknownFunction,
     UnknownJob,
 )
-from coord.workers.model.job import Backoff, Ending, Job, JobId, decode_job
-from coord.workers.model.states import State
-from coord.workers.schedules.values import rule_of
-from coord.workers.steps.held import end_held
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Backoff, Ending, Job, JobId, decode_job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import end_held
+from coord.workers.schedules.schedule import rule_of
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
 
 NOW = START_UNIX_MS

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from coord.errors import Misuse
-from coord.workers.app.control import Retry, Snooze
-from coord.workers.model.checks import TIME_MS_MAX
+from coord.workers.app.context import Retry, Snooze
+from coord.workers.jobs.checks import TIME_MS_MAX
 
 
 @pytest.mark.parametrize("after_ms", [-1, 1.5, math.nan, 2**70, TIME_MS_MAX + 1, "5", True])

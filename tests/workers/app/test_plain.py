@@ -30,11 +30,11 @@ from pydantic import (
 
 from coord.recipes.progress import Progress
 from coord.workers import App, Context, Ending, Kit, State, as_json
-from coord.workers.app.plain import from_plain, to_plain
+from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.app.running import told
 from coord.workers.errors import BadArguments
-from coord.workers.model.functions import Parameters
-from coord.workers.model.job import JobId
+from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.job import JobId
 
 
 class Item(BaseModel):

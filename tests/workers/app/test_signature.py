@@ -19,10 +19,10 @@ import msgspec
 import pytest
 
 from coord.errors import Misuse
+from coord.workers.app.arguments import Signature
 from coord.workers.app.context import Context
-from coord.workers.app.signature import Signature
 from coord.workers.errors import BadArguments
-from coord.workers.model.job import Job, decode_job, encode_job
+from coord.workers.jobs.job import Job, decode_job, encode_job
 
 
 @dataclasses.dataclass

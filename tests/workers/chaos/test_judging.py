@@ -8,8 +8,8 @@ import pytest
 from coord.workers.chaos.judging import Effects, Enqueued, judge, read_effects
 from coord.workers.chaos.plan import FEW, PACED, Kind, draw_kind, make_call
 from coord.workers.chaos.watching import check_pace
-from coord.workers.model.job import Ending, Job, JobId
-from coord.workers.model.states import State
+from coord.workers.jobs.job import Ending, Job, JobId
+from coord.workers.jobs.states import State
 from coord.workers.testing.job_rules import Entry
 
 ID = JobId("chaos", "5" + "0" * 20)

@@ -5,9 +5,9 @@ import pytest
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.workers.chaos.judging import Effects
 from coord.workers.chaos.stopping import StopLog
-from coord.workers.model.job import Job, JobId, encode_job
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
+from coord.workers.jobs.job import Job, JobId, encode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
 from coord.workers.testing.job_keys import spot_of
 from coord.workers.testing.job_rules import Entry
 

@@ -12,7 +12,7 @@ from coord.workers.child.attempt import (
     JobContext,
 )
 from coord.workers.child_protocol import Report, Run
-from coord.workers.model.job import Job
+from coord.workers.jobs.job import Job
 
 RUN = Run(3, "mail:500000000000000120000", 2, b"")
 

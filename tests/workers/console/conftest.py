@@ -11,8 +11,8 @@ import pytest
 
 from coord import aio
 from coord.testing.local_cluster import started_cluster
-from coord.workers.model.places import Places
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
 from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.served import Served, serving
 

@@ -16,8 +16,8 @@ import pytest
 
 from coord import aio
 from coord.client.credentials import Access
-from coord.workers.model.places import Places
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_worker import HandWorker
 
 IN_BROWSER = [

@@ -16,16 +16,16 @@ from coord.workers import App, Context
 from coord.workers.gates.conditions import AllOf, QueueSize, Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.schedule import Cron, Every, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import Cron, Every, Schedule
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.new_job import NewJob
 from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.served import Served, serving
 

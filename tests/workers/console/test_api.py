@@ -6,10 +6,10 @@ import pytest
 
 from coord.celery.keys import Keys, space_prefix
 from coord.client import ops
-from coord.workers.model.job import Ending, Job
-from coord.workers.model.states import State
-from coord.workers.steps.held import end_held
-from coord.workers.store.new_job import NewJob
+from coord.workers.jobs.job import Ending, Job
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import end_held
 from coord.workers.testing.hand_worker import HandWorker
 from tests.workers.console.conftest import Browser
 

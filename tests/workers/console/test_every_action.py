@@ -7,16 +7,16 @@ import pytest
 
 from coord.testing.local_cluster import wait_for
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
 from coord.workers.pipelines.run import RunState
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import Cron, Schedule
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.new_job import NewJob
 from tests.workers.console.chromium import Page
 from tests.workers.console.served import IN_BROWSER, Served, bury
 from tests.workers.console.shop import running_worker, served_shop

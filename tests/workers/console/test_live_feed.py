@@ -9,7 +9,7 @@ from coord.client.ops import Text
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.store import JobStore
 
 pytest.importorskip("starlette")
 from coord.workers.console import live_feed

@@ -8,18 +8,18 @@ from typing import Any
 import pytest
 
 from coord.testing.local_cluster import started_cluster
-from coord.workers.commands.schedule_text import rule_text
 from coord.workers.gates.conditions import Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import Cron, Schedule
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.new_job import NewJob
+from coord.workers.views.schedule_text import rule_text
 from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.served import IN_BROWSER, Served, bury, serving
 

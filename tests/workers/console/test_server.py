@@ -9,9 +9,9 @@ from urllib.request import urlopen
 import pytest
 from click.testing import CliRunner
 
+from coord.cli.jobs.console import console
 from coord.errors import Misuse, NotDone
 from coord.testing.local_cluster import started_cluster
-from coord.workers.console.command import console
 
 
 def test_without_its_libraries_the_command_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from coord.certificates import making
+from coord.cli.jobs.console import console
 from coord.errors import Misuse
-from coord.workers.console.command import console
 from tests.workers.console.served import serving
 
 

@@ -13,8 +13,8 @@ from coord.client.credentials import Access
 from coord.testing.local_cluster import LocalProcesses, started_cluster
 from coord.testing.users import ROOT_PASSWORD, user_ops, users_on
 from coord.workers import roles
-from coord.workers.model.job import Job
-from coord.workers.store.new_job import NewJob
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.new_job import NewJob
 from tests.workers.console.chromium import Page
 from tests.workers.console.conftest import Browser, browse, reaching
 from tests.workers.console.served import bury, serving

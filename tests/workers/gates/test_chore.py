@@ -22,9 +22,9 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
-from coord.workers.model.job import Job, JobId
-from coord.workers.model.places import Places
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
 from coord.workers.testing.hand_worker import HandWorker
 from coord.workers.testing.steward_term import new_term

@@ -6,14 +6,13 @@ import pytest
 
 from coord.errors import MaybeDone
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
-from coord.workers.gates.chore import GateChore
+from coord.workers.gates.chore import HISTORY_MAX, HISTORY_SLACK, GateChore
 from coord.workers.gates.conditions import AnyOf, QueueSize, Signal
 from coord.workers.gates.gate import Gate
-from coord.workers.gates.keeper import HISTORY_MAX, HISTORY_SLACK
 from coord.workers.gates.store import GateStore
-from coord.workers.model.job import Job
-from coord.workers.model.places import Places
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.faulty_client import Fault, FaultyClient
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.hand_worker import HandWorker

@@ -5,12 +5,13 @@ import json
 import msgspec
 import pytest
 
-from coord.workers.commands.plain import plain
+from coord.workers.app.json_form import as_json
 from coord.workers.gates.conditions import (
     AllOf,
     AnyOf,
     Condition,
     Ended,
+    Given,
     JobThere,
     Leaf,
     LeafState,
@@ -21,7 +22,6 @@ from coord.workers.gates.conditions import (
     evaluate,
 )
 from coord.workers.gates.gate import Gate, GateState, Note
-from coord.workers.gates.given import Given
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
 
 EVERY_KIND: Condition = AllOf(
@@ -92,7 +92,7 @@ def _state(leaf: Leaf) -> LeafState:
 
 def test_a_verdict_is_printed_as_before() -> None:
     told = evaluate(AllOf((AnyOf((Signal("go"), Time(5000))), QueueSize("q", 2))), _state)
-    assert json.dumps(plain(told)) == (
+    assert json.dumps(as_json(told)) == (
         '{"condition": "all of", "holds": false, "value": 1, "target": 2, "since_unix_ms": 0, '
         '"by": "", "parts": [{"condition": "any of", "holds": true, "value": 1, "target": 1, '
         '"since_unix_ms": 900, "by": "", "parts": [{"condition": "signal go was given", '

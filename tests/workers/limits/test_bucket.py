@@ -4,8 +4,9 @@ import random
 
 import pytest
 
-from coord.workers.limits.bucket import (
+from coord.workers.limits.rule import (
     Bucket,
+    Rule,
     decode_bucket,
     encode_bucket,
     filled,
@@ -14,7 +15,6 @@ from coord.workers.limits.bucket import (
     taken,
     tokens,
 )
-from coord.workers.limits.rule import Rule
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
+from coord.workers.jobs.job import JobId
 from coord.workers.limits.deciding import Candidate, Line, decide, order
-from coord.workers.model.job import JobId
 
 
 def _job(number: int, queue: str = "q") -> JobId:

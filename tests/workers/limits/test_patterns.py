@@ -5,7 +5,7 @@ import pytest
 from coord.errors import Misuse
 from coord.testing.local import in_loop, settle
 from coord.workers import Job, Limit, LimitStore
-from coord.workers.steward.admission import AdmissionChore
+from coord.workers.limits.chore import AdmissionChore
 from coord.workers.testing.faulty_client import FaultyClient
 from coord.workers.testing.job_world import JobWorld, at_work
 

@@ -4,10 +4,10 @@ import pytest
 
 from coord.errors import Misuse
 from coord.testing.local import in_loop, settle
+from coord.workers.jobs.job import Job
+from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import Job
-from coord.workers.steward.admission import AdmissionChore
 from coord.workers.testing.job_world import JobWorld, at_work
 
 

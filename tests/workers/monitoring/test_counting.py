@@ -3,12 +3,12 @@
 from typing import Any
 
 from coord.testing.local import LocalClient, LocalCluster, in_loop
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
 from coord.workers.monitoring.counting import count_jobs
-from coord.workers.store.jobs import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 
 

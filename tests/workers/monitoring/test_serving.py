@@ -9,11 +9,11 @@ import pytest
 from coord.monitoring.address import host_and_port
 from coord.monitoring.server import HttpServer
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
-from coord.workers.model.job import Job
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.store import JobStore
 from coord.workers.monitoring import serving
 from coord.workers.monitoring.counting import JobNumbers
 from coord.workers.monitoring.serving import listen_for_http
-from coord.workers.store.jobs import JobStore
 from coord.workers.testing.running_worker import ended, working
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker_registry import living_workers

@@ -14,17 +14,17 @@ from coord.protocol.requests import RangeReply, StatusReply
 from coord.recipes.progress import Progress
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.version import VERSION
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import Job
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
 from coord.workers.overview.facts import Facts, find_facts
 from coord.workers.overview.findings import Finding, Severity, findings, is_healthy
 from coord.workers.overview.values import Member
+from coord.workers.schedules.schedule import Every, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import Every, Schedule
-from coord.workers.store.jobs import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.hand_worker import HandWorker
 from coord.workers.testing.samples import entry, in_office, on_the_roll, ready, status

@@ -4,8 +4,8 @@ from pathlib import Path
 
 from coord.workers.app.app import App
 from coord.workers.app.context import Context
+from coord.workers.app.stages import listed, template
 from coord.workers.gates.conditions import Signal
-from coord.workers.pipelines.from_app import listed, template
 from coord.workers.pipelines.spec import Collect, ForEach, Pipeline, Stage
 
 app = App("tcp://127.0.0.1:1")

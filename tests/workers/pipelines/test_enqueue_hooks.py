@@ -14,7 +14,7 @@ from coord.workers import (
     template,
 )
 from coord.workers.app.call import Call
-from coord.workers.schedules.values import Every, Schedule
+from coord.workers.schedules.schedule import Every, Schedule
 from coord.workers.testing.kit import Kit
 from tests.workers.pipelines.shop import Shop
 

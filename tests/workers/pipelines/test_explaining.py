@@ -8,14 +8,14 @@ from coord.workers.errors import UnknownJob
 from coord.workers.gates.conditions import AllOf, Signal, Time
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.functions import KnownFunctions, Parameters, encode_functions, wanted_by
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import leave, tell
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.functions import KnownFunctions, Parameters, encode_functions, wanted_by
-from coord.workers.model.job import Job, JobId
 from coord.workers.pipelines.job_explaining import explain_job
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
-from coord.workers.steps.held import leave, tell
-from coord.workers.store.jobs import JobStore
 from coord.workers.testing.hand_timer import START_UNIX_MS
 from coord.workers.testing.pipeline_world import PipelineWorld
 from coord.workers.testing.samples import entry, on_the_roll

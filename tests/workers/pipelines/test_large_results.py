@@ -13,7 +13,7 @@ from coord.workers import (
     State,
     listed,
 )
-from coord.workers.model.job import RESULT_BYTES_MAX, Ending, encode_ending
+from coord.workers.jobs.job import RESULT_BYTES_MAX, Ending, encode_ending
 from coord.workers.testing.kit import Kit
 from coord.workers.testing.pipeline_world import PipelineWorld
 

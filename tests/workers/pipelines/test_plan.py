@@ -4,14 +4,14 @@ import msgspec
 import pytest
 from attrs import evolve
 
-from coord.workers.gates.conditions import AnyOf, Ended, Signal, Size, Time
-from coord.workers.gates.given import Given
-from coord.workers.model.states import State
+from coord.workers.gates.conditions import AnyOf, Ended, Given, Signal, Size, Time
+from coord.workers.jobs.states import State
 from coord.workers.pipelines.plan import (
     EndJobs,
     Facts,
     Release,
     Revive,
+    Tally,
     Work,
     advance,
     newly_ended,
@@ -21,7 +21,6 @@ from coord.workers.pipelines.plan import (
 )
 from coord.workers.pipelines.run import Run, RunState, StageRun, StageState
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
-from coord.workers.pipelines.tally import Tally
 
 NOW = 1_000
 A, B = (Call("a"),), (Call("b"),)

@@ -19,8 +19,8 @@ from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_fo
 from coord.workers.blocking import GateStore, PipelineStore
 from coord.workers.gates.conditions import QueueSize
 from coord.workers.gates.gate import Gate
-from coord.workers.model.job import decode_job
-from coord.workers.model.places import Places
+from coord.workers.jobs.job import decode_job
+from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.run import RunState
 from tests.workers.pipelines.piped_app import squares
 

@@ -16,14 +16,14 @@ from coord.protocol.requests import TxnOp
 from coord.testing.local import in_loop, settle
 from coord.workers.errors import NothingToRetry, PipelineEnded, PipelineRuns
 from coord.workers.gates.conditions import Signal
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import enqueue
 from coord.workers.pipelines import release
-from coord.workers.pipelines.places import stage_of
+from coord.workers.pipelines.keys import stage_of
 from coord.workers.pipelines.run import RunState, StageState
 from coord.workers.pipelines.spawning import adding, joined
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
-from coord.workers.steps.enqueue import enqueue
 from coord.workers.testing.faulty_client import Fault
 from coord.workers.testing.hand_worker import HandWorker, Held
 from coord.workers.testing.pipeline_world import PipelineWorld

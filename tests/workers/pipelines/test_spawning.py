@@ -4,11 +4,11 @@ import pytest
 
 from coord.errors import Misuse
 from coord.testing.local import in_loop, settle
-from coord.workers.model.job import Job
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.transitions import enqueue
 from coord.workers.pipelines.run import RunState, StageState
 from coord.workers.pipelines.spawning import adding, joined
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
-from coord.workers.steps.enqueue import enqueue
 from coord.workers.testing.pipeline_world import PipelineWorld
 
 SPEC = Pipeline(

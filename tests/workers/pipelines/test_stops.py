@@ -9,7 +9,7 @@ import pytest
 from coord.recipes.mirror import Mirror
 from coord.testing.local import in_loop
 from coord.workers import App, NoRetry, Pipeline, Stage, listed
-from coord.workers.pipelines import counting
+from coord.workers.pipelines import explaining as counting
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.pipeline_world import PipelineWorld
 from coord.workers.worker import session

@@ -8,8 +8,8 @@ import coord
 from coord.testing.local_cluster import started_cluster
 from coord.workers.blocking import ScheduleStore
 from coord.workers.errors import UnknownSchedule
-from coord.workers.model.job import Job
-from coord.workers.schedules.values import Every, Schedule
+from coord.workers.jobs.job import Job
+from coord.workers.schedules.schedule import Every, Schedule
 
 pytestmark = pytest.mark.integration
 

@@ -6,10 +6,9 @@ import msgspec
 import pytest
 
 from coord.errors import Misuse
-from coord.workers.model.job import Attempt, Job
+from coord.workers.jobs.job import Attempt, Job
 from coord.workers.schedules.checks import JOB_BYTES_MAX, check_schedule, decode_schedule
-from coord.workers.schedules.codec import decode, encode
-from coord.workers.schedules.values import Cron, Every, Once, Schedule, State
+from coord.workers.schedules.schedule import Cron, Every, Once, Schedule, State, decode, encode
 
 GOOD = Schedule("s", Job("f"), Cron("* * * * *"))
 

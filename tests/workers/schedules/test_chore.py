@@ -2,9 +2,9 @@
 
 from coord.errors import MaybeDone
 from coord.testing.local import settle
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
-from coord.workers.schedules.values import (
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
+from coord.workers.schedules.schedule import (
     Cause,
     Cron,
     Every,
@@ -12,7 +12,7 @@ from coord.workers.schedules.values import (
     Overlap,
     Schedule,
 )
-from coord.workers.schedules.zones import parse_time
+from coord.workers.schedules.times import parse_time
 from coord.workers.testing.faulty_client import Fault
 from coord.workers.testing.schedule_world import (
     MINUTE_MS,

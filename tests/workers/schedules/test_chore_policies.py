@@ -1,8 +1,8 @@
 """Due times that meet the job before them, and those nobody fired in time."""
 
 from coord.testing.local import settle
-from coord.workers.model.states import State
-from coord.workers.schedules.values import (
+from coord.workers.jobs.states import State
+from coord.workers.schedules.schedule import (
     CatchUp,
     Cause,
     Every,

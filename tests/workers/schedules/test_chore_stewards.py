@@ -6,16 +6,16 @@ import pytest
 from coord.client import ops
 from coord.recipes.errors import NotLeader
 from coord.testing.local import settle
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
-from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import (
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import queue_limit
+from coord.workers.schedules.schedule import (
     Cron,
     Every,
     Overlap,
     Schedule,
 )
-from coord.workers.steps.enqueue import queue_limit
+from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.schedule_world import (
     MINUTE_MS,
     MINUTELY,

@@ -6,8 +6,8 @@ from itertools import count
 import pytest
 
 from coord.testing.local import settle
-from coord.workers.model.job import Job
-from coord.workers.schedules.values import Cron, Overlap, Schedule
+from coord.workers.jobs.job import Job
+from coord.workers.schedules.schedule import Cron, Overlap, Schedule
 from coord.workers.testing.faulty_client import Fault
 from coord.workers.testing.schedule_world import START_UNIX_MS, ScheduleWorld, in_world
 

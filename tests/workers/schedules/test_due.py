@@ -10,17 +10,18 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from coord.errors import Misuse
-from coord.workers.model.job import Job
-from coord.workers.schedules.due import (
+from coord.workers.jobs.job import Job
+from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
+from coord.workers.schedules.times import (
     COUNT_MAX,
     check_line,
     count_dues,
     dues,
     fire_unix_ms,
+    iso,
     next_due,
+    parse_time,
 )
-from coord.workers.schedules.values import Cron, Every, Once, Rule, Schedule
-from coord.workers.schedules.zones import iso, parse_time
 
 FAR = 2**63
 FIRST_S = int(datetime(2024, 1, 1, tzinfo=UTC).timestamp())

@@ -5,15 +5,14 @@ import pytest
 from coord.client import ops
 from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Txn
-from coord.workers.model.job import Job
-from coord.workers.model.places import Places
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
 from coord.workers.schedules.checks import JOB_BYTES_MAX, check_schedule
-from coord.workers.schedules.codec import encode
 from coord.workers.schedules.firing import Known, take
-from coord.workers.schedules.places import SchedulePlaces
+from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.plan import DUES_MAX, plan
-from coord.workers.schedules.values import Backfill, Every, Overlap, Schedule, State
-from coord.workers.steward.moving import MOVES_BYTES
+from coord.workers.schedules.schedule import Backfill, Every, Overlap, Schedule, State, encode
+from coord.workers.steward.chore import MOVES_BYTES
 
 PLACES = SchedulePlaces(Places())
 

@@ -16,10 +16,9 @@ from hypothesis import strategies as st
 
 from coord.testing.local import settle
 from coord.workers.errors import DuplicateJob, NothingToUndo, UnknownSchedule
-from coord.workers.model.job import Job, JobId
-from coord.workers.schedules.due import dues
-from coord.workers.schedules.values import CatchUp, Cron, Every, Overlap, Rule, Schedule
-from coord.workers.schedules.zones import parse_time
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.schedules.schedule import CatchUp, Cron, Every, Overlap, Rule, Schedule
+from coord.workers.schedules.times import dues, parse_time
 from coord.workers.testing.faulty_client import Fault
 from coord.workers.testing.schedule_world import ScheduleWorld
 from coord.workers.testing.skewed_timer import SkewedTimer

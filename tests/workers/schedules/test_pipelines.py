@@ -13,7 +13,7 @@ from coord.workers import (
 )
 from coord.workers.errors import NotEnded
 from coord.workers.pipelines.spec import Call
-from coord.workers.schedules.values import Overlap
+from coord.workers.schedules.schedule import Overlap
 from coord.workers.testing.kit import Kit
 from tests.workers.pipelines.shop import Shop
 

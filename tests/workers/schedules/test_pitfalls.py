@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from coord.errors import Misuse
-from coord.workers.model.job import Job
-from coord.workers.schedules import pitfalls
-from coord.workers.schedules.pitfalls import as_meant, long_steps
-from coord.workers.schedules.values import Cron, Every, Schedule
+from coord.workers.jobs.job import Job
+from coord.workers.schedules import checks as pitfalls
+from coord.workers.schedules.checks import as_meant, long_steps
+from coord.workers.schedules.schedule import Cron, Every, Schedule
 
 
 @pytest.mark.parametrize(

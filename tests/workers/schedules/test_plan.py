@@ -7,8 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.workers.model.job import Job, JobId
-from coord.workers.schedules.due import dues
+from coord.workers.jobs.job import Job, JobId
 from coord.workers.schedules.plan import (
     AHEAD_MS_MAX,
     DUES_MAX,
@@ -17,7 +16,7 @@ from coord.workers.schedules.plan import (
     plan,
     wake_unix_ms,
 )
-from coord.workers.schedules.values import (
+from coord.workers.schedules.schedule import (
     Backfill,
     CatchUp,
     Cause,
@@ -26,6 +25,7 @@ from coord.workers.schedules.values import (
     Schedule,
     State,
 )
+from coord.workers.schedules.times import dues
 
 SECONDLY = Schedule("s", Job("f"), Every(1_000), overlap=Overlap.ALLOW, catch_up_ms=10_000)
 STANDING = JobId("q", "5" + "0" * 20)

@@ -16,10 +16,18 @@ from coord.workers.errors import (
     StillFilling,
     UnknownSchedule,
 )
-from coord.workers.model.job import Job
+from coord.workers.jobs.job import Job
+from coord.workers.schedules.schedule import (
+    Cause,
+    Cron,
+    Every,
+    Once,
+    Overlap,
+    Schedule,
+    schedule_for,
+)
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import Cause, Cron, Every, Once, Overlap, Schedule, schedule_for
-from coord.workers.schedules.zones import iso
+from coord.workers.schedules.times import iso
 from coord.workers.testing.schedule_world import START_UNIX_MS, ScheduleWorld, in_world
 
 REPORT = Schedule("report", Job("send", {"to": "ann"}), Cron("0 7 * * MON-FRI", "Europe/Berlin"))

@@ -11,9 +11,9 @@ from coord.errors import MaybeDone
 from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
 from coord.testing.local import LocalClient, in_loop, settle
-from coord.workers.model.job import Job, decode_ending
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
+from coord.workers.jobs.job import Job, decode_ending
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
 from coord.workers.steward import due as due_module
 from coord.workers.steward.due import DueChore
 from coord.workers.testing.job_world import JobWorld, at_work

@@ -9,10 +9,10 @@ from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
 from coord.testing.local import LocalClient, LocalCluster, in_loop
-from coord.workers.model.places import Places
-from coord.workers.model.states import Move
-from coord.workers.steward import moving
-from coord.workers.steward.moving import make_moves
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import Move
+from coord.workers.steward import chore as moving
+from coord.workers.steward.chore import make_moves
 from coord.workers.steward.reading import KEYS_MAX, read_keys
 from coord.workers.testing.steward_term import new_term
 

@@ -11,7 +11,7 @@ from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import TxnReply
 from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
 from coord.workers.steward import steward as steward_module
 from coord.workers.steward.chore import Chore, Term
 from coord.workers.steward.steward import PAUSE_MS_MIN, Steward

@@ -4,13 +4,13 @@ import pytest
 
 from coord.errors import Misuse
 from coord.workers import Context, State, Unique
+from coord.workers.app.stages import listed, template
 from coord.workers.gates.conditions import Signal
+from coord.workers.jobs.job import Job
 from coord.workers.limits.rule import Rule
-from coord.workers.model.job import Job
-from coord.workers.pipelines.from_app import listed, template
 from coord.workers.pipelines.run import RunState
 from coord.workers.pipelines.spec import Collect, Pipeline, Stage
-from coord.workers.schedules.values import Cron, Schedule
+from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.testing.kit import Kit
 from tests.workers.testing.conftest import Shop
 

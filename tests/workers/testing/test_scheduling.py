@@ -8,8 +8,8 @@ from coord.protocol.requests import Compare
 from coord.recipes.testing.campaign import run_seed
 from coord.workers.schedules import editing, firing, plan
 from coord.workers.schedules.firing import Known
-from coord.workers.schedules.places import SchedulePlaces
-from coord.workers.schedules.values import Schedule, State
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.schedule import Schedule, State
 from coord.workers.testing.scheduling import SCHEDULES
 
 _SEEDS = range(4)

@@ -7,15 +7,15 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-import coord.workers.store.enqueueing
+import coord.workers.jobs.enqueueing
 import coord.workers.worker.committer
 from coord.errors import MaybeDone
 from coord.protocol.requests import Txn
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.states import Move
+from coord.workers.jobs.transitions import end_held
+from coord.workers.limits.chore import Attention
 from coord.workers.limits.usage import Usage
-from coord.workers.model.job import JobId
-from coord.workers.model.states import Move
-from coord.workers.steps.held import end_held
-from coord.workers.steward.admission import Attention
 from coord.workers.steward.due import DueChore
 from coord.workers.testing.sim.__main__ import main
 from coord.workers.testing.sim.campaign import parts_of, run_seed
@@ -108,7 +108,7 @@ def test_a_steward_that_forgets_when_to_look_again_is_noticed(
 def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    honest = coord.workers.store.enqueueing.enqueue
+    honest = coord.workers.jobs.enqueueing.enqueue
 
     async def repeat(*args: Any) -> JobId:
         while True:
@@ -117,5 +117,5 @@ def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
             except MaybeDone:
                 continue
 
-    monkeypatch.setattr(coord.workers.store.enqueueing, "enqueue", repeat)
+    monkeypatch.setattr(coord.workers.jobs.enqueueing, "enqueue", repeat)
     assert "was made twice" in _first_failure("jobs", 20)

@@ -6,9 +6,9 @@ import pytest
 from click.testing import CliRunner
 
 from coord.testing.violation import Violation
+from coord.workers.limits.chore import Attention
 from coord.workers.limits.lanes import Lanes
 from coord.workers.limits.usage import Usage
-from coord.workers.steward.admission import Attention
 from coord.workers.testing.sim.fairness import main, run_seed
 
 _wait, _begin_turn = Lanes._wait, Lanes._begin_turn

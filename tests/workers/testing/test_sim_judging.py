@@ -9,10 +9,10 @@ from coord.recipes.testing.hold_checks import Told
 from coord.recipes.testing.journal import Delivery, Journal, Order, Receipt
 from coord.testing.local import LocalCluster, in_loop
 from coord.testing.violation import Violation
+from coord.workers.jobs.job import Job, JobId, encode_ending
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import Job, JobId, encode_ending
-from coord.workers.store.jobs import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.hand_worker import HandWorker
 from coord.workers.testing.job_world import TTL_MS

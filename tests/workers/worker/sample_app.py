@@ -11,8 +11,7 @@ import threading
 from pathlib import Path
 
 from coord.workers.app.app import App
-from coord.workers.app.context import Context
-from coord.workers.app.control import Retry, Snooze
+from coord.workers.app.context import Context, Retry, Snooze
 from coord.workers.errors import SoftLimitExceeded
 
 app = App("tcp://127.0.0.1:1")

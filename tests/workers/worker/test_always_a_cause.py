@@ -3,9 +3,9 @@
 import pytest
 
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers.model.job import Ending, Job
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Ending, Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, working
 
 pytestmark = pytest.mark.integration

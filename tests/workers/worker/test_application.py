@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import App
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency

@@ -4,7 +4,7 @@ import pytest
 
 from coord.workers.child.attempt import BadResult, encode_result
 from coord.workers.child_protocol import Tail
-from coord.workers.model.job import Backoff
+from coord.workers.jobs.job import Backoff
 from coord.workers.worker.child_pool import AHEAD_IN_CHILD_MAX, AHEAD_IN_WORKER_MAX, Pace
 from coord.workers.worker.fetcher import shares
 from coord.workers.worker.held_job import wait_ms

@@ -12,10 +12,10 @@ from coord.errors import MaybeDone
 from coord.protocol.requests import Claim, Compare, LeaseRevoke, Txn, TxnOp, TxnReply
 from coord.recipes.parts.claims import Claimer
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
-from coord.workers.model.functions import KnownFunctions
-from coord.workers.model.job import Backoff, Job
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.functions import KnownFunctions
+from coord.workers.jobs.job import Backoff, Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import DEADLINE_S, ended, result, shows, working
 from coord.workers.worker.fetcher import QueueFetcher
 from coord.workers.worker.shutdown import Urgency

@@ -13,7 +13,7 @@ from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.child_protocol import Failed, Finished, Spawned
-from coord.workers.model.job import (
+from coord.workers.jobs.job import (
     Attempt,
     Ending,
     Job,
@@ -22,10 +22,10 @@ from coord.workers.model.job import (
     decode_job,
     encode_job,
 )
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
-from coord.workers.steps.cancel import ask_to_end
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import ask_to_end
 from coord.workers.worker.committer import Committer, settled, settling
 from coord.workers.worker.held_job import HeldJob, PutBack, Settled, Snooze, Verdict, judge
 

@@ -10,9 +10,9 @@ import pytest
 
 from coord.testing.local import LocalCluster, in_loop
 from coord.testing.local_cluster import wait_for
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, working
 from coord.workers.worker.child_process import ChildProcess
 

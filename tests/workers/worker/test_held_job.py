@@ -4,8 +4,8 @@ import msgspec
 
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff
-from coord.workers.model.job import Backoff, Job, JobId
-from coord.workers.model.states import State
+from coord.workers.jobs.job import Backoff, Job, JobId
+from coord.workers.jobs.states import State
 from coord.workers.worker.held_job import End, HeldJob, Retry, Snooze, Verdict, before_start, judge
 
 NOW = 1_700_000_000_000

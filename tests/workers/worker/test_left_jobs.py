@@ -11,11 +11,11 @@ from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import App
 from coord.workers.app.handle import AsyncJobHandle
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency

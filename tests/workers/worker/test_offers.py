@@ -7,10 +7,10 @@ import pytest
 
 from coord.protocol.requests import Claim, Range, Txn, TxnOp
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers.model.job import Job
-from coord.workers.model.places import Places
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import DEADLINE_S, shows, working
 from coord.workers.worker.shutdown import Urgency
 

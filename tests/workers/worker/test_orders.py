@@ -9,7 +9,7 @@ from coord.client.ops import Text
 from coord.errors import ErrorCode, Unavailable
 from coord.protocol.requests import RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
-from coord.workers.model.places import Places
+from coord.workers.jobs.keys import Places
 from coord.workers.worker import registration as module
 from coord.workers.worker.registration import Registration
 from coord.workers.worker_registry import Order, WorkerEntry, give_order

@@ -9,10 +9,10 @@ import pytest
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.child.attempt import SPAWNED_MAX
-from coord.workers.model.checks import JOB_LIMITS_MAX
-from coord.workers.model.job import Backoff, Job
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.checks import JOB_LIMITS_MAX
+from coord.workers.jobs.job import Backoff, Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, working
 
 pytestmark = pytest.mark.integration

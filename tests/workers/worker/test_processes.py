@@ -16,14 +16,14 @@ import pytest
 import coord
 from coord.cli.exits import ExitCode
 from coord.testing.local_cluster import started_cluster, wait_for
-from coord.workers.model.job import Ending, Job, decode_ending, encode_job
-from coord.workers.model.states import State
+from coord.workers.jobs.job import Ending, Job, decode_ending, encode_job
+from coord.workers.jobs.states import State
 from coord.workers.testing.running_worker import result
 
 pytestmark = pytest.mark.integration
 
 START = (
-    "from coord.workers.commands.worker import worker; from coord.cli.main import main;"
+    "from coord.cli.jobs.worker import worker; from coord.cli.main import main;"
     " main.add_command(worker); main()"
 )
 HERE = Path(__file__).parent

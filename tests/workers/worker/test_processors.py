@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.workers.worker.processors import usable_processors
+from coord.workers.worker.settings import usable_processors
 
 
 @pytest.fixture(autouse=True)

@@ -9,10 +9,9 @@ import pytest
 
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.child_protocol import Tail
-from coord.workers.model.job import Backoff, Job, JobId
-from coord.workers.model.log_piece import LogPiece
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.log_following import follow_log, log_so_far
+from coord.workers.jobs.job import Backoff, Job, JobId
+from coord.workers.jobs.logs import LogPiece, follow_log, log_so_far
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import working
 
 pytestmark = pytest.mark.integration

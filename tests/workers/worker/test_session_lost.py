@@ -7,9 +7,9 @@ from structlog.testing import capture_logs
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop
 from coord.workers.app.app import App
 from coord.workers.app.context import Context
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions

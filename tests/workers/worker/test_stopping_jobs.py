@@ -9,11 +9,11 @@ from structlog.testing import capture_logs
 from coord.testing.local import in_loop
 from coord.testing.local_cluster import wait_for
 from coord.workers.errors import AppNotLoaded
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, shows, working
-from coord.workers.worker import loop_watch
+from coord.workers.worker import child_process as loop_watch
 from coord.workers.worker.held_job import INTERRUPTED
 from coord.workers.worker.shutdown import Urgency
 from tests.workers.worker.test_forks import is_gone

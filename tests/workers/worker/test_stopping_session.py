@@ -9,13 +9,14 @@ from structlog.testing import capture_logs
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.app.app import App
 from coord.workers.child_protocol import Recalled
-from coord.workers.model.job import Job
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChild, InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
-from coord.workers.worker import fetcher, offers
+from coord.workers.worker import fetcher
+from coord.workers.worker import fetcher as offers
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker

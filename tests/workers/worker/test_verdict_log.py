@@ -7,7 +7,7 @@ import structlog
 
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff
-from coord.workers.model.job import Backoff, Job, JobId
+from coord.workers.jobs.job import Backoff, Job, JobId
 from coord.workers.worker.held_job import HeldJob, PutBack, Settled, judge
 from coord.workers.worker.telemetry import log_verdict
 

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers.model.job import Backoff, Job
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
+from coord.workers.jobs.job import Backoff, Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, shows, working
 
 pytestmark = pytest.mark.integration

@@ -7,11 +7,11 @@ from coord.errors import CoordError
 from coord.recipes.testing.actor import Actor, Program
 from coord.recipes.testing.journal import Order, Receipt
 from coord.workers.errors import DuplicateJob, NotKept, NotReplayable, UnknownJob
+from coord.workers.jobs.job import JobId, encode_ending
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import JobId, encode_ending
-from coord.workers.model.states import State
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.new_job import NewJob
 from coord.workers.testing.scheduling import LoopTimer
 from coord.workers.testing.sim.play import QUEUES, Play, Wish
 from coord.workers.testing.sim.wishing import LIMITS, rule

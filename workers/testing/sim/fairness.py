@@ -15,12 +15,11 @@ import click
 
 from coord.testing.local import settle
 from coord.testing.violation import Violation
-from coord.workers.limits.reading import read_limits
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.store import JobStore
+from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Limit
-from coord.workers.limits.store import LimitStore
-from coord.workers.model.job import Job, JobId
-from coord.workers.steward.admission import AdmissionChore
-from coord.workers.store.jobs import JobStore
+from coord.workers.limits.store import LimitStore, read_limits
 from coord.workers.testing.hand_worker import HandWorker, Held
 from coord.workers.testing.job_world import JobWorld, at_work
 from coord.workers.testing.sim.fairness_rules import FairnessRules, Lane

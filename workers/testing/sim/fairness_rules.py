@@ -13,8 +13,8 @@ from typing import NamedTuple
 from attrs import define, field
 
 from coord.testing.violation import Violation
-from coord.workers.limits.reading import LimitView
-from coord.workers.model.job import JobId
+from coord.workers.jobs.job import JobId
+from coord.workers.limits.store import LimitView
 
 
 class Lane(NamedTuple):

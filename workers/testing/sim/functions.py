@@ -8,10 +8,10 @@ import attrs
 
 from coord.recipes.testing.actor import Actor
 from coord.recipes.testing.journal import Delivery
-from coord.workers.app.control import Retry, Snooze
+from coord.workers.app.context import Retry, Snooze
 from coord.workers.child.attempt import JobContext
-from coord.workers.model.functions import Parameters
-from coord.workers.model.job import Job
+from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.job import Job
 from coord.workers.testing.sim.play import FUNCTION, NAMES, QUEUES, Play
 
 CHILD = ">"  # in the body of a job that was enqueued by another one

@@ -13,9 +13,9 @@ from coord.protocol.model import Cause, Event, EventKind
 from coord.recipes.testing.hold_checks import Told
 from coord.recipes.testing.truth import lives
 from coord.testing.violation import Violation
+from coord.workers.jobs.job import JobId, decode_job, encode_ending
+from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.rule import Rule, decode_rule
-from coord.workers.model.job import JobId, decode_job, encode_ending
-from coord.workers.model.states import ENDED, State
 from coord.workers.testing.job_keys import Kind, Spot, spot_of
 from coord.workers.testing.job_rules import Gone, JobRules
 from coord.workers.testing.scheduling import START_UNIX_MS

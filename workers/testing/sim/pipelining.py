@@ -18,15 +18,14 @@ from coord.workers.errors import (
     UnknownPipeline,
 )
 from coord.workers.gates.conditions import AnyOf, Signal, Time
-from coord.workers.model.job import Backoff, decode_ending
-from coord.workers.pipelines.codec import decode_pipeline
-from coord.workers.pipelines.places import PipelinePlaces, stage_of
-from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, decode_run
+from coord.workers.jobs.job import Backoff, decode_ending
+from coord.workers.pipelines.keys import PipelinePlaces, stage_of
+from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, decode_pipeline, decode_run
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
 from coord.workers.pipelines.stops import Stop, read_notice
 from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.schedule import Once, Overlap, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.values import Once, Overlap, Schedule
 from coord.workers.testing.scheduling import LoopTimer
 from coord.workers.testing.sim.judging import judged
 from coord.workers.testing.sim.play import FUNCTION, QUEUES, Play

@@ -9,11 +9,11 @@ from collections.abc import Callable
 import attrs
 
 from coord.recipes.testing.actor import Actor
-from coord.workers.model.job import Job
-from coord.workers.model.places import Places
-from coord.workers.pipelines.places import PipelinePlaces
-from coord.workers.store.jobs import JobStore
-from coord.workers.store.new_job import WhenTaken
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.testing.scheduling import LoopTimer
 
 QUEUES = ("default", "other")

@@ -6,7 +6,7 @@ from coord.errors import CoordError
 from coord.recipes.testing.actor import Actor, Program
 from coord.recipes.testing.hold_checks import Told
 from coord.workers.errors import UnknownSchedule
-from coord.workers.model.job import Job
+from coord.workers.jobs.job import Job
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing import scheduling
 from coord.workers.testing.schedule_books import check_books

@@ -3,9 +3,9 @@
 import msgspec
 
 from coord.recipes.testing.actor import Actor
+from coord.workers.jobs.job import Backoff, Job
+from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.limits.rule import Rule
-from coord.workers.model.job import Backoff, Job
-from coord.workers.store.new_job import WhenTaken
 from coord.workers.testing.sim.play import FUNCTION, NAMES, QUEUES, Wish
 
 LIMITS = ("slots", "rate", "queue.other", "tenant.*", "tenant.a")

@@ -1,0 +1,77 @@
+"""The command `coord celery`. It needs neither Celery nor a running worker."""
+
+from typing import Any
+
+import click
+import msgspec
+
+from coord.celery.overview import celery_queues, celery_spaces, celery_tasks
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.recipes.connection import with_aio_client
+from coord.recipes.parts.interfaces import SessionStore
+
+_space = click.option(
+    "--space", help="Only this space: the name after the address in the URL. Default: all."
+)
+
+
+@click.group(name="celery")
+def celery() -> None:
+    """Show the queues and tasks of Celery applications that use this cluster as their broker.
+
+    \b
+    Example:
+        coord celery queues
+        coord celery tasks celery
+    """
+
+
+@celery.command(name="queues")
+@_space
+@write_out()
+@with_aio_client
+async def queues(client: SessionStore, form: Format, space: str | None) -> None:
+    """Print how many tasks each queue has: ready, held by workers, and scheduled for later.
+
+    `idle` is the number of connections that wait for tasks of the queue.
+
+    \b
+    Example:
+        coord celery queues
+        coord celery queues -w json
+    """
+    spaces = await celery_spaces(client) if space is None else [space]
+    _print(form, [each for name in spaces for each in await celery_queues(client, name)])
+
+
+@celery.command(name="tasks")
+@click.argument("queue", default="celery")
+@click.option(
+    "--space", default="", help="The space: the name after the address in the URL. Default: none."
+)
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 10_000),
+    default=100,
+    show_default=True,
+    help="How many tasks to print at most.",
+)
+@write_out()
+@with_aio_client
+async def tasks(client: SessionStore, form: Format, queue: str, space: str, limit: int) -> None:
+    """Print the tasks of QUEUE that have not ended: held by workers, ready, and for later.
+
+    \b
+    Example:
+        coord celery tasks
+        coord celery tasks mail --limit 10
+    """
+    _print(form, await celery_tasks(client, queue, space, limit))
+
+
+def _print(form: Format, views: list[Any]) -> None:
+    if form is Format.JSON:
+        print_json([msgspec.structs.asdict(view) for view in views])
+    elif views:
+        columns = views[0].__struct_fields__
+        print_table(columns, ([getattr(view, name) for name in columns] for view in views))

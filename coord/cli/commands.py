@@ -1,0 +1,69 @@
+"""The table of all commands: what people do with them, where they are, and one line about each.
+
+`coord --help` prints it without importing any command.
+"""
+
+GROUPS: dict[str, dict[str, tuple[str, str]]] = {
+    "Run a cluster": {
+        "up": ("up:up", "Run a local cluster, for development."),
+        "serve": ("serve:serve", "Run one member."),
+        "embedded": ("embedded:embedded", "Show or stop the embedded store of this machine."),
+        "gateway": ("gateway:gateway", "Serve the API of etcd v3."),
+        "demo": ("demo.command:demo", "Run a demonstration on a cluster of its own."),
+    },
+    "Run jobs": {
+        "worker": ("jobs.worker:worker", "Start, list, drain and stop workers."),
+        "job": ("jobs.job:job", "Submit, inspect, wait for, cancel and retry jobs."),
+        "queue": ("jobs.queue:queue", "Inspect, pause and clear queues of jobs."),
+        "schedule": ("jobs.schedule:schedule", "Run jobs at set times."),
+        "pipeline": ("jobs.pipeline:pipeline", "Run stages of jobs that wait for each other."),
+        "gate": ("jobs.gate:gate", "Keep a queue closed until a condition is met."),
+        "limit": ("jobs.limit:limit", "Limit how many jobs run at once or start per period."),
+        "celery": ("celery:celery", "Show the queues and tasks of Celery applications."),
+    },
+    "Read and write keys": {
+        "get": ("get:get", "Read keys."),
+        "put": ("put:put", "Write a key."),
+        "del": ("delete:delete", "Delete keys."),
+        "txn": ("txn:txn", "Run several operations in one transaction."),
+        "watch": ("watch:watch", "Print changes as they happen."),
+        "lease": ("lease:lease", "Grant, renew and revoke leases."),
+    },
+    "Coordinate programs": {
+        "lock": ("recipes.lock:lock", "Hold a lock while a command runs."),
+        "elect": ("recipes.elect:elect", "Run a command as the leader, or show who leads."),
+        "items": ("recipes.items:items", "Put and take the items of a plain queue."),
+        "config": (
+            "recipes.config:config",
+            "Read, change and follow the settings of an application.",
+        ),
+        "service": ("recipes.service:service", "Register and list the instances of a service."),
+        "progress": ("recipes.progress:progress", "Show the progress of tasks."),
+    },
+    "See what happens": {
+        "doctor": ("jobs.doctor:doctor", "Find problems, and name the commands that help."),
+        "top": ("jobs.top:top", "Follow members, queues and workers in the terminal."),
+        "console": ("jobs.console:console", "Serve the web page for jobs."),
+        "status": ("status:status", "Show the state of every member."),
+        "health": ("health:health", "Check whether members can serve, for probes."),
+        "bench": ("bench:bench", "Measure a cluster under load."),
+        "version": ("version:version", "Print the installed version."),
+    },
+    "Maintain a cluster": {
+        "member": ("member:member", "List, add, move, replace and remove members."),
+        "transfer-leader": ("transfer_leader:transfer_leader", "Make another member the leader."),
+        "snapshot": ("snapshot:snapshot", "Back up the store, and restore it."),
+        "compact": ("compact:compact", "Delete old history."),
+    },
+    "Control access": {
+        "auth": ("auth:auth", "Require log-ins, or stop requiring them."),
+        "user": ("user:user", "Manage users and their roles."),
+        "role": ("role:role", "Manage roles and their permissions."),
+        "cert": ("cert:cert", "Create and renew TLS certificates."),
+    },
+}
+"""For each heading, the commands by name: `module:attribute` inside `coord.cli`, and the line."""
+
+COMMANDS: dict[str, str] = {
+    name: f"coord.cli.{place}" for group in GROUPS.values() for name, (place, _) in group.items()
+}

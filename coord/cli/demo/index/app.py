@@ -1,0 +1,119 @@
+"""The application of the demonstration: the jobs that build an index.
+
+Jobs write files completely or not at all, with names derived from their input, so a second attempt
+replaces a file with the same content. They change the store only with conditional transactions.
+"""
+
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from coord import aio, ops
+from coord.cli.demo.index import keys
+from coord.cli.demo.index.corpus import in_batches
+from coord.cli.demo.index.files import digest_of, publish_file
+from coord.cli.demo.index.full_text import build_index, index_size
+from coord.cli.demo.index.keys import Listed, Partial, Published, Root
+from coord.cli.demo.index.partials import (
+    Parsed,
+    ParsedFile,
+    as_shown,
+    parse_file,
+    read_list,
+    write_list,
+    write_partial,
+)
+from coord.cli.demo.index.pipeline import index_pipeline
+from coord.errors import MaybeDone
+from coord.recipes.parts.interfaces import only
+from coord.workers.app.app import App
+from coord.workers.app.context import Context
+from coord.workers.pipelines.store import PipelineStore
+
+BATCH_BYTES = 256 * 1024
+BATCHES_MAX = 1000
+
+app = App(space=keys.ROOT)
+
+
+@app.job(queue=keys.QUEUE)
+def scan(roots: list[Root], directory: str, build: str) -> list[Listed]:
+    """Divide the files to index into batches, with one parse job each."""
+    batches = []
+    for batch in in_batches(build, roots, BATCH_BYTES, BATCHES_MAX):
+        target = Path(directory) / f"{build}-{batch.number:05}.files"
+        publish_file(target, partial(write_list, files=batch.files))
+        batches.append(Listed(build, batch.number, batch.root, str(target)))
+    return batches
+
+
+@app.job(queue=keys.QUEUE)
+def parse(context: Context, batch: Listed, directory: str) -> Partial:
+    """Write the words of one batch of files into the shared directory."""
+    files = read_list(Path(batch.path))
+    parsed = Parsed([], [])
+    for place, file in enumerate(files):
+        context.progress(place, len(files), as_shown(file))
+        match parse_file(batch.root, file):
+            case ParsedFile() as found:
+                parsed.files.append(found)
+            case left_out:
+                parsed.left_out.append(left_out)
+    target = Path(directory) / f"{batch.build}-{batch.number:05}.partial"
+    publish_file(target, partial(write_partial, parsed=parsed))
+    return Partial(batch.number, str(target), digest_of(target))
+
+
+@app.job(queue=keys.BUILD_QUEUE)
+def merge(context: Context, partials: list[Partial], directory: str, build: str) -> Published:
+    """Build the index from all partials, after checking their recorded digests."""
+    paths = []
+    for one in sorted(partials, key=lambda one: one.number):
+        if digest_of(Path(one.path)) != one.digest:
+            raise ValueError(f"{one.path} is not what its job recorded")
+        paths.append(Path(one.path))
+    target = Path(directory) / f"index-{build}.db"
+
+    def write(aside: Path) -> None:
+        build_index(aside, paths, lambda done: context.progress(done, len(paths), "merging"))
+
+    publish_file(target, write)
+    size = index_size(target)
+    return Published(
+        build, str(target), size.files, size.terms, size.occurrences, digest_of(target)
+    )
+
+
+@app.job(queue=keys.BUILD_QUEUE)
+async def publish(merged: list[Published]) -> bool:
+    """Publish the index for all workers, unless a later build has already published one.
+
+    Returns:
+        Whether this index is the published one.
+    """
+    (found,) = merged
+    value = msgspec.json.encode(found)
+    async with aio.connect() as client:
+        while True:
+            before = only(await client.get(keys.PUBLISHED))
+            if before is not None:
+                standing = msgspec.json.decode(before.value, type=Published)
+                if standing.build >= found.build:
+                    return standing.build == found.build
+            revision = before.mod_revision if before is not None else 0
+            unchanged = ops.modified(keys.PUBLISHED, "==", revision)
+            try:
+                await client.txn([unchanged], [ops.put(keys.PUBLISHED, value)])
+            except MaybeDone:
+                continue  # the next check shows it
+
+
+@app.job(queue=keys.QUEUE)
+async def rebuild(context: Context, roots: list[Root], directory: str) -> str:
+    """Start a build; this is the job of the schedule. A retry starts the same build."""
+    async with aio.connect() as client:
+        pipelines = PipelineStore(client, app.places)
+        return await pipelines.start(
+            index_pipeline(roots, directory), once=context.id.replace(":", ".")
+        )

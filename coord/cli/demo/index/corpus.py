@@ -1,0 +1,103 @@
+"""The corpus: the text files in some folders, divided into batches."""
+
+import os
+import sysconfig
+from pathlib import Path
+
+from coord.cli.demo.index.decoding import LOOK_BYTES, NotText, Reason, decode
+from coord.cli.demo.index.keys import Batch, Root
+
+LEFT_OUT = frozenset({"site-packages", "dist-packages", "__pycache__"})
+FILE_BYTES_MAX = 64 * 1024 * 1024  # a worker needs several times the size of a file in memory
+
+
+def default_root() -> Root:
+    """Return the source files of this Python's standard library."""
+    return Root(sysconfig.get_path("stdlib"), "*.py")
+
+
+def files_of(root: Root) -> list[str]:
+    """Return the files of `root` that match its pattern, as sorted relative paths.
+
+    Installed packages and special files, such as pipes, are left out. A folder that cannot be
+    listed is returned itself.
+    """
+    found: list[str] = []
+
+    def unreadable(error: OSError) -> None:
+        found.append(Path(error.filename).relative_to(root.path).as_posix())
+
+    for folder, folders, names in os.walk(root.path, onerror=unreadable):
+        folders[:] = [name for name in folders if name not in LEFT_OUT]
+        here = Path(folder).relative_to(root.path)
+        files = (here / name for name in names)
+        found += [
+            file.as_posix()
+            for file in files
+            if file.match(root.pattern) and Path(root.path, file).is_file()
+        ]
+    return sorted(found)
+
+
+def read_text(path: Path) -> str:
+    """Return the text of a file in any encoding.
+
+    Raises:
+        NotText: it is not text, is too large, or cannot be read.
+    """
+    try:
+        with path.open("rb") as file:
+            data = file.read(LOOK_BYTES)
+            if b"\0" in data:
+                decode(data)  # reads no more if it is an image or a video
+            data += file.read(FILE_BYTES_MAX + 1 - len(data))
+    except IsADirectoryError:
+        raise NotText(Reason.UNREADABLE, "a folder that cannot be listed") from None
+    except OSError as error:
+        raise NotText(Reason.UNREADABLE, error.strerror or str(error)) from None
+    if len(data) > FILE_BYTES_MAX:
+        raise NotText(Reason.TOO_LARGE, f"more than {FILE_BYTES_MAX} bytes")
+    return decode(data)
+
+
+def has_text(root: Root) -> bool:
+    """Whether `root` has any file that would be indexed."""
+    for file in files_of(root):
+        try:
+            read_text(Path(root.path, file))
+        except NotText:
+            continue
+        return True
+    return False
+
+
+def in_batches(build: str, roots: list[Root], batch_bytes: int, batches_max: int) -> list[Batch]:
+    """Divide the files of all roots, in order, into batches of about `batch_bytes` each.
+
+    Args:
+        build: the build of the batches.
+        roots: the folders; each batch has files of one of them.
+        batch_bytes: size of a batch in bytes; larger if there would be more than `batches_max`.
+        batches_max: approximate maximum number of batches.
+    """
+    sizes = [
+        (root, file, _size(Path(root.path, file))) for root in roots for file in files_of(root)
+    ]
+    batch_bytes = max(batch_bytes, -(-sum(size for _, _, size in sizes) // batches_max))
+    batches: list[Batch] = []
+    filled_bytes = 0
+    for root, file, size_bytes in sizes:
+        if not batches or filled_bytes >= batch_bytes or batches[-1].root != root:
+            batches.append(Batch(build, len(batches), root, []))
+            filled_bytes = 0
+        batches[-1].files.append(file)
+        filled_bytes += size_bytes
+    return batches
+
+
+def _size(path: Path) -> int:
+    """Return how many bytes of a file will be read; 0 if it no longer exists."""
+    try:
+        return min(path.stat().st_size, FILE_BYTES_MAX)
+    except OSError:
+        return 0

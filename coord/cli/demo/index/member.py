@@ -1,0 +1,93 @@
+"""A worker process of the index build: runs jobs, may become the builder, and fetches the index.
+
+Started as `python -m coord.cli.demo.index.member PARENT_PID ENDPOINTS NAME DIRECTORY`. On TERM,
+it returns its jobs, leaves the election and exits. A second TERM ends it at once, and its leases
+expire.
+"""
+
+import asyncio
+import os
+import signal
+import sys
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from coord import aio
+from coord.cli.demo.index import keys
+from coord.cli.demo.index.app import app
+from coord.cli.demo.index.builder import build_when_elected
+from coord.cli.demo.index.receiver import receive
+from coord.errors import MaybeDone, Unavailable
+from coord.process.parent_death import die_with_parent
+from coord.recipes.errors import SessionLost, session_ends
+from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.shutdown import Urgency, shut_down_on_signals
+from coord.workers.worker.telemetry import Tally
+from coord.workers.worker.worker import Worker
+
+APP = "coord.cli.demo.index.app:app"
+TTL_MS = 3_000
+PAUSE_S = 0.2
+
+
+def main(arguments: list[str]) -> None:
+    """Run until told to stop."""
+    parent, endpoints, name, directory = arguments
+    die_with_parent(int(parent), signal.SIGKILL)
+    structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
+    os.environ["COORD_ENDPOINTS"] = endpoints  # for jobs that use the cluster themselves
+    asyncio.run(_serve(endpoints, name, Path(directory)))
+
+
+async def _serve(endpoints: str, name: str, directory: Path) -> None:
+    crew = CrewSettings(APP)
+    async with aio.connect(endpoints) as client:
+        settings = WorkerSettings(
+            name=name, crew=crew, queues=(keys.QUEUE,), ttl_ms=TTL_MS, places=app.places
+        )
+        worker = Worker(client, settings)
+        builds = Tally()
+        shut_down_on_signals(worker.shutdown)
+        async with asyncio.TaskGroup() as group:
+            others = [
+                group.create_task(_take_part(client, name, crew, builds)),
+                group.create_task(_receive(client, name, directory, (worker.tally, builds))),
+            ]
+            group.create_task(worker.run())
+            await worker.shutdown.at_least(Urgency.STOP)
+            for task in others:
+                task.cancel()
+
+
+async def _take_part(client: aio.Client, name: str, crew: CrewSettings, builds: Tally) -> None:
+    """Register as a member and take part in the election, with a new session if one is lost."""
+    while True:
+        try:
+            async with client.session(ttl_ms=TTL_MS) as session:
+                member = msgspec.json.encode(keys.Member(os.getpid()))
+                with session_ends():
+                    await client.put(keys.MEMBERS + name.encode(), member, lease=session.lease)
+                while True:
+                    await build_when_elected(client, session, name, crew, TTL_MS, builds)
+        except SessionLost:
+            continue
+        except (Unavailable, MaybeDone):
+            await asyncio.sleep(PAUSE_S)
+
+
+async def _receive(
+    client: aio.Client, name: str, directory: Path, tallies: tuple[Tally, ...]
+) -> None:
+    received = directory / "received"
+    received.mkdir(exist_ok=True)
+    while True:
+        try:
+            await receive(client, name, received, tallies)
+        except (Unavailable, MaybeDone):
+            await asyncio.sleep(PAUSE_S)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

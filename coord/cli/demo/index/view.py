@@ -1,0 +1,166 @@
+"""The state of the builds, from a mirror of all their keys. Pure functions."""
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import TypeVar
+
+import msgspec
+from attrs import frozen
+
+from coord.cli.demo.index import keys
+from coord.cli.demo.index.pipeline import STAGES
+from coord.protocol.model import KeyValue
+from coord.recipes.progress import Progress
+from coord.workers.jobs.job import Ending, decode_ending
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, StageState, decode_run
+
+T = TypeVar("T")
+_PLACES = Places(keys.ROOT)
+_PIPELINES = PipelinePlaces(_PLACES)
+
+
+@frozen
+class Build:
+    """One build.
+
+    Attributes:
+        id: the id of its pipeline.
+        run: the progress of the pipeline.
+        endings: the endings of its jobs, by stage.
+    """
+
+    id: str
+    run: Run
+    endings: dict[str, tuple[Ending, ...]]
+
+    @property
+    def batches(self) -> int:
+        """Number of batches; 0 until all are known."""
+        parse = self.run.stages["parse"]
+        known = parse.state not in (StageState.WAITING, StageState.OPEN)
+        return parse.released if known else 0
+
+    @property
+    def parsed(self) -> int:
+        """Number of completed batches."""
+        return len(self.endings["parse"])
+
+    @property
+    def jobs(self) -> tuple[Ending, ...]:
+        """The endings of all its ended jobs."""
+        return tuple(ending for stage in STAGES for ending in self.endings[stage])
+
+    @property
+    def trouble(self) -> str:
+        """Why it cannot be completed; empty if it still can."""
+        failed = self.run.state in RUN_ENDED and self.run.state is not RunState.DONE
+        return f"build {self.id} {self.run.state.value}: {self.run.cause}" if failed else ""
+
+
+@frozen
+class View:
+    """The state of everything.
+
+    Attributes:
+        builds: all builds, oldest first.
+        builder: the elected builder; empty if there is none.
+        members: the living workers, by name.
+        held: number of jobs held by each worker.
+        dead: the dead jobs.
+        progress: progress reports, by job.
+        published: the published index, if there is one.
+        publications: how often its key was written; more than once per build is an error.
+        received: what each worker reported about its copy.
+    """
+
+    builds: tuple[Build, ...]
+    builder: str
+    members: dict[str, keys.Member]
+    held: Counter[str]
+    dead: tuple[str, ...]
+    progress: dict[str, Progress]
+    published: keys.Published | None
+    publications: int
+    received: dict[str, keys.Received]
+
+    @property
+    def jobs(self) -> tuple[Ending, ...]:
+        """The endings of all ended jobs of all builds."""
+        return tuple(ending for build in self.builds for ending in build.jobs)
+
+    @property
+    def retries(self) -> int:
+        """Number of attempts beyond the first, of all ended jobs."""
+        return sum(max(ending.attempt - 1, 0) for ending in self.jobs)
+
+    @property
+    def trouble(self) -> str:
+        """Why the builds cannot be completed; empty if they still can."""
+        if self.dead:
+            return f"given up: {', '.join(self.dead)}"
+        return next((build.trouble for build in self.builds if build.trouble), "")
+
+    @property
+    def lost(self) -> int:
+        """Number of jobs that did not succeed."""
+        return sum(ending.state is not State.DONE for ending in self.jobs)
+
+    @property
+    def stale(self) -> int:
+        """Number of results refused because the claim had ended, as counted by the workers."""
+        return sum(received.stale for received in self.received.values())
+
+
+def view_of(found: Mapping[bytes, KeyValue]) -> View:
+    """Return the state of the builds from their keys."""
+
+    def below(prefix: bytes) -> dict[str, KeyValue]:
+        return {
+            key.removeprefix(prefix).decode(): kv
+            for key, kv in sorted(found.items())
+            if key.startswith(prefix)
+        }
+
+    published = found.get(keys.PUBLISHED)
+    line = sorted(below(keys.OFFICE).values(), key=lambda kv: kv.create_revision)
+    held = (
+        name.partition("/")[0].removesuffix(".builder")
+        for queue in (keys.QUEUE, keys.BUILD_QUEUE)
+        for name in below(_PLACES.queue(queue).held)
+    )
+    runs = {
+        name: run
+        for prefix in (_PIPELINES.ended, _PIPELINES.live)
+        for name, kv in below(prefix).items()
+        if "/" not in name and (run := decode_run(kv.value)) is not None
+    }
+
+    def endings(build: str, stage: str) -> tuple[Ending, ...]:
+        kvs = below(_PLACES.group_ended(group_of(build, stage))).values()
+        return tuple(ending for kv in kvs if (ending := decode_ending(kv.value)) is not None)
+
+    return View(
+        builds=tuple(
+            Build(name, runs[name], {stage: endings(name, stage) for stage in STAGES})
+            for name in sorted(runs)
+        ),
+        builder=line[0].value.decode() if line else "",
+        members={name: _read(kv, keys.Member) for name, kv in below(keys.MEMBERS).items()},
+        held=Counter(held),
+        dead=tuple(
+            f"{queue}:{item}"
+            for queue in (keys.QUEUE, keys.BUILD_QUEUE)
+            for item in below(_PLACES.queue(queue).dead)
+        ),
+        progress={name: _read(kv, Progress) for name, kv in below(_PLACES.progress).items()},
+        published=_read(published, keys.Published) if published else None,
+        publications=published.version if published else 0,
+        received={name: _read(kv, keys.Received) for name, kv in below(keys.RECEIVED).items()},
+    )
+
+
+def _read(kv: KeyValue, kind: type[T]) -> T:
+    return msgspec.json.decode(kv.value, type=kind)

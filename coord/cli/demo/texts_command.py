@@ -1,0 +1,25 @@
+"""`coord demo texts`: writes a small corpus in many scripts and encodings."""
+
+from pathlib import Path
+
+import click
+
+from coord.cli.demo.texts import PICTURE, TEXTS
+
+
+@click.command(name="texts")
+@click.argument("folder", metavar="DIR", type=click.Path(path_type=Path, file_okay=False))
+def texts(folder: Path) -> None:
+    """Write a picture and some poems to DIR, each in its own language and encoding.
+
+    \b
+    Example:
+        coord demo texts poems
+        coord demo index --corpus poems --keep found --ask 明月 --ask ΜΟΥΣΑ
+    """
+    folder.mkdir(parents=True, exist_ok=True)
+    for text in TEXTS:
+        (folder / text.name).write_bytes(text.content)
+        click.echo(f"{text.name}: {text.about}")
+    (folder / "dot.gif").write_bytes(PICTURE)
+    click.echo("dot.gif: a picture, to be left out")

@@ -1,0 +1,1 @@
+"""The commands for jobs, workers, schedules, pipelines, gates and limits."""

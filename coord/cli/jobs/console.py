@@ -1,0 +1,114 @@
+"""The command `coord console`."""
+
+import asyncio
+import signal
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+
+import click
+
+from coord import aio
+from coord.certificates.port import PortTls
+from coord.cli.access import access, tls_access_options
+from coord.cli.arguments import SECONDS
+from coord.cli.console_process import check_installed
+from coord.cli.jobs.application import places_for, space_option
+from coord.cli.own_store import tell_own_store
+from coord.cli.recipes.connection import until_told
+from coord.client.credentials import Access
+from coord.process.parent_death import die_with_parent
+from coord.workers.jobs.store import JobStore
+
+
+@click.command(name="console")
+@click.option(
+    "--listen",
+    metavar="HOST:PORT",
+    default="127.0.0.1:7480",
+    show_default=True,
+    help="Address of the page. Port 0 chooses a free port.",
+)
+@click.option(
+    "--allow-remote",
+    is_flag=True,
+    help="Allow an address in --listen that other machines can reach.",
+)
+@click.option(
+    "--name",
+    "names",
+    metavar="NAME",
+    multiple=True,
+    help="A host name in the URL of the page, such as that of a proxy. May be repeated.",
+)
+@click.option(
+    "--cert-file",
+    metavar="FILE",
+    help="Certificate for browsers, in PEM format. The page is then at https://.",
+)
+@click.option(
+    "--key-file",
+    metavar="FILE",
+    help="Private key of the certificate, without a password.",
+)
+@space_option
+@click.option(
+    "--endpoints",
+    envvar="COORD_ENDPOINTS",
+    metavar="ADDRESSES",
+    help="Client addresses of some members. Default: COORD_ENDPOINTS, else the embedded store.",
+)
+@click.option(
+    "--timeout",
+    "timeout_ms",
+    type=SECONDS,
+    default="10",
+    show_default=True,
+    help="Timeout of a request in seconds, including retries.",
+)
+@tls_access_options
+@click.option("--parent-pid", type=int, hidden=True, help="End together with this process.")
+def console(
+    listen: str,
+    allow_remote: bool,
+    names: Sequence[str],
+    cert_file: str | None,
+    key_file: str | None,
+    space: str | None,
+    endpoints: str | None,
+    timeout_ms: int,
+    parent_pid: int | None,
+) -> int:
+    """Serve a web page and a JSON API to watch and manage jobs, until Ctrl-C.
+
+    The console is an ordinary client of the cluster. Several can run, on any machine. If the
+    cluster has users, they log in on the page.
+
+    \b
+    Example:
+        coord console
+        coord console --listen 127.0.0.1:8080 --endpoints tcp://10.0.0.1:7412
+        coord console --listen 10.0.0.5:7480 --allow-remote --cert-file a.crt --key-file a.key
+    """
+    if parent_pid is not None:
+        die_with_parent(parent_pid, signal.SIGTERM)
+    check_installed()
+    from coord.workers.console import server  # its libraries are an extra
+    from coord.workers.console.sessions import Sessions
+
+    places, own_access = places_for(space, None), access()
+    tls = PortTls(cert_file=cert_file or "", key_file=key_file or "")
+
+    @asynccontextmanager
+    async def open_jobs(user: str, password: str) -> AsyncIterator[JobStore]:
+        as_user = Access(**{**own_access, "user": user, "password": password})
+        async with aio.connect(endpoints, timeout_ms=timeout_ms, **as_user) as client:
+            yield JobStore(client, places)
+
+    async def served() -> None:
+        context = server.tls_context(tls)
+        listening = server.listen(listen, allow_remote=allow_remote)
+        async with Sessions(open_jobs) as sessions:
+            await server.serve(sessions, listening, names, context)
+
+    tell_own_store(endpoints)
+    return asyncio.run(until_told(served()))

@@ -1,0 +1,67 @@
+"""`coord doctor`: find problems, explain them, and write a report."""
+
+from pathlib import Path
+
+import click
+
+from coord.cli.exits import ExitCode
+from coord.cli.jobs.job_store import with_job_store
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import NotDone
+from coord.workers.jobs.store import JobStore
+from coord.workers.overview.facts import find_facts
+from coord.workers.overview.findings import findings, is_healthy
+from coord.workers.overview.report import document, lines, write_archive
+
+
+@click.command(name="doctor")
+@click.option(
+    "--out",
+    type=click.Path(dir_okay=False, writable=True, path_type=Path),
+    help="Also write a report to this .tar.gz.",
+)
+@click.option(
+    "--with-values",
+    is_flag=True,
+    help="Include user data in the report: arguments and results of jobs, causes, messages, "
+    "reasons.",
+)
+@click.option(
+    "--compare",
+    is_flag=True,
+    help="Compare the contents of the members even with more than 200,000 keys.",
+)
+@write_out()
+@with_job_store
+async def doctor(
+    store: JobStore, form: Format, out: Path | None, with_values: bool, compare: bool
+) -> None:
+    """Check members, workers, queues, schedules and limits for problems.
+
+    The exit code is 0 if there are no errors or warnings, else 1. Changes nothing.
+
+    \b
+    Example:
+        coord doctor
+        coord doctor --out report.tar.gz
+    """
+    facts = await find_facts(store, compare_all=compare)
+    found = findings(facts)
+    endpoints = click.get_current_context().params.get("endpoints")
+    report = document(facts, found, endpoints, with_values=with_values)
+    if form is Format.JSON:
+        print_json(report)
+    elif form is Format.TABLE:
+        rows = ((each.severity.value, each.about, each.text) for each in found)
+        print_table(("severity", "about", "finding"), rows)
+    else:
+        for line in lines(found, with_values=with_values):
+            click.echo(line)
+    if out is not None:
+        try:
+            write_archive(out, list(lines(found, with_values=with_values)), report)
+        except OSError as error:
+            raise NotDone(f"{out} cannot be written: {error.strerror}") from None
+        click.echo(f"wrote {out}", err=True)
+    if not is_healthy(found):
+        raise click.exceptions.Exit(ExitCode.NOT_DONE)

@@ -1,0 +1,101 @@
+"""Options for the condition of a gate, with JSON for nested conditions."""
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Any, cast, get_args
+
+import click
+
+from coord.cli.arguments import SECONDS
+from coord.cli.jobs.moments import moment
+from coord.workers.gates.conditions import (
+    AllOf,
+    AnyOf,
+    Condition,
+    JobThere,
+    QueuePlace,
+    QueueSize,
+    Signal,
+    Time,
+)
+from coord.workers.gates.gate import parse_condition
+
+_SIZE = re.compile(r"([^/=]+)(?:/([a-z]+))?=(\d+)")
+_PLACES = get_args(QueuePlace)
+
+
+def condition_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that `condition_of` takes."""
+    for option in reversed(
+        (
+            click.option(
+                "--size",
+                "sizes",
+                multiple=True,
+                metavar="QUEUE[/PLACE]=N",
+                help="At least N jobs of QUEUE are ready, or in the state PLACE. May be repeated.",
+            ),
+            click.option(
+                "--there", multiple=True, metavar="JOB", help="JOB is waiting or running."
+            ),
+            click.option("--ended", multiple=True, metavar="JOB", help="JOB has ended."),
+            click.option("--signal", "signals", multiple=True, help="This signal was sent."),
+            click.option(
+                "--at",
+                metavar="TIME",
+                help="TIME has come: 2026-12-31T23:00, in local time, or with +01:00.",
+            ),
+            click.option(
+                "--after", "after_ms", type=SECONDS, help="This many seconds have passed."
+            ),
+            click.option("--any", "any_of", is_flag=True, help="One of the conditions is enough."),
+            click.option("--when", metavar="JSON", help="An additional condition as JSON."),
+        )
+    ):
+        command = option(command)
+    return command
+
+
+def condition_of(
+    now_unix_ms: int,
+    sizes: Sequence[str],
+    there: Sequence[str],
+    ended: Sequence[str],
+    signals: Sequence[str],
+    at: str | None,
+    after_ms: int | None,
+    any_of: bool,
+    when: str | None,
+) -> Condition:
+    """Return the condition for these options.
+
+    Raises:
+        UsageError: there is none, or one is invalid.
+        Misuse: the JSON is invalid.
+    """
+    parts: list[Condition] = [*map(_size, sizes)]
+    parts += [JobThere(job) for job in there]
+    parts += [JobThere(job, ended=True) for job in ended]
+    parts += [Signal(name) for name in signals]
+    if at is not None:
+        parts.append(Time(round(moment(at, "--at").timestamp() * 1000)))
+    if after_ms is not None:
+        parts.append(Time(now_unix_ms + after_ms))
+    if when is not None:
+        parts.append(parse_condition(when))
+    if not parts:
+        raise click.UsageError(
+            "a condition is missing: --size, --ended, --signal, --at, --when ..."
+        )
+    if len(parts) == 1:
+        return parts[0]
+    return AnyOf(tuple(parts)) if any_of else AllOf(tuple(parts))
+
+
+def _size(text: str) -> QueueSize:
+    found = _SIZE.fullmatch(text)
+    place = found.group(2) or "ready" if found else ""
+    if found is None or place not in _PLACES:
+        detail = f"{text!r} is not QUEUE=N or QUEUE/PLACE=N; places are {', '.join(_PLACES)}"
+        raise click.BadParameter(detail, param_hint="--size")
+    return QueueSize(found.group(1), int(found.group(3)), cast("QueuePlace", place))

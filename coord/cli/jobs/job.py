@@ -1,0 +1,218 @@
+"""`coord job`: submit, inspect, wait for, cancel and retry jobs."""
+
+from collections.abc import Sequence
+
+import click
+
+from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.job_logs import logs
+from coord.cli.jobs.job_reasons import reasons
+from coord.cli.jobs.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.job_submit import submit
+from coord.cli.jobs.job_wait import wait
+from coord.cli.jobs.redrawing import shown, watch_option
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.workers.jobs.cancelling import WAITING
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.finding import Found, find_surely
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.listing import first_jobs
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import LIST_JOBS, JobStore
+from coord.workers.views.job_text import (
+    JOB_COLUMNS,
+    job_json,
+    job_lines,
+    job_row,
+)
+
+_STATES = [state.value for state in State]
+_ORDER = (
+    State.HELD,
+    State.READY,
+    State.PARKED,
+    State.LATER,
+    State.DEAD,
+    State.CANCELLED,
+    State.EXPIRED,
+    State.DONE,
+)
+
+
+@click.group(name="job")
+def job() -> None:
+    """Submit, inspect, wait for, cancel and retry jobs.
+
+    \b
+    Example:
+        coord job submit send to=ann@example.org -A shop.jobs:app
+        coord job list mail --state dead
+    """
+
+
+job.add_command(logs)
+job.add_command(submit)
+job.add_command(wait)
+
+
+@job.command(name="show")
+@click.argument("job_id", type=JOB_ID, metavar="ID")
+@write_out()
+@with_job_store
+async def show(store: JobStore, form: Format, job_id: JobId) -> None:
+    """Print all details of a job: state, arguments, attempts, progress, result.
+
+    \b
+    Example:
+        coord job show mail:5000000000000012a0000
+    """
+    found = await find_surely(store.site, job_id)
+    if form is Format.JSON:
+        print_json(job_json(found))
+        return
+    if form is Format.TABLE:
+        print_table(JOB_COLUMNS, [job_row(found)])
+        return
+    for line in job_lines(found):
+        click.echo(line)
+    async for line in reasons(store, found):
+        click.echo(line)
+
+
+@job.command(name="list")
+@click.argument("queue", required=False)
+@click.option(
+    "--state",
+    "states",
+    type=click.Choice(_STATES),
+    multiple=True,
+    help="Only jobs in this state. May be repeated.",
+)
+@click.option("--name", help="Only jobs of this function.")
+@click.option("--tag", help="Only jobs with this tag.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1),
+    default=LIST_JOBS,
+    show_default=True,
+    help="Maximum number of jobs.",
+)
+@click.option("--ids", is_flag=True, help="Print only ids.")
+@watch_option
+@write_out()
+@with_job_store
+async def list_(
+    store: JobStore,
+    form: Format,
+    queue: str | None,
+    states: Sequence[str],
+    name: str | None,
+    tag: str | None,
+    limit: int,
+    ids: bool,
+    watch: bool,
+) -> None:
+    """List the jobs of QUEUE or of all queues: running jobs first, finished jobs last.
+
+    \b
+    Example:
+        coord job list
+        coord job list mail --state held --watch
+        coord job list mail --state dead -w json
+    """
+    wanted = [state for state in _ORDER if not states or state.value in states]
+
+    def is_wanted(found: Found) -> bool:
+        return (not name or found.name == name) and (not tag or tag in found.tags)
+
+    async def show_all() -> None:
+        queues = [queue] if queue else await store.queues()
+        jobs: list[Found] = []
+        for each in queues:
+            jobs += await first_jobs(store.site, each, wanted, limit - len(jobs), is_wanted)
+            if len(jobs) == limit:
+                break
+        _print_jobs(jobs, form, ids=ids)
+
+    prefix = store.places.queue(queue).prefix if queue else store.places.queues
+    await shown(store.client, prefix, show_all, watch=watch)
+
+
+@job.command(name="cancel")
+@click.argument("job_ids", type=JOB_ID, nargs=-1, metavar="[ID]...")
+@click.option(
+    "--all-of", "queue", metavar="QUEUE", help="Cancel all unfinished jobs of this queue."
+)
+@click.option("--reason", default="", help="Reason to record.")
+@YES
+@write_out()
+@with_job_store
+async def cancel(
+    store: JobStore,
+    form: Format,
+    job_ids: Sequence[JobId],
+    queue: str | None,
+    reason: str,
+    yes: bool,
+) -> None:
+    """Cancel jobs: waiting jobs at once, running jobs by a request to their workers.
+
+    Prints each id with its state: cancelled, held (its worker was asked to stop it), or its earlier
+    final state.
+
+    \b
+    Example:
+        coord job cancel mail:5000000000000012a0000 --reason "wrong address"
+        coord job cancel --all-of mail --yes
+    """
+    if bool(job_ids) == bool(queue):
+        raise click.UsageError("ids are missing; or use --all-of QUEUE")
+    wanted = list(job_ids)
+    if queue:
+        for state in (State.HELD, *WAITING):
+            wanted += [found.id async for found in store.every(queue, state)]
+        confirm(f"cancel {len(wanted)} jobs of {queue}", yes)
+
+    async def cancel_one(job_id: JobId) -> None:
+        _print_state(job_id, await store.cancel(job_id, reason), form)
+
+    await with_each(wanted, cancel_one)
+
+
+@job.command(name="retry")
+@click.argument("job_ids", type=JOB_ID, nargs=-1, required=True, metavar="ID...")
+@write_out()
+@with_job_store
+async def retry(store: JobStore, form: Format, job_ids: Sequence[JobId]) -> None:
+    """Run dead jobs again, at their old place in the queue, with the attempts reset to 0.
+
+    For all dead jobs of a queue see `coord queue replay`.
+
+    \b
+    Example:
+        coord job retry mail:5000000000000012a0000
+    """
+    for job_id in job_ids:
+        await store.replay(job_id)
+        found = await store.find(job_id)
+        _print_state(job_id, found.state if found else State.READY, form)
+
+
+def _print_jobs(jobs: Sequence[Found], form: Format, *, ids: bool) -> None:
+    if ids:
+        for found in jobs:
+            click.echo(str(found.id))
+    elif form is Format.JSON:
+        print_json([job_json(found) for found in jobs])
+    elif form is Format.TABLE:
+        print_table(JOB_COLUMNS, [job_row(found) for found in jobs])
+    else:
+        for found in jobs:
+            click.echo("  ".join(str(each) for each in job_row(found)).rstrip())
+
+
+def _print_state(job_id: JobId, state: State, form: Format) -> None:
+    if form is Format.JSON:
+        print_json({"id": str(job_id), "state": state.value})
+    else:
+        click.echo(f"{job_id} {state.value}")

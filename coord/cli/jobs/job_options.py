@@ -1,0 +1,98 @@
+"""Options for a job and its arguments."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import click
+import msgspec
+
+from coord.cli.jobs.data_files import parse_json, read_data
+from coord.cli.jobs.moments import moment
+from coord.workers.app.call import Call, JobOptions, OptionChanges, Unique
+from coord.workers.app.load import load_app
+
+
+def typed_call(
+    name: str,
+    app: str | None,
+    pairs: Sequence[str],
+    given: str | None,
+    changes: OptionChanges,
+) -> Call[Any]:
+    """Return the call for a command line.
+
+    Args:
+        name: name of the job.
+        app: package.module:attribute, used to check name and arguments; None for no check.
+        pairs: arguments as NAME=VALUE.
+        given: alternatively, arguments as a JSON object, or @ and a file name.
+        changes: options given on the command line.
+
+    Raises:
+        Misuse: no such job, or arguments that do not fit.
+        UsageError: not an object, or not a pair.
+    """
+    texts = split_pairs(pairs)
+    args = json_object(given) if given is not None else None
+    if args is not None and texts:
+        raise click.UsageError("--json and NAME=VALUE are mutually exclusive")
+    if app is None:
+        options = JobOptions().changed(changes)
+        return Call(name, {each: guess(texts[each]) for each in texts} | (args or {}), options)
+    job = load_app(app).job_type(name).options(**changes)
+    return job.call(**(args if args is not None else job.signature.read(texts)))
+
+
+def split_pairs(pairs: Sequence[str]) -> dict[str, str]:
+    """Return NAME=VALUE pairs by name.
+
+    Raises:
+        UsageError: one is not a pair, or a name is given twice.
+    """
+    texts: dict[str, str] = {}
+    for pair in pairs:
+        name, is_there, value = pair.partition("=")
+        if not name or not is_there:
+            raise click.UsageError(f"{pair!r} is not NAME=VALUE")
+        if name in texts:
+            raise click.UsageError(f"{name} is given twice")
+        texts[name] = value
+    return texts
+
+
+def json_object(given: str) -> dict[str, Any]:
+    """Return the arguments that `--json` gives: an object, or @ and the name of a file with one.
+
+    Raises:
+        Misuse: invalid JSON, or an unreadable file; the message names the place.
+        UsageError: not an object.
+    """
+    is_file = given.startswith("@")
+    found = read_data(given[1:]) if is_file else parse_json(given, "--json")
+    if not isinstance(found, dict):
+        raise click.UsageError("--json needs an object with the arguments by name")
+    return found
+
+
+def guess(text: str) -> Any:
+    """Return the JSON value of a text, or the text itself if it is not JSON."""
+    try:
+        return msgspec.json.decode(text)
+    except (msgspec.MsgspecError, RecursionError):
+        return text
+
+
+def option_changes(said: Mapping[str, Any]) -> OptionChanges:
+    """Return the given options; for the others, those of the job apply."""
+    changes = {name: value for name, value in said.items() if value not in (None, ())}
+    if key := changes.pop("unique_key", None):
+        window_ms = changes.pop("unique_for_ms", 0)
+        policy = changes.pop("unique_policy", "reject")
+        most_ms = changes.pop("unique_wait_max_ms", 0)
+        changes["unique"] = Unique(key=key, window_ms=window_ms, policy=policy, wait_max_ms=most_ms)
+    elif changes.keys() & {"unique_for_ms", "unique_policy", "unique_wait_max_ms"}:
+        raise click.UsageError("--debounce-max, --unique-for and --when-taken need --unique")
+    if at := changes.get("at"):
+        changes["at"] = moment(at, "--at")
+    result: OptionChanges = changes  # type: ignore[assignment]  # names are those of click's options
+    return result

@@ -1,0 +1,50 @@
+"""Explains why a job is not running, or how far a running job is."""
+
+from collections.abc import AsyncIterator
+
+from coord.workers.app.handle import AsyncJobHandle
+from coord.workers.jobs.cancelling import WAITING
+from coord.workers.jobs.finding import Found
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+from coord.workers.views.job_text import when
+from coord.workers.worker_registry import left_as, why_unrun
+
+
+async def reasons(store: JobStore, found: Found) -> AsyncIterator[str]:
+    """Yield a line for each reason why a job waits, or its progress."""
+    if found.state is State.HELD:
+        progress = await AsyncJobHandle[object](store, found.id).progress()
+        if progress is not None:
+            of = f" of {progress.total}" if progress.total else ""
+            yield f"progress  {progress.done}{of} {progress.message}".rstrip()
+    if found.state not in WAITING:
+        return
+    if found.job is not None:
+        left = None
+        if found.state is State.PARKED:
+            left = await left_as(store.client, store.places, found.id, found.job)
+        for reason in _own(found.state, found.job) if left is None else ():
+            yield f"waits for {reason}"
+        if left is not None or found.state is State.READY:
+            queue = found.id.queue
+            unrun = await why_unrun(store.client, store.places, queue, found.job, left)
+            if unrun:
+                yield f"waits: {unrun}"
+            elif left is not None:
+                yield "waits for a free slot of a worker that can run it"
+    view = await store.view(found.id.queue)
+    for why, said in sorted(view.shut.items()):
+        yield f"waits for its queue to open: {why} {said}".rstrip()
+    if found.state is State.READY and not view.shut:
+        others = view.counts[State.READY] - 1
+        yield f"waits for a worker, like {others} other jobs of its queue"
+
+
+def _own(state: State, job: Job) -> list[str]:
+    if state is State.LATER:
+        return [f"its start time, {when(job.due_unix_ms)}"]
+    if state is State.PARKED and job.limits:
+        return [f"its limits: {' '.join(job.limits)}"]
+    return []

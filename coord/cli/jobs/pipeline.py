@@ -1,0 +1,231 @@
+"""`coord pipeline`: start, inspect, signal, cancel and retry pipelines."""
+
+import click
+
+from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.job_store import JOB_ID, with_job_store
+from coord.cli.jobs.known_names import known_option, tell_unknown
+from coord.cli.jobs.pipeline_following import show, wait
+from coord.cli.jobs.pipeline_source import find_pipeline
+from coord.cli.jobs.redrawing import shown, watch_option
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import Refused
+from coord.workers.app.json_form import as_json
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.job_explaining import explain_job
+from coord.workers.pipelines.run import Run, RunState
+from coord.workers.pipelines.store import LIST_PIPELINES, PipelineStore
+from coord.workers.views.pipeline_text import (
+    COLUMNS,
+    at_work,
+    explanation_json,
+    run_json,
+    run_row,
+)
+
+
+@click.group(name="pipeline")
+def pipeline() -> None:
+    """Start, inspect, signal, cancel and retry pipelines.
+
+    A pipeline consists of stages of jobs that wait for each other. ID is the id printed by `start`.
+
+    \b
+    Example:
+        coord pipeline start nightly.yaml --once nightly-2026-11-22
+        coord pipeline list
+        coord pipeline show ID --watch
+    """
+
+
+@pipeline.command(name="start")
+@click.argument("source")
+@click.option(
+    "--once", default="", help="Start only one pipeline with this name; if it exists, print its id."
+)
+@write_out()
+@with_job_store
+async def start(store: JobStore, form: Format, source: str, once: str) -> None:
+    """Start a pipeline from a file, from stdin (-) or from module:attribute; print its id.
+
+    The file is JSON, YAML or TOML. The attribute is a Pipeline or a function that returns one.
+    Invalid pipelines, such as stages that wait for each other in a circle, are refused with the
+    reason.
+
+    \b
+    Example:
+        coord pipeline start nightly.yaml
+        coord pipeline start reports:nightly --once nightly-2026-11-22
+    """
+    made = await _pipelines(store).start(find_pipeline(source), once)
+    if form is Format.JSON:
+        print_json({"id": made})
+    else:
+        click.echo(made)
+
+
+@pipeline.command(name="list")
+@click.option("--ended", is_flag=True, help="List ended pipelines instead of active ones.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 10_000),
+    default=LIST_PIPELINES,
+    show_default=True,
+    help="Maximum number of pipelines.",
+)
+@click.option("--after", default="", help="Start after this id.")
+@watch_option
+@write_out(Format.TABLE)
+@with_job_store
+async def list_(
+    store: JobStore, form: Format, ended: bool, limit: int, after: str, watch: bool
+) -> None:
+    """List active pipelines, oldest first, with their finished and running stages.
+
+    \b
+    Example:
+        coord pipeline list --watch
+        coord pipeline list --ended -w json
+    """
+    pipelines = _pipelines(store)
+
+    async def show_all() -> None:
+        found = await pipelines.list(ended=ended, limit=limit, after=after)
+        if form is Format.JSON:
+            print_json([run_json(name, run) for name, run in found])
+        elif form is Format.TABLE:
+            rows = [run_row(name, run, await _lacking(pipelines, name, run)) for name, run in found]
+            print_table(COLUMNS, rows)
+        else:
+            for name, run in found:
+                click.echo(f"{name} {run.name} {run.state.value}")
+
+    prefix = pipelines.places.ended if ended else pipelines.places.live
+    await shown(store.client, prefix, show_all, watch=watch)
+
+
+@pipeline.command(name="explain")
+@click.argument("job", type=JOB_ID, metavar="JOB")
+@write_out()
+@with_job_store
+async def explain(store: JobStore, form: Format, job: JobId) -> None:
+    """Explain why JOB is not running: its time, limits, queue, stage and pipeline.
+
+    \b
+    Example:
+        coord pipeline explain mail:5000000000000012a0000
+    """
+    found = await explain_job(_pipelines(store), job)
+    if form is Format.JSON:
+        told = as_json(found)
+        told["pipeline"] = None if found.pipeline is None else explanation_json(found.pipeline)
+        print_json(told)
+    else:
+        click.echo("\n".join(found.lines()))
+
+
+@pipeline.command(name="signal")
+@click.argument("id_", metavar="ID")
+@click.argument("name")
+@click.option("--message", default="", help="A comment.")
+@click.option("--by", default="", help="Name to record.")
+@known_option
+@with_job_store
+async def signal(
+    store: JobStore, id_: str, name: str, message: str, by: str, only_known: bool
+) -> None:
+    """Send the signal NAME to the gates of a pipeline. It remains set.
+
+    \b
+    Example:
+        coord pipeline signal ID release --message "tested by ann"
+    """
+    pipelines = _pipelines(store)
+    awaited = (await pipelines.spec(id_)).signal_names
+    tell_unknown("signal", name, awaited, only_known=only_known)
+    await pipelines.signal(id_, name, message, by)
+    click.echo(f"signal {name} is set")
+
+
+@pipeline.command(name="cancel")
+@click.argument("id_", metavar="ID")
+@click.option("--reason", default="", help="Reason to record.")
+@YES
+@with_job_store
+async def cancel(store: JobStore, id_: str, reason: str, yes: bool) -> None:
+    """Cancel a pipeline: waiting jobs are cancelled, running jobs are asked to stop.
+
+    Asks for confirmation with the number of jobs.
+
+    \b
+    Example:
+        coord pipeline cancel ID --reason "wrong input" --yes
+    """
+    pipelines = _pipelines(store)
+    found = await pipelines.explain(id_, brief=True)
+    count = sum(stage.open for stage in found.stages)
+    confirm(f"cancel pipeline {found.run.name} with {count} open jobs", yes)
+    await pipelines.cancel(id_, reason)
+    click.echo(f"{id_} is being cancelled")
+
+
+@pipeline.command(name="retry")
+@click.argument("id_", metavar="ID")
+@click.option("--stage", default="", help="Continue from this stage. Default: where it failed.")
+@click.option(
+    "--again", is_flag=True, help="Run --stage and the stages after it anew, with all their jobs."
+)
+@with_job_store
+async def retry(store: JobStore, id_: str, stage: str, again: bool) -> None:
+    """Continue a failed or cancelled pipeline; successful jobs are not repeated.
+
+    Dead, cancelled and expired jobs run again. With --again, the results of the stage and of all
+    that follow from it are deleted, and their successful jobs are repeated too.
+
+    \b
+    Example:
+        coord pipeline retry ID
+        coord pipeline retry ID --stage parse
+        coord pipeline retry ID --stage load --again
+    """
+    if again and not stage:
+        raise click.UsageError("--again needs --stage")
+    await _pipelines(store).retry(id_, stage, again=again)
+    click.echo(f"{id_} continues")
+
+
+@pipeline.command(name="remove")
+@click.argument("id_", metavar="ID")
+@YES
+@with_job_store
+async def remove(store: JobStore, id_: str, yes: bool) -> None:
+    """Delete an ended pipeline and its results.
+
+    \b
+    Example:
+        coord pipeline remove ID --yes
+    """
+    pipelines = _pipelines(store)
+    run = await pipelines.status(id_)
+    confirm(f"delete pipeline {run.name} and its results", yes)
+    await pipelines.remove(id_)
+    click.echo(f"{id_} is deleted")
+
+
+async def _lacking(pipelines: PipelineStore, name: str, run: Run) -> str:
+    """Return what a pipeline waits for, such as a signal, if none of its stages is running."""
+    if run.state is not RunState.RUNNING or at_work(run):
+        return ""
+    try:
+        return (await pipelines.explain(name, brief=True)).waits_for
+    except Refused:
+        return ""  # it was removed meanwhile
+
+
+def _pipelines(store: JobStore) -> PipelineStore:
+    return PipelineStore(store.client, store.places, store.site.timer)
+
+
+pipeline.add_command(show)
+pipeline.add_command(wait)

@@ -1,0 +1,87 @@
+"""`coord schedule set`: create or change a schedule."""
+
+from collections.abc import Sequence
+from itertools import islice
+from typing import Any
+
+import click
+
+from coord.cli.jobs.application import app_option
+from coord.cli.jobs.known_names import known_option, tell_if_nobody_runs
+from coord.cli.jobs.schedule_options import Said, schedule_options
+from coord.cli.jobs.schedule_store import signed, with_schedules
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.recipes.parts.timer import WallTimer
+from coord.workers.app import json_form
+from coord.workers.schedules.checks import as_meant, check_schedule
+from coord.workers.schedules.schedule import Schedule
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.schedules.times import dues, iso
+from coord.workers.views.schedule_text import COLUMNS, as_json, line, row, zone_of
+
+SHOWN = 5
+
+
+@click.command(name="set")
+@click.argument("name")
+@click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
+@schedule_options
+@app_option(required=False)
+@click.option("--dry-run", is_flag=True, help="Print the next due times without changing anything.")
+@known_option
+@signed
+@write_out()
+@with_schedules
+async def set_(
+    store: ScheduleStore,
+    form: Format,
+    name: str,
+    arguments: Sequence[str],
+    app: str | None,
+    dry_run: bool,
+    only_known: bool,
+    by: str,
+    why: str,
+    **options: Any,
+) -> None:
+    """Create or change the schedule NAME. The change takes effect at once.
+
+    Options that are not given keep their values. NAME=VALUE replaces all arguments of the job;
+    values are JSON if possible, else text. With -A, they are checked against the function's
+    annotations.
+
+    \b
+    Example:
+        coord schedule set report --cron '0 7 * * MON-FRI' --zone Europe/Berlin --job send to=ann
+        coord schedule set report --zone America/New_York --why "moved office"
+        coord schedule set sweep --every 30 --job sweep --overlap skip --jitter 5
+        coord schedule set nightly --cron '0 3 * * *' --pipeline nightly.yaml
+    """
+    found = await store.get(name)
+    schedule = Said(name, app, arguments, options).schedule(found.schedule if found else None)
+    if dry_run:
+        check_schedule(schedule)
+        _print_dry(as_meant(schedule), form)
+        return
+    for queue, job in schedule.kinds_of_jobs:
+        await tell_if_nobody_runs(
+            store.client, store.places.space, queue, job, only_known=only_known
+        )
+    await store.set(schedule, by=by, why=why, revision=found.revision if found else 0)
+    listed = await store.get(name)
+    assert listed is not None
+    if form is Format.JSON:
+        print_json(as_json(listed))
+    elif form is Format.TABLE:
+        print_table(COLUMNS, [row(listed)])
+    else:
+        click.echo(line(listed))
+
+
+def _print_dry(schedule: Schedule, form: Format) -> None:
+    times = list(islice(dues(schedule.rule, WallTimer().now_unix_ms(), 2**63), SHOWN))
+    if form is Format.JSON:
+        print_json({**json_form.as_json(schedule), "dues_unix_ms": times})
+        return
+    for due in times:
+        click.echo(iso(due, zone_of(schedule.rule)))

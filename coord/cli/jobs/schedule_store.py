@@ -1,0 +1,40 @@
+"""Connects schedule commands to the cluster and to their job space."""
+
+import functools
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+import click
+
+from coord.cli.jobs.application import places_for, space_option
+from coord.cli.recipes.connection import with_aio_client
+from coord.process.user import this_person as this_person
+from coord.recipes.parts.interfaces import SessionStore
+from coord.workers.schedules.store import ScheduleStore
+
+Command = Callable[..., Coroutine[Any, Any, None]]
+
+
+def with_schedules(command: Command) -> Callable[..., int]:
+    """Run a coroutine with a ScheduleStore, and add the options that select cluster and space."""
+
+    @space_option
+    @with_aio_client
+    @functools.wraps(command)
+    async def run(client: SessionStore, *args: Any, space: str | None, **kwargs: Any) -> None:
+        store = ScheduleStore(client, places_for(space, kwargs.get("app")))
+        await command(store, *args, **kwargs)
+
+    return run
+
+
+def signed(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add `--by` and `--why`, which are recorded in the history."""
+    by = click.option("--by", help="Author, for the history. Default: USER@HOST.")
+    why = click.option("--why", default="", help="Reason, for the history.")
+
+    @functools.wraps(command)
+    def with_name(*args: Any, by: str | None, **kwargs: Any) -> Any:
+        return command(*args, by=by or this_person(), **kwargs)
+
+    return by(why(with_name))

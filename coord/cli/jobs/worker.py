@@ -1,0 +1,208 @@
+"""`coord worker`: run, list, inspect, drain and stop workers."""
+
+import asyncio
+from collections.abc import Sequence
+from typing import Any
+
+import click
+import msgspec
+
+from coord.cli.arguments import SECONDS
+from coord.cli.jobs.job_store import with_job_store
+from coord.cli.jobs.worker_start import start
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import CoordError, ErrorCode, NotDone, Unavailable
+from coord.recipes.parts.interfaces import KeyStore, next_batch, only
+from coord.recipes.parts.waiting import until_gone
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
+from coord.workers.views.job_text import when
+from coord.workers.worker_registry import Knowing, Order, give_order, knowing_workers, read_entry
+
+
+@click.group(name="worker")
+def worker() -> None:
+    """Run workers, and manage running ones.
+
+    \b
+    Example:
+        coord worker start -A shop.jobs:app -c 4 &
+        coord worker list
+    """
+
+
+worker.add_command(start)
+
+
+@worker.command(name="list")
+@write_out(Format.TABLE)
+@with_job_store
+async def list_(store: JobStore, form: Format) -> None:
+    """List living workers by name.
+
+    \b
+    Example:
+        coord worker list -w json
+    """
+    found = await knowing_workers(store.client, store.places)
+    if form is Format.JSON:
+        print_json([_json(each) for each in found])
+    elif form is Format.TABLE:
+        columns = ("worker", "host", "pid", "queues", "slots", "held", "done", "failed", "ending")
+        print_table((*columns, "functions"), map(_row, found))
+    else:
+        for each in found:
+            click.echo(each.worker.name)
+
+
+@worker.command(name="inspect")
+@click.argument("name")
+@click.option(
+    "--stacks", is_flag=True, help="Print the current stack traces of its child processes."
+)
+@write_out()
+@with_job_store
+async def inspect(store: JobStore, form: Format, name: str, stacks: bool) -> None:
+    """Show the state of a worker.
+
+    \b
+    Example:
+        coord worker show box-4711 --stacks
+    """
+    [entry] = await _find(store.client, store.places, name)
+    told = await _stacks(store.client, store.places, name) if stacks else ""
+    if form is Format.JSON:
+        print_json({**_json(entry), **({"stacks": told} if stacks else {})})
+        return
+    for line in _lines(entry):
+        click.echo(line)
+    if stacks:
+        click.echo(told)
+
+
+worker.add_command(inspect, "show")
+
+
+def _telling(order: Order) -> Any:
+    """Create the command that sends an order to workers."""
+
+    @click.argument("names", nargs=-1, required=True)
+    @click.option(
+        "--wait",
+        "wait_ms",
+        type=SECONDS,
+        help="Wait up to this many seconds until they have exited.",
+    )
+    @with_job_store
+    async def tell(store: JobStore, names: Sequence[str], wait_ms: int | None) -> None:
+        for name in names:
+            await _order(store, name, order)
+        if wait_ms is not None:
+            await _wait_for_end(store, names, wait_ms)
+
+    return tell
+
+
+drain = worker.command(
+    name="drain",
+    help="""Let workers finish their jobs without taking new ones, and then exit.
+
+    \b
+    Example:
+        coord worker drain box-4711 --wait 600
+    """,
+)(_telling(Order.DRAIN))
+
+stop = worker.command(
+    name="stop",
+    help="""Stop workers, as with TERM: unfinished jobs return to the queue after the grace period.
+
+    \b
+    Example:
+        coord worker stop box-4711
+    """,
+)(_telling(Order.STOP))
+
+
+async def _order(store: JobStore, name: str, order: Order) -> None:
+    if not await give_order(store.client, store.places, name, order):
+        raise _unknown(name)
+    click.echo(f"{name}: told to {order.value}")
+
+
+async def _wait_for_end(store: JobStore, names: Sequence[str], wait_ms: int) -> None:
+    try:
+        async with asyncio.timeout(wait_ms / 1000):
+            for name in names:
+                key = store.places.workers + name.encode()
+                reply = await store.client.get(key)
+                found = only(reply)
+                if found is not None:
+                    await until_gone(store.client, key, found.create_revision, reply.revision)
+    except TimeoutError:
+        detail = f"still running after {wait_ms / 1000:g} s"
+        raise Unavailable(detail, ErrorCode.TIMED_OUT) from None
+
+
+async def _find(client: KeyStore, places: Places, name: str) -> list[Knowing]:
+    found = only(await client.get(places.workers + name.encode()))
+    entry = read_entry(found.value) if found is not None else None
+    if entry is None:
+        raise _unknown(name)
+    return await knowing_workers(client, places, [entry])
+
+
+async def _stacks(client: KeyStore, places: Places, name: str) -> str:
+    """Ask a worker for its children's stack traces, and wait for the answer."""
+    revision = await give_order(client, places, name, Order.STACKS)
+    if not revision:
+        raise _unknown(name)
+    key = places.stacks(name)
+    async with client.watch(key, start_revision=revision + 1, no_delete=True) as watch:
+        batch = await next_batch(watch)
+    return batch.events[-1].kv.value.decode(errors="replace")
+
+
+def _unknown(name: str) -> CoordError:
+    return NotDone(f"no living worker named {name!r}")
+
+
+def _json(found: Knowing) -> dict[str, Any]:
+    """Return the state of a worker for JSON; functions are None if unknown."""
+    functions = sorted(found.known.functions) if found.known is not None else None
+    return {**msgspec.to_builtins(found.worker), "functions": functions}
+
+
+def _row(found: Knowing) -> tuple[object, ...]:
+    entry, known = found.worker, found.known
+    return (
+        entry.name,
+        entry.host,
+        entry.pid,
+        ", ".join(entry.queues),
+        entry.slots,
+        entry.held,
+        entry.done,
+        entry.failed,
+        entry.ending,
+        "?" if known is None else len(known.functions),
+    )
+
+
+def _lines(found: Knowing) -> list[str]:
+    entry, known = found.worker, found.known
+    functions = "unknown" if known is None else ", ".join(sorted(known.functions)) or "none"
+    lines = [
+        f"{entry.name} on {entry.host}, process {entry.pid}, version {entry.version},"
+        f" since {when(entry.started_unix_ms)}",
+        f"queues: {', '.join(entry.queues)}; slots: {entry.slots}; tags: "
+        + (", ".join(entry.tags) or "none"),
+        f"functions: {functions}",
+        f"done: {entry.done}; failed attempts: {entry.failed}; holds: {entry.held}"
+        + (f"; told to {entry.ending}" if entry.ending else ""),
+    ]
+    lines += [f"warning: {text}" for text in entry.warnings]
+    for job in entry.jobs:
+        since = f"since {when(job.started_unix_ms)}" if job.started_unix_ms else "waits"
+        lines.append(f"  {job.id} {job.name} attempt {job.attempt} {since}")
+    return lines

@@ -1,0 +1,383 @@
+"""`coord worker start`: run a worker."""
+
+import asyncio
+import contextlib
+import gc
+import math
+import os
+import re
+import secrets
+import signal
+import socket
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+import structlog
+
+from coord import aio
+from coord.cli.access import access_options, hand_on
+from coord.cli.exits import ExitCode
+from coord.cli.jobs.init_process import stay_as_init
+from coord.cli.jobs.reload import call_on_change
+from coord.cli.own_store import own_store
+from coord.cli.settings import ConfigurableCommand, sources
+from coord.client.event_loop import run
+from coord.client.ops import key_bytes
+from coord.client.settings import ReadFrom, endpoints_from, names_cluster
+from coord.config import LOG_FORMATS, LOG_LEVELS
+from coord.monitoring.address import http_address_fault
+from coord.process.echo import end_if_unread
+from coord.protocol.limits import LEASE_TTL_MS_MAX
+from coord.recipes.parts.timer import SteadyTimer
+from coord.workers.errors import AppNotLoaded
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
+from coord.workers.worker.child_pool import ChildPool, Pace
+from coord.workers.worker.settings import (
+    APP_PATTERN,
+    CLEANUP_S,
+    GRACE_S,
+    PLACES_OF_APP,
+    SLOTS_MAX,
+    CrewSettings,
+    WorkerSettings,
+    usable_processors,
+)
+from coord.workers.worker.shutdown import Shutdown, shut_down_on_signals
+from coord.workers.worker.telemetry import Tally, WorkerLog, configure_log
+from coord.workers.worker.worker import Worker
+
+SECONDS_MAX = LEASE_TTL_MS_MAX // 1000
+GC_THRESHOLD = 20_000  # number of objects; a running job is about ten
+_UNITS = {"K": 1024, "M": 1024**2, "G": 1024**3}
+
+
+class _Size(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
+    """A size in bytes: 300M, 2G."""
+
+    name = "size"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        """Return bytes."""
+        if isinstance(value, int):
+            return value
+        digits, unit = (value[:-1], value[-1].upper()) if value[-1:].isalpha() else (value, "")
+        if not digits.isdecimal() or (unit and unit not in _UNITS):
+            self.fail(f"{value!r} is not a size, such as 300M or 2G", param, ctx)
+        return int(digits) * _UNITS.get(unit, 1)
+
+
+def _in_s(context: click.Context, parameter: click.Parameter, value: float) -> float:
+    if not math.isfinite(value):
+        raise click.BadParameter(f"{value} is not a number of seconds", context, parameter)
+    return value
+
+
+def _in_ms(context: click.Context, parameter: click.Parameter, value: float) -> int:
+    return round(1000 * _in_s(context, parameter, value))
+
+
+def _app(context: click.Context, parameter: click.Parameter, value: str) -> str:
+    if not re.fullmatch(APP_PATTERN, value):
+        detail = f"{value!r} is neither a module nor of the form package.module:attribute"
+        raise click.BadParameter(detail, context, parameter)
+    return value
+
+
+def _http(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    if value and (fault := http_address_fault("listen-http", value)):
+        raise click.BadParameter(fault, context, parameter)
+    return value
+
+
+@click.command(name="start", cls=ConfigurableCommand, table="worker")
+@click.option(
+    "-A",
+    "--app",
+    required=True,
+    envvar="COORD_APP",
+    callback=_app,
+    help="The application: package.module:attribute, or a module that has one App.",
+)
+@click.option(
+    "--include",
+    multiple=True,
+    metavar="MODULE",
+    help="Also import this module, or all modules of this package. May be repeated.",
+)
+@click.option(
+    "-Q", "--queues", default="default", show_default=True, help="Queues to serve: a,b,c."
+)
+@click.option(
+    "--fair", is_flag=True, help="Serve all queues equally. Default: the first one that has jobs."
+)
+@click.option(
+    "-c",
+    "--slots",
+    type=click.IntRange(1, SLOTS_MAX),
+    default=usable_processors,
+    show_default="number of processors it may use",
+    help="Number of jobs to run at the same time.",
+)
+@click.option(
+    "-n",
+    "--name",
+    help="Name, unique among living workers. Default: host, process id and a random part.",
+)
+@click.option("--tag", "tags", multiple=True, help="A label to show in lists. May be repeated.")
+@click.option(
+    "--ttl",
+    "ttl_ms",
+    type=click.FloatRange(0.1, SECONDS_MAX),
+    default=10.0,
+    show_default=True,
+    callback=_in_ms,
+    help="Lease time in seconds: if the worker dies, its jobs go to others after that.",
+)
+@click.option(
+    "--grace",
+    "grace_s",
+    type=click.FloatRange(0, SECONDS_MAX),
+    default=GRACE_S,
+    show_default=True,
+    callback=_in_s,
+    help="Seconds for running jobs to finish after TERM; then they are interrupted.",
+)
+@click.option(
+    "--cleanup",
+    "cleanup_s",
+    type=click.FloatRange(0, SECONDS_MAX),
+    default=CLEANUP_S,
+    show_default=True,
+    callback=_in_s,
+    help="Seconds for interrupted jobs, and then for hooks, to clean up before they are killed.",
+)
+@click.option(
+    "--cancel-grace",
+    "cancel_grace_ms",
+    type=click.FloatRange(0, SECONDS_MAX),
+    default=5.0,
+    show_default=True,
+    callback=_in_ms,
+    help="Seconds for a cancelled job to stop before it is killed.",
+)
+@click.option(
+    "--jobs-per-child-max",
+    type=click.IntRange(0),
+    default=0,
+    help="Replace a child process after this many jobs.",
+)
+@click.option(
+    "--child-memory-max",
+    type=_Size(),
+    default="0",
+    help="Replace a child process that uses more memory than this after a job: 300M.",
+)
+@click.option(
+    "--child-memory-hard",
+    type=_Size(),
+    default="0",
+    help="Maximum address space of a child process: 2G.",
+)
+@click.option(
+    "--listen-http",
+    callback=_http,
+    help="Address for health and metrics: http://host:port. Default: none.",
+)
+@click.option(
+    "--log-level",
+    type=click.Choice(LOG_LEVELS),
+    default="info",
+    show_default=True,
+    help="Minimum level of log messages. At info, each job is logged.",
+)
+@click.option(
+    "--log-format",
+    type=click.Choice(LOG_FORMATS),
+    default="console",
+    show_default=True,
+    help="Plain text or JSON.",
+)
+@click.option("--no-steward", is_flag=True, help="Do not run cluster-wide background work.")
+@click.option(
+    "--reload",
+    is_flag=True,
+    help="Replace child processes when a Python file in the current folder changes.",
+)
+@click.option("--space", help="Job space: the prefix of all job keys. Default: the application's.")
+@access_options
+@click.option(
+    "--endpoints",
+    envvar="COORD_ENDPOINTS",
+    metavar="ADDRESSES",
+    help="Client addresses of some members. Default: COORD_ENDPOINTS, else those of the "
+    "application, else the embedded store of this machine.",
+)
+@click.option(
+    "--read-from",
+    type=click.Choice(["leader", "any"]),
+    default="leader",
+    show_default=True,
+    help="Node to read from: the leader is fastest; any spreads the load of many workers.",
+)
+def start(**options: Any) -> int:
+    """Run the jobs of some queues with the functions of an application.
+
+    After TERM or Ctrl-C, running jobs have the grace period to finish; the others are interrupted,
+    clean up, and return to the queue. A second TERM, or QUIT, kills and returns them at once.
+
+    \b
+    Example:
+        coord worker start -A shop.jobs:app -Q mail,default -c 4
+    """
+    if os.getpid() == 1 and hasattr(signal, "sigwaitinfo"):
+        stay_as_init()
+    log = configure_log(options["log_level"], options["log_format"])
+    if found := sources():
+        click.echo(f"coord: settings from {found}", err=True)
+    if options["endpoints"]:
+        # Child processes inherit it, so that jobs enqueue further jobs in the same cluster.
+        os.environ["COORD_ENDPOINTS"] = options["endpoints"]
+    hand_on(os.environ)
+    try:
+        settings = _settings(**options)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from error
+    try:
+        serving = {name: options[name] for name in ("endpoints", "read_from", "reload")}
+        tally = run(_work(settings, options["listen_http"], log, **serving))
+        log.msg(_line(_summary(settings.name, tally)))
+    except AppNotLoaded as error:
+        raise click.UsageError(f"cannot import the app {error}") from error
+    finally:
+        log.finish()
+    end_if_unread(ExitCode.OK)
+    return ExitCode.OK
+
+
+def _settings(
+    *,
+    app: str,
+    queues: str,
+    slots: int,
+    name: str | None,
+    tags: Sequence[str],
+    no_steward: bool,
+    space: str | None,
+    include: Sequence[str],
+    **options: Any,
+) -> WorkerSettings:
+    crew = CrewSettings(
+        app,
+        slots,
+        options["jobs_per_child_max"],
+        options["child_memory_max"],
+        options["child_memory_hard"],
+        options["cancel_grace_ms"],
+        tuple(name.strip() for each in include for name in each.split(",")),
+    )
+    return WorkerSettings(
+        # Containers may share a host name, and each has a process 1.
+        name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(4)}",
+        crew,
+        queues=tuple(queue.strip() for queue in queues.split(",")),
+        fair=options["fair"],
+        ttl_ms=options["ttl_ms"],
+        grace_s=options["grace_s"],
+        cleanup_s=options["cleanup_s"],
+        tags=tuple(tags),
+        places=PLACES_OF_APP if space is None else Places(key_bytes(space)),
+        steward=not no_steward,
+    )
+
+
+async def _work(
+    settings: WorkerSettings,
+    listen_http: str | None,
+    worker_log: WorkerLog,
+    *,
+    endpoints: str | None,
+    read_from: ReadFrom,
+    reload: bool,
+) -> Tally:
+    shutdown, pool = Shutdown(), ChildPool(settings.crew, SteadyTimer(), Pace())
+    shut_down_on_signals(shutdown)
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(pool.stop)
+        if not names_cluster(endpoints):
+            await pool.start()  # only children import the application
+            endpoints = ",".join(pool.application.endpoints) or endpoints
+        client = await stack.enter_async_context(aio.connect(endpoints, read_from=read_from))
+        worker = Worker(client, settings, crew=pool)
+        worker.shutdown = shutdown
+        cluster = endpoints or own_store()
+        queues = ", ".join(settings.queues)
+        about = f"worker {settings.name}: {settings.crew.slots} slots for {queues}, on {cluster}"
+        worker_log.msg(_line(about))
+        _rarely_collect()
+        async with _reloading(worker, reload), _served(worker, client, settings, listen_http):
+            await pool.start()
+            own = pool.application.endpoints
+            if own and set(own).isdisjoint(endpoints_from(endpoints, {})):
+                told = "the application names other addresses than those this worker uses"
+                structlog.get_logger("workers").warning(told, application=",".join(own))
+            await worker.run()
+    return worker.tally
+
+
+def _line(text: str) -> bytes:
+    return text.encode(errors="backslashreplace") + b"\n"
+
+
+def _rarely_collect() -> None:
+    """Run garbage collection rarely, and exclude imported objects, because jobs are short-lived."""
+    gc.collect()
+    gc.freeze()
+    gc.set_threshold(GC_THRESHOLD, 20, 20)
+
+
+@contextlib.asynccontextmanager
+async def _served(
+    worker: Worker, client: aio.Client, settings: WorkerSettings, address: str | None
+) -> AsyncIterator[None]:
+    if not address:
+        yield
+        return
+    # Imported here, because most workers do not need the metrics library.
+    from coord.workers.monitoring.serving import listen_for_http
+
+    server = listen_for_http(address, worker, JobStore(client, settings.places))
+    try:
+        yield
+    finally:
+        server.close()
+
+
+@contextlib.asynccontextmanager
+async def _reloading(worker: Worker, reload: bool) -> AsyncIterator[None]:
+    watching: asyncio.Task[None] | None = None
+    if reload:
+        watching = asyncio.create_task(call_on_change(Path.cwd(), worker.restart_children))
+    try:
+        yield
+    finally:
+        if watching is not None:
+            watching.cancel()
+            await asyncio.wait((watching,))
+
+
+def _summary(name: str, tally: Tally) -> str:
+    counts = {
+        "done": tally.done,
+        "to be retried": tally.retried,
+        "postponed": tally.snoozed,
+        "dead": tally.dead,
+        "cancelled": tally.cancelled,
+        "expired": tally.expired,
+        "stale": tally.stale,
+    }
+    told = ", ".join(f"{count} {what}" for what, count in counts.items() if count or what == "done")
+    back = ", ".join(tally.handed_back) or "nothing"
+    return f"worker {name}: {told}; returned {back}"

@@ -1,0 +1,177 @@
+"""`coord config`: read, change and follow an application's settings."""
+
+from typing import Any
+
+import click
+import msgspec
+
+from coord.cli.arguments import BYTES
+from coord.cli.output import Format, print_bytes, print_json, print_table, readable, write_out
+from coord.cli.recipes.connection import with_aio_client
+from coord.protocol.model import Event, EventKind, KeyValue
+from coord.recipes.mirror import Mirror, read_all
+from coord.recipes.parts.interfaces import SessionStore
+
+PREFIX = "config/"
+
+
+@click.group(name="config")
+def config() -> None:
+    """Read, change and follow the settings of an application.
+
+    A setting is the key config/APP/NAME. Programs read settings with coord.recipes.config.
+
+    \b
+    Example:
+        coord config set search rate 250
+        coord config get search
+        coord config follow search
+    """
+
+
+def _app_folder(prefix: str, app: str) -> str:
+    """Return the key prefix of an application's settings.
+
+    Raises:
+        click.BadParameter: the name is empty or contains a slash; with a slash, it could overlap
+            with another application.
+    """
+    if not app or "/" in app:
+        raise click.BadParameter(f"{app!r}: must not be empty or contain a slash", param_hint="APP")
+    return f"{prefix}{app}/"
+
+
+def _check_setting(name: str) -> None:
+    if not name:
+        raise click.BadParameter("'': must not be empty", param_hint="NAME")
+
+
+def _prefixed(command: Any) -> Any:
+    return click.option(
+        "--prefix", default=PREFIX, show_default=True, help="Key prefix of settings."
+    )(command)
+
+
+@config.command(name="get")
+@click.argument("app")
+@click.argument("name", required=False)
+@_prefixed
+@write_out()
+@with_aio_client
+async def get(client: SessionStore, form: Format, app: str, name: str | None, prefix: str) -> None:
+    """Print the settings of APP, or the value of its setting NAME.
+
+    All settings are printed as lines NAME=VALUE; a single one as its value only. The exit code is 1
+    if the setting does not exist.
+
+    \b
+    Example:
+        coord config get search
+        coord config get search rate
+    """
+    start = _app_folder(prefix, app).encode()
+    if name is None:
+        found, _ = await read_all(client, start, prefix=True)
+    else:
+        _check_setting(name)
+        found, _ = await read_all(client, start + name.encode(), prefix=False)
+        if not found:
+            raise click.ClickException(f"{app} has no setting {name}")
+    kvs = [kv for _, kv in sorted(found.items())]
+    if form is Format.JSON:
+        print_json({_name(kv.key, start): _value(kv.value) for kv in kvs})
+    elif form is Format.TABLE:
+        rows = [(_name(kv.key, start), kv.value, kv.mod_revision) for kv in kvs]
+        print_table(("name", "value", "revision"), rows)
+    elif name is not None:
+        print_bytes(kvs[0].value)
+    else:
+        print_bytes(*(_line(kv, start) for kv in kvs))
+
+
+@config.command(name="set")
+@click.argument("app")
+@click.argument("name")
+@click.argument("value", type=BYTES)
+@_prefixed
+@write_out()
+@with_aio_client
+async def set_(
+    client: SessionStore, form: Format, app: str, name: str, value: bytes, prefix: str
+) -> None:
+    """Set the setting NAME of APP to VALUE, which is JSON or plain text.
+
+    Programs that follow the setting are notified at once. If VALUE has the wrong type for a
+    program, it keeps the last valid value.
+
+    \b
+    Example:
+        coord config set search rate 250
+        coord config set search hosts '["10.0.0.7", "10.0.0.8"]'
+    """
+    start = _app_folder(prefix, app)
+    _check_setting(name)
+    reply = await client.put(start + name, value)
+    if form is Format.JSON:
+        print_json({"revision": reply.revision})
+    elif form is Format.TABLE:
+        print_table(("name", "value", "revision"), [(name, value, reply.revision)])
+    else:
+        click.echo("OK")
+
+
+@config.command(name="follow")
+@click.argument("app")
+@_prefixed
+@write_out()
+@with_aio_client
+async def follow(client: SessionStore, form: Format, app: str, prefix: str) -> None:
+    """Print the settings of APP, then each change, until Ctrl-C.
+
+    Each is a line NAME=VALUE, or -NAME for a deleted setting. No change is missed, also across
+    reconnects and leader changes.
+
+    \b
+    Example:
+        coord config follow search
+        coord config follow search -w json
+    """
+    start = _app_folder(prefix, app).encode()
+    async with Mirror(client, start) as mirror:
+        for _, kv in sorted(mirror.keys.items()):
+            _print_change(kv, start, form, gone=False)
+        while True:
+            for event in await mirror.change():
+                _print_change(event.kv, start, form, gone=_is_gone(event))
+
+
+def _print_change(kv: KeyValue, start: bytes, form: Format, *, gone: bool) -> None:
+    name = _name(kv.key, start)
+    if form is Format.JSON:
+        value = None if gone else _value(kv.value)
+        print_json({"name": name, "value": value, "gone": gone, "revision": kv.mod_revision})
+    elif form is Format.TABLE:
+        text = "(gone)" if gone else readable(kv.value)
+        click.echo(f"{kv.mod_revision:>10}  {name}  {text}")
+    else:
+        print_bytes(b"-" + name.encode() if gone else _line(kv, start))
+
+
+def _is_gone(event: Event) -> bool:
+    return event.kind is EventKind.DELETE
+
+
+def _name(key: bytes, start: bytes) -> str:
+    return readable(key.removeprefix(start))
+
+
+def _line(kv: KeyValue, start: bytes) -> bytes:
+    return kv.key.removeprefix(start) + b"=" + kv.value
+
+
+def _value(raw: bytes) -> object:
+    """Return the JSON value, or the text if it is not JSON."""
+    try:
+        return msgspec.json.decode(raw)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return readable(raw)

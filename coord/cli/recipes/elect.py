@@ -1,0 +1,93 @@
+"""`coord elect`: run a command as the leader, or show who leads."""
+
+import asyncio
+import os
+
+import click
+
+from coord import aio
+from coord.cli.access import access, access_options
+from coord.cli.arguments import BYTES, SECONDS
+from coord.cli.own_store import tell_own_store
+from coord.cli.recipes.running import Stage, lost, say
+from coord.recipes.election import Election, Leadership
+
+
+@click.command(name="elect")
+@click.argument("name", type=BYTES)
+@click.argument("value", type=BYTES, required=False)
+@click.argument("command", nargs=-1, type=click.UNPROCESSED)
+@click.option(
+    "--ttl",
+    "ttl_ms",
+    type=SECONDS,
+    default="10",
+    show_default=True,
+    help="Lease time in seconds: if this process dies, the next candidate leads after that.",
+)
+@click.option("--listen", is_flag=True, help="Do not take part: print each leader's key and value.")
+@access_options
+@click.option(
+    "--endpoints",
+    envvar="COORD_ENDPOINTS",
+    metavar="ADDRESSES",
+    help="Client addresses of some members. Default: COORD_ENDPOINTS, else the embedded "
+    "store of this machine.",
+)
+def elect(
+    name: bytes,
+    value: bytes | None,
+    command: tuple[str, ...],
+    ttl_ms: int,
+    listen: bool,
+    endpoints: str | None,
+) -> int:
+    """Take part in the election NAME with VALUE; once elected, run COMMAND.
+
+    The exit code is that of COMMAND, which gets the leader's key and fencing token in
+    COORD_LEADER_KEY and COORD_LEADER_TOKEN. Without a command, the key and value are printed, and
+    this process leads until TERM or Ctrl-C. Put -- before a command that has options.
+
+    \b
+    Example:
+        coord elect builders host-7 -- ./build-index --full
+    """
+    if not name:
+        raise click.BadParameter("'': must not be empty", param_hint="NAME")
+    if listen and value is not None:
+        raise click.UsageError("--listen and VALUE are mutually exclusive")
+    if not listen and value is None:
+        raise click.UsageError("VALUE is missing; give the value to publish, or --listen")
+    stage = Stage(ttl_ms)
+    tell_own_store(endpoints)
+
+    async def work() -> int:
+        async with aio.connect(endpoints, **access()) as client:
+            election = Election(client, name + b"/")
+            if listen:
+                return await _follow(election)
+            async with client.session(ttl_ms) as session:
+                leadership = await election.campaign(session, value or b"")
+                return await _while_leading(stage, leadership, value or b"", command)
+
+    return asyncio.run(stage.run(work()))
+
+
+async def _follow(election: Election) -> int:
+    async for leader in election.observe():
+        say(leader.key, leader.value)
+    return 0
+
+
+async def _while_leading(
+    stage: Stage, leadership: Leadership, value: bytes, command: tuple[str, ...]
+) -> int:
+    code: int | None = None
+    if command:
+        told = {"COORD_LEADER_KEY": os.fsdecode(leadership.key)}
+        told["COORD_LEADER_TOKEN"] = str(leadership.token)
+        code = await stage.command(command, told, leadership.ended)
+    else:
+        say(leadership.key, value)
+        await leadership.ended()
+    return lost("leadership") if code is None else code

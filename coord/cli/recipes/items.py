@@ -1,0 +1,37 @@
+"""`coord items`: queues of plain items, for shell scripts and programs without jobs."""
+
+import copy
+
+import click
+
+from coord.cli.recipes.queue_gating import gate
+from coord.cli.recipes.queue_items import items as list_items
+from coord.cli.recipes.queue_items import put, take
+
+COMMANDS = {"put": put, "take": take, "list": list_items, "gate": gate}
+
+
+@click.group(name="items")
+def items() -> None:
+    """Put plain items into queues, and take them out again, from a shell.
+
+    These queues are independent of those of jobs, for which there is `coord queue`.
+
+    \b
+    Example:
+        coord items put mail 'to: ann' 'to: bob'
+        coord items take mail --count 0 --exec sendmail -t
+        coord items list
+    """
+
+
+for _name, _command in COMMANDS.items():
+    items.add_command(_command, _name)
+
+
+def under_former_name(name: str, former: str) -> click.Command:
+    """Return a command of this group for the place that it had before, unlisted there."""
+    found = copy.copy(COMMANDS[name])
+    found.name, found.hidden = former, True
+    found.help = f"The former name of `coord items {name}`.\n\n{found.help}"
+    return found

@@ -1,0 +1,256 @@
+"""`coord items put`, `take` and `list`."""
+
+import asyncio
+import functools
+import sys
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from coord.cli.arguments import BYTES, SECONDS
+from coord.cli.output import (
+    Format,
+    bytes_json,
+    print_bytes,
+    print_json,
+    print_table,
+    readable,
+    write_out,
+)
+from coord.cli.recipes.connection import cluster_options, connecting, with_aio_client
+from coord.cli.recipes.queue_gate import QueueGate
+from coord.cli.recipes.queue_taking import Taking, Wanted
+from coord.cli.recipes.rest import RestCommand, rest_option
+from coord.cli.recipes.running import Stage
+from coord.client import ops
+from coord.process.text_files import read_input_lines
+from coord.recipes.consumer import Consumer
+from coord.recipes.parts.interfaces import KeyStore, SessionStore
+from coord.recipes.queue import Claimed, Queue, QueueSettings
+
+PREFIX = "queues/"
+PLACES = ("ready", "held", "done", "dead")
+
+
+def prefixed(command: Any) -> Any:
+    """Add `--prefix`."""
+    return click.option(
+        "--prefix", default=PREFIX, show_default=True, help="Key prefix of queues."
+    )(command)
+
+
+def folder(prefix: str, name: str) -> str:
+    """Return the key prefix of a queue.
+
+    Raises:
+        click.BadParameter: the name is empty or contains a slash.
+    """
+    if not name or "/" in name:
+        raise click.BadParameter(
+            f"{name!r}: must not be empty or contain a slash", param_hint="NAME"
+        )
+    return f"{prefix}{name}/"
+
+
+@click.command(name="put")
+@click.argument("name")
+@click.argument("bodies", metavar="[BODY]...", type=BYTES, nargs=-1)
+@click.option(
+    "--first", is_flag=True, help="Put it before all items that were put without --first."
+)
+@click.option("--lines", is_flag=True, help="Put each line of stdin as an item.")
+@prefixed
+@write_out()
+@with_aio_client
+async def put(
+    client: SessionStore,
+    form: Format,
+    name: str,
+    bodies: Sequence[bytes],
+    first: bool,
+    lines: bool,
+    prefix: str,
+) -> None:
+    """Add items to the queue NAME and print their ids, which sort in order of arrival.
+
+    Without BODY, the item is read from stdin. Several items are added together, or none of them.
+
+    \b
+    Example:
+        coord items put mail 'to: ann' 'to: bob'
+        coord items put mail --first 'to: the whole staff'
+        ls | coord items put files --lines
+    """
+    if lines and bodies:
+        raise click.UsageError("--lines and BODY are mutually exclusive")
+    if not bodies:
+        read = read_input_lines if lines else lambda: [sys.stdin.buffer.read()]
+        bodies = await asyncio.to_thread(read)
+    if not bodies:
+        raise click.UsageError("no lines on stdin: nothing to put")
+    queue = Queue(client, folder(prefix, name))
+    reply = await client.txn(success=[queue.putting(body, first=first) for body in bodies])
+    ids = [readable(getattr(put, "key", b"").removeprefix(queue.ready)) for put in reply.replies]
+    if form is Format.JSON:
+        print_json({"revision": reply.revision, "ids": ids})
+    elif form is Format.TABLE:
+        print_table(("id", "body"), zip(ids, bodies, strict=True))
+    else:
+        click.echo("\n".join(ids))
+
+
+@click.command(name="take", cls=RestCommand)
+@click.argument("name")
+@click.option(
+    "--count", type=click.IntRange(0), default=1, show_default=True,
+    help="Number of items to take; 0: continue until a signal.",
+)  # fmt: skip
+@click.option(
+    "--try", "only_try", is_flag=True, help="Do not wait: exit with 4 if there is no item."
+)
+@click.option(
+    "--wait", "wait_ms", type=SECONDS, help="Maximum time to wait for an item, in seconds."
+)
+@click.option(
+    "--ttl", "ttl_ms", type=SECONDS, default="10", show_default=True,
+    help="Lease time in seconds: if this process dies, its items go to others after that.",
+)  # fmt: skip
+@click.option(
+    "--attempts", type=click.IntRange(1, 1000), default=5, show_default=True,
+    help="Attempts per item; after the last failure it is dead.",
+)  # fmt: skip
+@rest_option("Run COMMAND for each item, with the item on its stdin. Must come last.")
+@prefixed
+@write_out()
+@cluster_options
+def take(
+    name: str,
+    count: int,
+    only_try: bool,
+    wait_ms: int | None,
+    ttl_ms: int,
+    attempts: int,
+    command: tuple[str, ...],
+    prefix: str,
+    form: Format,
+    endpoints: str | None,
+    timeout_ms: int,
+) -> int:
+    """Take the first item of the queue NAME, print it, and complete it.
+
+    With --exec, a command is run for the item instead. It gets the item on stdin, and
+    COORD_ITEM_ID, COORD_ITEM_ATTEMPT and COORD_ITEM_TOKEN in its environment. If it exits with 0,
+    the item is completed. Otherwise the item returns to the queue, or is dead after its last
+    attempt, and this command exits with the same code. TERM is passed on to the command, and
+    unfinished items return to the queue.
+
+    \b
+    Example:
+        coord items take mail
+        coord items take mail --count 0 --exec sendmail -t
+    """
+    if only_try and wait_ms is not None:
+        raise click.UsageError("--try and --wait are mutually exclusive")
+    start = folder(prefix, name)
+    wanted = Wanted(count, 0 if only_try else wait_ms, command)
+    stage = Stage(ttl_ms)
+    connection = connecting(endpoints, timeout_ms)
+
+    async def work() -> int:
+        async with connection as client, client.session(ttl_ms) as session:
+            queue = Queue(client, start, QueueSettings(attempts))
+            gate = QueueGate(client, queue.prefix)
+            consumer = Consumer(queue, session, f"command-{session.lease:x}", gate)
+
+            tell = functools.partial(_print_item, form)
+            return await Taking(client, session, consumer, gate, stage, tell).run(wanted)
+
+    return asyncio.run(stage.run(work()))
+
+
+@click.command(name="items")
+@click.argument("name", required=False)
+@click.option(
+    "--place", "places", type=click.Choice(PLACES), multiple=True,
+    help="Only items in this state; may be repeated. Default: ready and held.",
+)  # fmt: skip
+@click.option(
+    "--limit", type=click.IntRange(1, 10_000), default=1000, show_default=True,
+    help="Maximum number of items per state.",
+)  # fmt: skip
+@prefixed
+@write_out()
+@with_aio_client
+async def items(
+    client: SessionStore,
+    form: Format,
+    name: str | None,
+    places: Sequence[str],
+    limit: int,
+    prefix: str,
+) -> None:
+    """List the items of the queue NAME, or count the items of all queues.
+
+    For each item: its state, its id, its consumer or -, and its body.
+
+    \b
+    Example:
+        coord items list
+        coord items list mail --place dead
+    """
+    if name is None:
+        await _print_counts(client, prefix, form)
+        return
+    queue = Queue(client, folder(prefix, name))
+    found = []
+    for place in places or ("ready", "held"):
+        start = queue.prefix + f"{place}/".encode()
+        for kv in (await client.get(start, prefix=True, limit=limit)).kvs:
+            holder, _, item = kv.key.removeprefix(start).rpartition(b"/")
+            found.append((place, readable(item), readable(holder), kv.claims, kv.value))
+    if form is Format.JSON:
+        fields = ("place", "id", "by", "attempts")
+        print_json([
+            dict(zip(fields, row[:4], strict=True)) | {"body": bytes_json(row[4])} for row in found
+        ])  # fmt: skip
+    elif form is Format.TABLE:
+        print_table(("place", "id", "by", "attempts", "body"), found)
+    else:
+        print_bytes(*(f"{row[0]} {row[1]} {row[2] or '-'} ".encode() + row[4] for row in found))
+
+
+async def _print_counts(client: KeyStore, prefix: str, form: Format) -> None:
+    rows = []
+    for name in await queue_names(client, prefix):
+        counts = await Queue(client, folder(prefix, name)).counts()
+        rows.append((name, counts.ready, counts.held, counts.done, counts.dead))
+    if form is Format.JSON:
+        print_json({row[0]: dict(zip(PLACES, row[1:], strict=True)) for row in rows})
+    elif form is Format.TABLE:
+        print_table(("queue", *PLACES), rows)
+    else:
+        for name, ready, held, done, dead in rows:
+            click.echo(f"{name} ready {ready} held {held} done {done} dead {dead}")
+
+
+async def queue_names(client: KeyStore, prefix: str) -> list[str]:
+    """Return the names of all queues under a prefix, with one small read per queue."""
+    names = []
+    start, (_, end) = prefix.encode(), ops.key_range(prefix, None, True, False)
+    while (found := await client.get(start, range_end=end, limit=1)).kvs:
+        name = found.kvs[0].key.removeprefix(prefix.encode()).partition(b"/")[0]
+        names.append(readable(name))
+        start = prefix.encode() + name + b"0"  # the first key after all keys of NAME/
+    return sorted(names)
+
+
+def _print_item(form: Format, item: Claimed, outcome: str) -> None:
+    if form is Format.JSON:
+        told = {"id": item.id, "attempt": item.attempt, "body": bytes_json(item.body)}
+        print_json({**told, "outcome": outcome})
+    elif form is Format.TABLE:
+        click.echo(f"{item.id}  {item.attempt:>3}  {outcome:9}  {readable(item.body)}")
+    elif outcome == "taken":
+        print_bytes(item.body)
+    sys.stdout.flush()

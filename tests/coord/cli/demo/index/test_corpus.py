@@ -1,0 +1,107 @@
+"""What is indexed, and that two independent counts of it agree."""
+
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from coord.cli.demo.index.corpus import (
+    FILE_BYTES_MAX,
+    files_of,
+    has_text,
+    in_batches,
+    read_text,
+)
+from coord.cli.demo.index.count import count_directly
+from coord.cli.demo.index.decoding import LOOK_BYTES, NotText, Reason
+from coord.cli.demo.index.full_text import IndexSize
+from coord.cli.demo.index.keys import Root
+from coord.cli.demo.index.partials import ParsedFile, parse_file
+from coord.cli.demo.texts import PICTURE, TEXTS
+
+
+@pytest.fixture
+def corpus(tmp_path: Path) -> Path:
+    """A small corpus with what a real one has: packages, odd encodings, things to leave out."""
+    (tmp_path / "a.py").write_text("def Foo_1(x):\n    return x + 42\n")
+    (tmp_path / "b").mkdir()
+    (tmp_path / "b" / "latin.py").write_bytes(b"name = 'caf\xe9 noir'\n")
+    (tmp_path / "b" / "bad.py").write_bytes(b"\xff\xfe broken_\x80token\n")
+    (tmp_path / "b" / "empty.py").write_bytes(b"")
+    (tmp_path / "b" / "picture.py").write_bytes(PICTURE)
+    (tmp_path / "notes.txt").write_text("not a source file")
+    (tmp_path / "site-packages").mkdir()
+    (tmp_path / "site-packages" / "other.py").write_text("installed = True")
+    return tmp_path
+
+
+def sources(corpus: Path) -> Root:
+    """Return the corpus as a root of source files."""
+    return Root(str(corpus), "*.py")
+
+
+def test_files_are_listed_sorted_without_installed_packages(corpus: Path) -> None:
+    names = ["a.py", "b/bad.py", "b/empty.py", "b/latin.py", "b/picture.py"]
+    assert files_of(sources(corpus)) == names
+
+
+def test_the_pattern_says_which_files_count(corpus: Path) -> None:
+    assert files_of(Root(str(corpus), "*.txt")) == ["notes.txt"]
+    assert files_of(Root(str(corpus), "b/l*.py")) == ["b/latin.py"]
+
+
+def test_only_pictures_are_no_text_to_index(corpus: Path) -> None:
+    assert has_text(sources(corpus))
+    assert not has_text(Root(str(corpus), "picture.*"))
+
+
+def test_a_file_larger_than_allowed_is_no_text(tmp_path: Path) -> None:
+    path = tmp_path / "large"
+    for begin, reason in ((b"x" * LOOK_BYTES, Reason.TOO_LARGE), (PICTURE, Reason.BINARY)):
+        with path.open("wb") as file:
+            file.write(begin)
+            file.truncate(FILE_BYTES_MAX + 1)
+        with pytest.raises(NotText) as refused:
+            read_text(path)
+        assert refused.value.reason is reason
+
+
+def test_a_character_may_stand_across_the_place_where_a_file_is_judged(tmp_path: Path) -> None:
+    text = "\n" + "𝄞" * LOOK_BYTES
+    for encoding in ("utf-8", "utf-16-le", "utf-16-be", "utf-16"):
+        (tmp_path / "a").write_bytes(text.encode(encoding))
+        assert read_text(tmp_path / "a") == text
+
+
+@pytest.mark.parametrize("pattern", ["*.py", "*", "b/*.py"])
+def test_the_direct_count_agrees_with_the_parser(corpus: Path, pattern: str) -> None:
+    for text in TEXTS:
+        (corpus / f"{text.name}.py").write_bytes(text.content)
+    root = Root(str(corpus), pattern)
+    parsed = [parse_file(root, file) for file in files_of(root)]
+    words = [file.words.split() for file in parsed if isinstance(file, ParsedFile)]
+    terms = Counter(word for each in words for word in each)
+    assert count_directly([root]) == IndexSize(len(words), len(terms), terms.total())
+    assert len(parsed) == len(words) + 1
+
+
+def test_batches_hold_every_file_once_in_order_and_of_one_root_each(corpus: Path) -> None:
+    roots = [sources(corpus), Root(str(corpus), "*.txt", "notes")]
+    batches = in_batches("b1", roots, batch_bytes=25, batches_max=100)
+    assert [file for batch in batches for file in batch.files] == [
+        *files_of(roots[0]),
+        *files_of(roots[1]),
+    ]
+    assert [batch.number for batch in batches] == list(range(len(batches)))
+    assert len(batches) > 2
+    assert batches[-1].root == roots[1]
+
+
+def test_batches_grow_where_there_would_be_too_many(corpus: Path) -> None:
+    few = in_batches("b1", [sources(corpus)], batch_bytes=1, batches_max=2)
+    many = in_batches("b1", [sources(corpus)], batch_bytes=1, batches_max=1000)
+    assert len(few) < len(many)
+
+
+def test_no_files_make_no_batches(tmp_path: Path) -> None:
+    assert in_batches("b1", [sources(tmp_path)], 100, 10) == []

@@ -1,0 +1,249 @@
+"""A job function with its name and options, and which functions can be jobs."""
+
+import functools
+import inspect
+from collections.abc import Callable, Coroutine
+from types import CodeType
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Generic,
+    Literal,
+    ParamSpec,
+    Protocol,
+    TypeVar,
+    Unpack,
+    get_args,
+    overload,
+)
+
+from attrs import frozen
+
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.arguments import Signature, signature_of
+from coord.workers.app.call import Call, JobOptions, OptionChanges
+from coord.workers.app.context import Context
+from coord.workers.app.handle import AsyncJobHandle, JobHandle
+from coord.workers.jobs.names import check_name
+
+P = ParamSpec("P")
+R = TypeVar("R")
+Q = ParamSpec("Q")
+S = TypeVar("S")
+
+
+class Enqueuing(Protocol):
+    """The methods of an application that a job function uses."""
+
+    def enqueue(self, call: Call[R]) -> JobHandle[R]:
+        """Enqueue a call, blocking."""
+        ...
+
+    async def enqueue_async(self, call: Call[R]) -> AsyncJobHandle[R]:
+        """Enqueue a call."""
+        ...
+
+
+class JobType(Generic[P, R]):
+    """A declared job function. A direct call runs it here; `enqueue` runs it on a worker."""
+
+    def __init__(
+        self,
+        app: Enqueuing,
+        name: str,
+        function: Callable[..., Any],
+        signature: Signature,
+        options: JobOptions,
+    ) -> None:
+        # The attributes of the function remain available, except those that JobType has itself.
+        for each, value in getattr(function, "__dict__", {}).items():
+            if not hasattr(JobType, each):
+                setattr(self, each, value)
+        functools.update_wrapper(self, function, updated=())
+        self._app = app
+        self.signature = signature
+        self.name = name
+        self.function = function
+        self.default_options = options
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        """Call the function directly, in this process; pass its context if it takes one."""
+        return self.function(*args, **kwargs)
+
+    def __repr__(self) -> str:
+        return f"<job {self.name}>"
+
+    def options(self, **changes: Unpack[OptionChanges]) -> "JobType[P, R]":
+        """Return the same job function with some options changed, for one call or for many.
+
+        Raises:
+            Misuse: an option does not exist, or its value is invalid.
+        """
+        options = self.default_options.changed(changes)
+        return JobType(self._app, self.name, self.function, self.signature, options)
+
+    def call(self, *args: P.args, **kwargs: P.kwargs) -> Call[R]:
+        """Return a checked call, to be enqueued with others or spawned.
+
+        Raises:
+            BadArguments: an argument does not match the function; the message names it.
+        """
+        plain = self.signature.bind(args, kwargs)
+        return Call(self.name, plain, self.default_options, self.signature.returns, checked=True)
+
+    def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+        """Enqueue a job, blocking; see `enqueue_async`."""
+        return self._app.enqueue(self.call(*args, **kwargs))
+
+    async def enqueue_async(self, *args: P.args, **kwargs: P.kwargs) -> AsyncJobHandle[R]:
+        """Enqueue a job and return its handle.
+
+        Raises:
+            BadArguments: the arguments do not match the function; nothing was enqueued.
+            DuplicateJob: its unique key is taken; nothing was enqueued.
+            NotDone: nothing was enqueued.
+            MaybeDone: the job may have been enqueued. Repeating is safe with a unique key and the
+                policy "keep".
+        """
+        return await self._app.enqueue_async(self.call(*args, **kwargs))
+
+
+if TYPE_CHECKING:
+
+    class Declared(JobType[P, R], Generic[P, R, Q, S]):
+        """A JobType whose direct call takes Q and returns S: with context and coroutine, if any."""
+
+        def __call__(self, *args: Q.args, **kwargs: Q.kwargs) -> S:
+            """See JobType."""
+
+
+if TYPE_CHECKING:
+    from coord.workers.app.function import Declared
+
+_NAMELESS = "<lambda>"
+_BOUND = ("self", "cls")
+
+
+RunIn = Literal["child", "thread", "loop"]
+
+
+def name_of(function: object, given: str | None) -> str:
+    """Return the name of a job function.
+
+    Raises:
+        Misuse: the function has no name and none was given, or the name is invalid.
+    """
+    name = given or getattr(function, "__name__", _NAMELESS)
+    if name == _NAMELESS:
+        detail = f"{function!r:.200} has no name; give it one: app.job(name=...)"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return check_name("job", name)
+
+
+def check_function(name: str, function: Callable[..., Any]) -> None:
+    """Refuse a function that cannot run as a job.
+
+    Raises:
+        Misuse: the message says why, and what to do.
+    """
+    detail = _fault(function)
+    if detail:
+        raise Misuse(f"job {name}: {detail}", ErrorCode.INVALID_OPTION)
+
+
+def place_of(name: str, function: Callable[..., Any], run_in: RunIn | None) -> RunIn:
+    """Return where a function runs.
+
+    Raises:
+        Misuse: it cannot run in the given place.
+    """
+    is_async = inspect.iscoroutinefunction(function)
+    if run_in is None:
+        if is_async:
+            return "loop"
+        # An async function behind a decorator that is not async: the decorator may do anything, so
+        # it is called in a thread. The returned coroutine then runs in the event loop of that
+        # child.
+        return "thread" if inspect.iscoroutinefunction(inspect.unwrap(function)) else "child"
+    if run_in not in get_args(RunIn):
+        raise Misuse(f"run_in {run_in!r}; child, thread or loop", ErrorCode.INVALID_OPTION)
+    if is_async is not (run_in == "loop"):
+        what = "an async function runs in the loop" if is_async else "it would block the loop"
+        raise Misuse(f"job {name}: run_in {run_in!r}; {what}", ErrorCode.INVALID_OPTION)
+    return run_in
+
+
+@frozen(eq=False)
+class Origin:
+    """The place of a function in its source, to recognise it in a notebook or a reloaded module.
+
+    Recorded when the function is declared, because a reload changes the attributes of its module.
+    """
+
+    _name: tuple[str, str]
+    _code: CodeType | None
+    _spec: object
+
+    @classmethod
+    def of(cls, function: Callable[..., Any]) -> "Origin":
+        """Return the origin of a function."""
+        found = inspect.unwrap(function)
+        name = (getattr(found, "__module__", ""), getattr(found, "__qualname__", ""))
+        names = getattr(found, "__globals__", {})
+        return cls(name, getattr(found, "__code__", None), names.get("__spec__"))
+
+    def replaces(self, former: "Origin") -> bool:
+        """Tell whether this is the same code run again; other code of that name is a mistake."""
+        new, old = self._code, former._code
+        if new is None or old is None or new is old or self._name != former._name:
+            return False
+        return (
+            self._spec is not former._spec  # reloading creates a new one
+            or new.co_filename != old.co_filename
+            or new.co_firstlineno == old.co_firstlineno
+        )
+
+
+def _fault(function: object) -> str:
+    """Return why something cannot run as a job, and what to do; "" if it can."""
+    if isinstance(function, type):
+        return "a class; declare a function that creates an instance"
+    if not callable(function):
+        return f"{type(function).__name__} cannot be called; declare a function"
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        return "a generator; return a list instead"
+    try:
+        parameters = list(signature_of(function).parameters)
+    except (TypeError, ValueError):
+        return "its arguments are unknown; declare a function that calls it"
+    outside, _, _ = getattr(function, "__qualname__", "").rpartition(".")
+    in_class = outside and not outside.endswith("<locals>")
+    if in_class and parameters[:1] and parameters[0] in _BOUND:
+        return (
+            f"a method, and workers do not have its {parameters[0]!r}; declare a function outside "
+            "the class, or a static method"
+        )
+    return ""
+
+
+# The types of `@app.job`, for functions with or without a context as first parameter.
+#
+# They are only used by type checkers; `App.job` is the implementation.
+class Declaring(Protocol):
+    """`@app.job(...)`: takes a function, sync or async, and returns the job."""
+
+    @overload
+    def __call__(
+        self, function: Callable[Concatenate[Context, P], Coroutine[Any, Any, R]]
+    ) -> "Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]": ...
+    @overload
+    def __call__(
+        self, function: Callable[Concatenate[Context, P], R]
+    ) -> "Declared[P, R, Concatenate[Context, P], R]": ...
+    @overload
+    def __call__(
+        self, function: Callable[P, Coroutine[Any, Any, R]]
+    ) -> "Declared[P, R, P, Coroutine[Any, Any, R]]": ...
+    @overload
+    def __call__(self, function: Callable[P, R]) -> "Declared[P, R, P, R]": ...

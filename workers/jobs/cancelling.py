@@ -1,0 +1,138 @@
+"""Cancels one job, or removes all jobs of one state from a queue."""
+
+from collections.abc import Sequence
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse, Refused
+from coord.protocol.requests import TxnOp, TxnReply
+from coord.recipes.errors import Contended
+from coord.workers.jobs.finding import Found, find_surely
+from coord.workers.jobs.functions import wanted_by
+from coord.workers.jobs.job import Ending, JobId
+from coord.workers.jobs.listing import every_job
+from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.jobs.states import ENDED, Move, State
+from coord.workers.jobs.transitions import ask_to_end, end_waiting, tell_no_more
+
+WAITING = (State.READY, State.LATER, State.PARKED)
+"""The states of a job that has not ended and is not held by a worker."""
+
+
+async def cancel(site: Site, job_id: JobId, reason: str) -> State:
+    """Cancel a job; see `JobStore.cancel`."""
+    for _ in range(TRIES_MAX):
+        found = await find_surely(site, job_id)
+        if found.state in ENDED:
+            return found.state
+        if found.state is State.HELD:
+            move = ask_to_end(site.places, job_id, found.kv, reason)
+            if (await site.client.txn(move.compare, move.ops)).succeeded:
+                return State.HELD
+            continue
+        move = await cancelled(site, found, reason)
+        if await take(site, move):
+            return State.CANCELLED
+    raise Contended
+
+
+async def cancelled(site: Site, found: Found, reason: str) -> Move:
+    """Return the step that ends a waiting job as cancelled.
+
+    Raises:
+        Refused: its value is not a job; purge it instead.
+    """
+    if found.job is None:
+        raise Refused(f"the value at {found.id} is not a job", ErrorCode.MALFORMED)
+    job = found.job
+    now = site.timer.now_unix_ms()
+    ending = Ending(
+        State.CANCELLED,
+        job.name,
+        attempt=job.tries + found.kv.claims,
+        cause=reason,
+        created_unix_ms=job.created_unix_ms,
+        ended_unix_ms=now,
+        tags=job.tags,
+        history=job.history,
+    )
+    kept_ms = job.kept_ms
+    lease = await site.leases.lease_for(kept_ms) if kept_ms else 0
+    return end_waiting(site.places, found.id, found.kv, job, ending, lease)
+
+
+async def take(site: Site, move: Move) -> bool:
+    """Send a move that stores an ending; return whether it was done.
+
+    The lease for endings may have expired, such as after this machine was suspended. Then nothing
+    was done, and the next ending gets a new lease.
+    """
+    try:
+        return (await site.client.txn(move.compare, move.ops)).succeeded
+    except Refused as error:
+        if error.code is not ErrorCode.LEASE_NOT_FOUND:
+            raise
+        site.leases.forget()
+        return False
+
+
+# Each transaction handles many jobs, each in a nested transaction with its own conditions: a job
+# that has changed its state meanwhile is skipped.
+
+
+CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
+REASON = "purged"
+
+
+async def purge(site: Site, queue: str, state: State) -> int:
+    """Remove the jobs of one state from a queue; see `JobStore.purge`."""
+    if state is State.HELD:
+        detail = "cancel running jobs instead"
+        raise Misuse(f"nothing is purged from {state.value!r}: {detail}", ErrorCode.INVALID_OPTION)
+    chunk: list[Found] = []
+    gone = 0
+    kinds: set[str] = set()
+    async for found in every_job(site, queue, state):
+        chunk.append(found)
+        if state is State.PARKED and found.job is not None:
+            kinds.add(wanted_by(found.job).kind)
+        if len(chunk) == CHUNK_JOBS:
+            gone += await drop(site, chunk)
+            chunk = []
+    gone += await drop(site, chunk) if chunk else 0
+    for kind in sorted(kinds):
+        move = tell_no_more(site.places.queue(queue), kind)
+        await site.client.txn(move.compare, move.ops)
+    return gone
+
+
+async def drop(site: Site, chunk: Sequence[Found]) -> int:
+    """Remove at most 64 jobs as `purge` does; return how many were removed."""
+    for _ in range(TRIES_MAX):
+        try:
+            return await _drop_at_once(site, chunk)
+        except Refused as error:
+            # The lease for endings has expired, such as after this machine was suspended; nothing
+            # was done.
+            if error.code is not ErrorCode.LEASE_NOT_FOUND:
+                raise
+            site.leases.forget()
+    raise Contended
+
+
+async def _drop_at_once(site: Site, chunk: Sequence[Found]) -> int:
+    steps: list[TxnOp] = [(await _dropping(site, found)).nested() for found in chunk]
+    reply = await site.client.txn(success=steps)
+    return sum(isinstance(each, TxnReply) and each.succeeded for each in reply.replies)
+
+
+async def _dropping(site: Site, found: Found) -> Move:
+    if found.state in WAITING and found.job is not None:
+        return await cancelled(site, found, REASON)
+    at, item = site.places.queue(found.id.queue), found.id.item.encode()
+    unchanged = ops.modified(found.kv.key, "==", found.kv.mod_revision)
+    keys = [found.kv.key]
+    if found.state is State.DEAD:
+        keys.append(at.done + item)
+        if found.job is not None and found.job.group and not found.job.is_staged:
+            keys.append(site.places.group_ended(found.job.group) + str(found.id).encode())
+    return Move((unchanged,), tuple(ops.delete(key) for key in keys))

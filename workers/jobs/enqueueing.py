@@ -1,0 +1,411 @@
+"""Enqueuing jobs. If a transaction fails, its own reply tells why.
+
+A transaction fails if a unique key is taken, or if the queue has come under a limit. It then reads
+which of the two is the case, so that the next attempt can take it into account.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from functools import lru_cache
+
+import msgspec
+from attrs import define, field, frozen
+
+from coord.client import ops
+from coord.errors import CoordError, ErrorCode, Misuse, Refused, error_from
+from coord.protocol.limits import TXN_OPS_MAX
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, Put, PutReply, Range, TxnOp, TxnOpReply, TxnReply
+from coord.recipes.errors import Contended
+from coord.recipes.parts.interfaces import only
+from coord.workers.jobs.cancelling import WAITING, cancelled
+from coord.workers.jobs.checks import check_job
+from coord.workers.jobs.debounce import can_join, debounced, is_debounced, join
+from coord.workers.jobs.errors import DuplicateJob, NotReplayable
+from coord.workers.jobs.finding import Found, find, find_surely, range_replies
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import QueuePlaces
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
+from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.jobs.states import Move, State
+from coord.workers.jobs.transitions import DueKind, assign, due_delete, queue_limit
+from coord.workers.jobs.transitions import enqueue as enqueue_step
+from coord.workers.jobs.transitions import replay as replay_step
+
+_POLICIES = tuple(WhenTaken)
+CHUNK_BYTES = 1_000_000  # per transaction; REQUEST_BYTES_MAX leaves room for the rest
+BUILT_AT_ONCE = 32  # jobs built before other tasks of the event loop get a turn
+_OP_BYTES = 120  # size of an index entry
+
+
+async def enqueue(site: Site, new: NewJob) -> JobId:
+    """Enqueue one job; see `JobStore.enqueue`."""
+    for _ in range(TRIES_MAX):
+        reply = await _try(site, new, enqueuing(site, new))
+        if reply.succeeded:
+            return made_id(new, reply.replies[0])
+        limit, *unique = range_replies(reply)
+        if limit.kvs:
+            new = limited(new)
+        taken = only(unique[0]) if unique else None
+        if taken is not None:
+            job_id = await _in_place_of(site, new, taken)
+            if job_id is not None:
+                return job_id
+    raise Contended
+
+
+async def _try(site: Site, new: NewJob, move: Move) -> TxnReply:
+    """Enqueue a job, assigned to an idle worker if one is known, or read why that failed.
+
+    If jobs like this one can be handed over, the same transaction also reads which workers are
+    idle, and which functions they know.
+    """
+    at, slots = site.places.queue(new.queue), site.slots
+    looks = slots.looks(new.queue)
+    slot = slots.take(new.queue, new.job)
+    handing = assign(at, slot, move) if slot is not None else None
+    if slot is None:
+        reply = await site.client.txn(move.compare, (*move.ops, *looks), obstacles(site, new))
+        answers = reply.replies[-len(looks) :] if reply.succeeded else ()
+    elif handing is None:
+        slots.used(new.queue, slot)
+        return await site.client.txn(move.compare, move.ops, obstacles(site, new))
+    else:
+        usual = move.nested(*obstacles(site, new))
+        records = looks[1:]
+        try:
+            reply = await site.client.txn(
+                handing.compare, (*handing.ops, *records), (usual, *looks)
+            )
+        except Refused as error:
+            if error.code is not ErrorCode.PERMISSION_DENIED:
+                raise
+            # This user may enqueue jobs, but not write all keys of a worker's lease.
+            slots.forget()
+            return await site.client.txn(move.compare, move.ops, obstacles(site, new))
+        if reply.succeeded:
+            slots.used(new.queue, slot)
+            slots.learn_functions(reply.replies[len(handing.ops) :])
+            return reply
+        inner, answers = reply.replies[0], reply.replies[1:]
+        assert isinstance(inner, TxnReply)
+        reply = inner
+    slots.learn(new.queue, answers)
+    return reply
+
+
+def enqueuing(site: Site, new: NewJob) -> Move:
+    """Return the move that enqueues a job.
+
+    Raises:
+        Misuse: the name of the queue, the priority or another value is invalid, or the job cannot
+            be encoded.
+    """
+    check_name("queue", new.queue)
+    check_job(new.job, own_limit=queue_limit(new.queue))
+    if new.when_taken not in _POLICIES:
+        detail = f"when_taken {new.when_taken!r:.100}: a WhenTaken"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    job = new.job
+    if new.wait_max_ms or new.when_taken is WhenTaken.DEBOUNCE:
+        check_debounce(new.when_taken, new.wait_max_ms, has_window=job.unique_until_unix_ms > 0)
+        job = debounced(job, new.wait_max_ms) if job.unique else job
+    return enqueue_step(site.places, new.queue, new.priority, job, site.timer.now_unix_ms())
+
+
+def obstacles(site: Site, new: NewJob) -> list[TxnOp]:
+    """Return reads that tell why a move to enqueue failed: the limit first, then the unique key."""
+    reads: list[TxnOp] = [_limit_read(site.places.queue(new.queue))]
+    if new.job.unique:
+        reads.append(ops.get(site.places.unique(new.job.unique), prefix=True, limit=1))
+    return reads
+
+
+@lru_cache(maxsize=1024)
+def _limit_read(at: QueuePlaces) -> Range:
+    return ops.get(at.limit)
+
+
+def limited(new: NewJob) -> NewJob:
+    """Return the job with the limit of its queue added to its own."""
+    limits = dict.fromkeys((*new.job.limits, queue_limit(new.queue)))
+    return msgspec.structs.replace(new, job=msgspec.structs.replace(new.job, limits=tuple(limits)))
+
+
+def made_id(new: NewJob, put: TxnOpReply) -> JobId:
+    """Return the id of the job that a sequenced put has created."""
+    assert isinstance(put, PutReply), put
+    return JobId(new.queue, put.key.rpartition(b"/")[2].decode())
+
+
+def has_key(unique: bytes, kv: KeyValue) -> JobId:
+    """Return the id of the job that has a unique key, from the entry `kv` under its prefix."""
+    return JobId.parse(kv.key.removeprefix(unique).decode())
+
+
+async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None:
+    """Return the job to use when a unique key is taken; None if that has changed meanwhile.
+
+    This is the job that has the key, or a new one that replaces it; see `WhenTaken`.
+
+    Raises:
+        DuplicateJob: neither is wanted, or the other job can no longer be replaced.
+    """
+    has_it = has_key(site.places.unique(new.job.unique), taken)
+    if new.when_taken is WhenTaken.KEEP:
+        return has_it
+    if new.when_taken is WhenTaken.REJECT:
+        raise DuplicateJob(has_it)
+    found = await find(site, has_it)
+    if new.when_taken is WhenTaken.DEBOUNCE and found and found.job and is_debounced(found.job):
+        return await _debounce(site, new, taken, found)
+    if found is None or found.job is None or found.state not in WAITING:
+        held_since = await site.client.get(taken.key)
+        if not held_since.kvs:
+            return None  # it has ended in the meantime, and its key is free
+        raise DuplicateJob(has_it)
+    return await _replace(site, new, taken, found)
+
+
+async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: Found) -> JobId | None:
+    """Join the job that has the key if it is sure to run again; otherwise enqueue the next one."""
+    assert found.job is not None
+    # A job that was lost with its worker may have no attempt left.
+    if found.state not in WAITING or found.kv.claims or found.cancel_reason is not None:
+        return await _take_key(site, new, taken, Move((), (ops.delete(taken.key),)))
+    job = debounced(new.job, new.wait_max_ms, found.job)
+    has_same_id = (found.id.queue, found.id.priority) == (new.queue, new.priority)
+    if not (has_same_id and can_join(new.queue, found.job, job)):
+        job = msgspec.structs.replace(job, limits=new.job.limits)  # those that are checked
+        return await _replace(site, msgspec.structs.replace(new, job=job), taken, found)
+    move = join(site.places, found.id, found.kv, found.job, job, site.timer.now_unix_ms())
+    reply = await site.client.txn(move.compare, move.ops, [ops.get(found.kv.key)])
+    if reply.succeeded:
+        return found.id
+    # If another call has joined in between, this one counts as made just before it. So any number
+    # of concurrent calls need one attempt each.
+    kv = only(reply.replies[0])
+    if kv is None or kv.create_revision != found.kv.create_revision:
+        return None
+    is_covered = kv.value != found.kv.value or job.args == found.job.args
+    return found.id if is_covered else None
+
+
+async def _replace(site: Site, new: NewJob, taken: KeyValue, found: Found) -> JobId | None:
+    """Cancel the waiting job that has the key, and enqueue the new one."""
+    end = await cancelled(site, found, f"replaced by another {new.job.name}")
+    if found.job and (until := found.job.unique_until_unix_ms):
+        forget = due_delete(site.places, until, found.id, DueKind.FORGET_UNIQUE)
+        end = Move(end.compare, (*end.ops, ops.delete(taken.key), forget))
+    return await _take_key(site, new, taken, end)
+
+
+async def _take_key(site: Site, new: NewJob, taken: KeyValue, freeing: Move) -> JobId | None:
+    """Enqueue a job together with the move that frees its key; None if that has failed."""
+    anew = enqueuing(site, new)
+    theirs = ops.missing(site.places.unique(new.job.unique), prefix=True)
+    compare = (
+        *freeing.compare,
+        ops.created(taken.key, "==", taken.create_revision),
+        *(each for each in anew.compare if each != theirs),
+    )
+    try:
+        reply = await site.client.txn(compare, (*freeing.ops, *anew.ops))
+    except Refused as error:
+        if error.code is not ErrorCode.LEASE_NOT_FOUND:
+            raise
+        site.leases.forget()  # the lease for the ending of the replaced job; nothing was done
+        return None
+    return made_id(new, reply.replies[len(freeing.ops)]) if reply.succeeded else None
+
+
+# Enqueuing many jobs in few transactions, each with as many as fit.
+#
+# If a taken key or a new limit concerns any of its jobs, the whole transaction fails. Those jobs
+# are then handled separately, and the others are sent again.
+@frozen
+class _Placed:
+    """A job, the index of its id in the result, and the move that enqueues it."""
+
+    at: int
+    new: NewJob
+    move: Move
+
+
+@define
+class _Chunk:
+    """The jobs of one transaction."""
+
+    placed: list[_Placed] = field(factory=list)
+    ops: int = 0
+    size_bytes: int = 0
+    uniques: set[str] = field(factory=set)
+
+    def takes(self, placed: _Placed) -> bool:
+        """Add a job if it fits, and return whether it did.
+
+        Two jobs with the same unique key are sent separately, so that the second finds the first.
+        """
+        ops_more, bytes_more = len(placed.move.ops), _size_bytes(placed.move)
+        unique = placed.new.job.unique
+        if self.placed and (
+            self.ops + ops_more > TXN_OPS_MAX
+            or self.size_bytes + bytes_more > CHUNK_BYTES
+            or unique in self.uniques
+        ):
+            return False
+        self.placed.append(placed)
+        self.ops += ops_more
+        self.size_bytes += bytes_more
+        if unique:
+            self.uniques.add(unique)
+        return True
+
+
+async def enqueue_many(site: Site, news: Iterable[NewJob]) -> list[JobId]:
+    """Enqueue many jobs in order; see `JobStore.enqueue_many`."""
+    batch = _Batch(site, list(news))
+    count = len(batch.pending)
+    failed = 0
+    try:
+        while len(batch.ids) < count:
+            failed = 0 if await batch.send_some() else failed + 1
+            if failed == TRIES_MAX:
+                raise Contended
+    except CoordError as error:
+        if batch.ids:  # the error is about the others only
+            error.add_note(f"{len(batch.ids)} of the {count} jobs were enqueued before this error")
+        raise
+    return [batch.ids[at] for at in range(len(batch.ids))]
+
+
+class _Batch:
+    """Jobs being enqueued: those still pending, and the ids of the others."""
+
+    def __init__(self, site: Site, news: Sequence[NewJob]) -> None:
+        self._site = site
+        self._limited: set[str] = set()
+        self._built: deque[_Chunk] = deque()
+        self.pending = deque(enumerate(news))
+        self.ids: dict[int, JobId] = {}
+
+    async def send_some(self) -> bool:
+        """Send one transaction of pending jobs; return whether any of them is done now.
+
+        The next transaction is built while the cluster handles this one.
+        """
+        chunk = self._built.popleft() if self._built else await self._fill()
+        compare: dict[Compare, None] = {}
+        steps: list[TxnOp] = []
+        for placed in chunk.placed:
+            compare.update(dict.fromkeys(placed.move.compare))
+            steps += placed.move.ops
+        queues = sorted({placed.new.queue for placed in chunk.placed})
+        uniques = sorted(chunk.uniques)
+        obstacles = self._obstacles(queues, uniques)
+        sending = asyncio.ensure_future(self._site.client.txn(compare, steps, obstacles))
+        try:
+            if self.pending and not self._built:
+                with suppress(Misuse):  # raised again when it is the turn of that job
+                    self._built.append(await self._fill())
+        finally:
+            # Wait for the transaction even if this task was cancelled: its jobs may be enqueued by
+            # now.
+            reply = await sending
+        if not reply.succeeded:
+            answers = range_replies(reply)
+            found = zip(queues, answers, strict=False)
+            if newly := {queue for queue, answer in found if answer.kvs} - self._limited:
+                self._limited |= newly
+                self._build_again([chunk, *self._built])
+                return False
+            places = self._site.places
+            return await self._see_to_taken(
+                chunk,
+                {
+                    unique: has_key(places.unique(unique), kv)
+                    for unique, answer in zip(uniques, answers[len(queues) :], strict=True)
+                    if (kv := only(answer))
+                },
+            )
+        first = 0
+        for placed in chunk.placed:
+            self.ids[placed.at] = made_id(placed.new, reply.replies[first])
+            first += len(placed.move.ops)
+        return True
+
+    def _build_again(self, chunks: list[_Chunk]) -> None:
+        jobs = [(placed.at, placed.new) for chunk in chunks for placed in chunk.placed]
+        self.pending.extendleft(reversed(jobs))
+        self._built.clear()
+
+    async def _fill(self) -> _Chunk:
+        """Move the first pending jobs into a transaction; none if one of them is invalid."""
+        chunk = _Chunk()
+        for number, (at, new) in enumerate(self.pending):
+            if number % BUILT_AT_ONCE == 0:
+                await asyncio.sleep(0)
+            known = limited(new) if new.queue in self._limited else new
+            if not chunk.takes(_Placed(at, known, enqueuing(self._site, known))):
+                break
+        for _ in chunk.placed:
+            self.pending.popleft()
+        return chunk
+
+    def _obstacles(self, queues: list[str], uniques: list[str]) -> list[TxnOp]:
+        places = self._site.places
+        return [
+            *(ops.get(places.queue(queue).limit) for queue in queues),
+            *(ops.get(places.unique(unique), prefix=True, limit=1) for unique in uniques),
+        ]
+
+    async def _see_to_taken(self, chunk: _Chunk, taken: dict[str, JobId]) -> bool:
+        """Apply the policies of jobs whose keys are taken; the others are the next to be sent."""
+        free = _Chunk()
+        joining: list[_Placed] = []
+        for placed in chunk.placed:
+            has_it, policy = taken.get(placed.new.job.unique), placed.new.when_taken
+            if has_it is None:
+                free.takes(placed)
+            elif policy is WhenTaken.REJECT:
+                raise DuplicateJob(has_it)
+            elif policy is WhenTaken.KEEP:
+                self.ids[placed.at] = has_it
+            elif policy is WhenTaken.DEBOUNCE:
+                joining.append(placed)
+            else:
+                await self._enqueue_alone(placed)
+        sending = map(self._enqueue_alone, joining)
+        for error in filter(None, await asyncio.gather(*sending, return_exceptions=True)):
+            raise error
+        if free.placed:
+            self._built.appendleft(free)
+        return bool(taken)
+
+    async def _enqueue_alone(self, placed: _Placed) -> None:
+        self.ids[placed.at] = await enqueue(self._site, placed.new)
+
+
+def _size_bytes(move: Move) -> int:
+    put = move.ops[0]
+    assert isinstance(put, Put)
+    return len(put.key) + len(put.value) + _OP_BYTES * len(move.ops)
+
+
+async def replay(site: Site, job_id: JobId) -> None:
+    """Put a dead job back into its queue; see `JobStore.replay`."""
+    for _ in range(TRIES_MAX):
+        found = await find_surely(site, job_id)
+        if found.state is not State.DEAD or found.job is None:
+            raise NotReplayable(
+                f"job {job_id} is {found.state.value}; only dead jobs can be replayed"
+            )
+        limit = await site.client.get(site.places.queue(job_id.queue).limit)
+        move = replay_step(site.places, job_id, found.kv, found.job, queue_limited=bool(limit.kvs))
+        if (await site.client.txn(move.compare, move.ops)).succeeded:
+            return
+    raise Contended

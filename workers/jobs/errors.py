@@ -1,0 +1,52 @@
+"""The exceptions of the job store. `coord.workers.errors` offers them with all others."""
+
+from typing import Self
+
+from coord.errors import CoordError, NotDone, Refused
+from coord.workers.jobs.job import Ending, JobId, headline
+
+
+class UnknownJob(Refused):
+    """There is no such job: it was never enqueued, or its ending is no longer stored."""
+
+    def __init__(self, job_id: JobId) -> None:
+        super().__init__(f"no job {job_id}, or its ending is not kept any more")
+        self.job_id = job_id
+
+
+class DuplicateJob(Refused):
+    """The unique key is taken by the job `job_id`; nothing was enqueued."""
+
+    def __init__(self, job_id: JobId) -> None:
+        super().__init__(f"its unique key is taken by job {job_id}")
+        self.job_id = job_id
+
+
+class NotReplayable(Refused):
+    """Only a dead job can be replayed; nothing was changed."""
+
+
+class JobFailed(CoordError):
+    """A job did not succeed; `ending` says how it ended and why.
+
+    The message is one line; the full cause, with the traceback, is added as a note.
+    """
+
+    def __init__(self, job_id: JobId, ending: Ending) -> None:
+        tried = f" at attempt {ending.attempt}" if ending.attempt else ""
+        cause = ending.cause.strip("\n")
+        line = headline(cause) or "no cause is known"
+        super().__init__(f"job {job_id} ended {ending.state.value}{tried}: {line}")
+        if line != cause:
+            self.add_note(cause)
+        self.job_id = job_id
+        self.ending = ending
+
+
+class NotKept(NotDone):
+    """The ending of this job is not stored (its result_ttl_ms is 0), so nobody can wait for it."""
+
+    @classmethod
+    def of(cls, job_id: JobId) -> Self:
+        """Return the error for a job."""
+        return cls(f"the ending of job {job_id} is not kept: its result_ttl_ms is 0")

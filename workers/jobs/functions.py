@@ -1,0 +1,120 @@
+"""The job functions that a worker knows, and what a worker needs to run a job.
+
+Each worker publishes its functions in one record under its lease. Programs and other workers read
+it. If there is no record, or one of a later version, the worker may know any function.
+"""
+
+import hashlib
+from collections.abc import Collection
+from functools import cached_property
+
+import msgspec
+
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.job import Job
+
+VERSION = 1
+_HASH_CHARS = 16
+
+
+class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+    """The parameters of a job function.
+
+    Attributes:
+        required: names of required arguments.
+        optional: names of other arguments.
+        extra: whether it accepts any other name.
+        types: a hash of the types of its arguments.
+        limits: the limits it is declared with, as names or templates of arguments.
+    """
+
+    required: tuple[str, ...] = ()
+    optional: tuple[str, ...] = ()
+    extra: bool = False
+    types: str = ""
+    limits: tuple[str, ...] = ()
+
+    def fault(self, args: Collection[str]) -> str:
+        """Return why it cannot be called with arguments of these names; "" if it can."""
+        for name in self.required:
+            if name not in args:
+                return f"missing a required argument: {name!r}"
+        for name in args:
+            if not (self.extra or name in self.required or name in self.optional):
+                return f"got an unexpected argument {name!r}"
+        return ""
+
+
+class Wanted(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a worker must know to run a left job.
+
+    Attributes:
+        name: the name of the function.
+        args: the names of the arguments, sorted.
+        refused: hashes of parameters that do not accept the values, sorted.
+        why: the reason given by the first worker that left such a job.
+    """
+
+    name: str
+    args: tuple[str, ...] = ()
+    refused: tuple[str, ...] = ()
+    why: str = ""
+
+    @property
+    def kind(self) -> str:
+        """A name for all jobs with the same requirements."""
+        said = msgspec.json.encode((self.args, self.refused))
+        return f"{self.name}:{hashlib.sha256(said).hexdigest()[:_HASH_CHARS]}"
+
+
+class KnownFunctions(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
+    """The functions of one release of an application, by name."""
+
+    version: int = VERSION
+    functions: dict[str, Parameters] = {}
+
+    @cached_property
+    def hash(self) -> str:
+        """A hash of these functions and their parameters."""
+        return hashlib.sha256(encode_functions(self)).hexdigest()[:_HASH_CHARS]
+
+    def can_run(self, wanted: Wanted) -> bool:
+        """Tell whether such jobs can be run, judging by names."""
+        return not self.fault(wanted.name, wanted.args, wanted.refused)
+
+    def fault(self, name: str, args: Collection[str], refused: Collection[str] = ()) -> str:
+        """Return why a job cannot be run; "" if it can, judging by names."""
+        if self.version > VERSION:
+            return ""
+        parameters = self.functions.get(name)
+        if parameters is None:
+            return f"no job function named {name!r}"
+        if fault := parameters.fault(args):
+            return f"bad arguments: {name}: {fault}"
+        return f"bad arguments: {name}: refused before" if parameters.types in refused else ""
+
+
+def wanted_by(job: Job, refused: Collection[str] = (), why: str = "") -> Wanted:
+    """Return what a worker needs to run a job."""
+    return Wanted(job.name, tuple(sorted(job.args)), tuple(sorted(refused)), why)
+
+
+def encode_functions(known: KnownFunctions) -> bytes:
+    """Return an encoded record; the same functions always give the same bytes."""
+    return msgspec.json.encode(known, order="deterministic")
+
+
+def decode_functions(value: bytes) -> KnownFunctions | None:
+    """Return a decoded record; None if it is unreadable."""
+    try:
+        return msgspec.json.decode(value, type=KnownFunctions)
+    except UNREADABLE:
+        return None
+
+
+def decode_wanted(value: bytes) -> Wanted | None:
+    """Return decoded requirements; None if they are unreadable."""
+    try:
+        return msgspec.json.decode(value, type=Wanted)
+    except UNREADABLE:
+        return None

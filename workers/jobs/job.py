@@ -1,0 +1,440 @@
+"""A job as stored: its id, function, arguments and options, its failed attempts, and its ending."""
+
+import math
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
+from typing import Any, Self
+
+import msgspec
+
+from coord.errors import ErrorCode, Misuse, error_from
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.names import PIPELINE_GROUPS, check_name
+from coord.workers.jobs.states import State
+
+
+class BadArguments(Misuse):
+    """Arguments that do not match the job function; the message names one. Nothing was enqueued."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, ErrorCode.INVALID_OPTION)
+
+
+def not_kept(
+    job: str, args: Mapping[str, object], encode: Callable[[object], bytes], error: Exception
+) -> BadArguments:
+    """Return the error for arguments that cannot be encoded; it names the first of them.
+
+    Args:
+        job: the name of the job function.
+        args: its arguments.
+        encode: encodes one value, or raises an exception.
+        error: what encoding all of them raised.
+    """
+    for name, value in args.items():
+        try:
+            encode(value)
+        except (TypeError, ValueError, OverflowError, RecursionError) as reason:
+            return BadArguments(f"{job}: argument {name!r} cannot be kept: {reason}")
+    return BadArguments(f"{job}: its arguments cannot be kept: {error}")
+
+
+_AFTER_ANOTHER = (
+    "During handling of the above exception, another exception occurred:",
+    "The above exception was the direct cause of the following exception:",
+)
+_GROUP = "  + Exception Group Traceback"
+_GROUP_MARGIN = "  | "
+
+
+def headline(cause: str) -> str:
+    """Return the line with the exception; without a traceback, the first line.
+
+    Further lines of the message and notes are left out. For a group of exceptions, it is the line
+    of the group. An empty cause returns "".
+    """
+    lines = [line for line in cause.strip("\n").splitlines() if line.strip()]
+    if not lines:
+        return ""
+    if lines[1:] and _opens(lines[1]) and not _opens(lines[0]):
+        return lines[0].strip()  # a description added by the worker comes first
+    starts = [at + 1 for at, line in enumerate(lines) if line in _AFTER_ANOTHER]
+    last = lines[starts[-1] :] if starts and starts[-1] < len(lines) else lines
+    group = next((at for at, line in enumerate(last) if line.startswith(_GROUP)), None)
+    if group is not None:
+        margin = [line for line in last[group + 1 :] if line.startswith(_GROUP_MARGIN)]
+        last = [line.removeprefix(_GROUP_MARGIN) for line in margin]
+    frames = [at for at, line in enumerate(last) if line.startswith('  File "')]
+    raised = last[frames[-1] + 1 :] if frames else last
+    return next(
+        (line for line in raised if line[:1] != " " and not _opens(line)), lines[-1]
+    ).strip()
+
+
+def _opens(line: str) -> bool:
+    return line.startswith(("Traceback", _GROUP))
+
+
+# A job is the value of one key, and the place of that key is the job's state. Values are JSON, or
+# msgpack if they contain bytes; the first byte distinguishes them.
+# An id consists of the queue and the item, such as "emails:5000000000000012a0000". The item is the
+# last part of the job's key in every place: a rank (one digit for the priority), and the 20
+# hexadecimal digits that the store assigned when the job was enqueued. Items thus sort by priority,
+# then by time of arrival.
+
+
+PRIORITY_MAX = 9
+PRIORITY_DEFAULT = 4
+_ITEM = re.compile(r"[0-9][0-7][0-9a-f]{19}")  # revisions have 63 bits
+HISTORY_MAX = 10  # attempts stored in full; older ones are only counted
+ARGS_KEPT_BYTES_MAX = 16 * 1024  # in an ending, which stays in the memory of every member
+RESULT_BYTES_MAX = VALUE_BYTES_MAX - 1024  # the rest is for the names and times in its ending
+DAY_MS = 86_400_000
+GROUP_TTL_MS = DAY_MS  # how long a job without a stored ending remains counted in its group
+
+
+class JobId(str):
+    """The id of a job: a text, so that it can be sent and stored like any other.
+
+    Attributes:
+        queue: the queue of the job.
+        item: the last part of the job's key.
+    """
+
+    __slots__ = ("item", "queue")
+    __match_args__ = ("queue", "item")
+    queue: str
+    item: str
+
+    def __new__(cls, queue: str, item: str) -> Self:
+        """Return the id of the job `item` in `queue`."""
+        made = super().__new__(cls, f"{queue}:{item}")
+        made.queue, made.item = queue, item
+        return made
+
+    def __getnewargs__(self) -> tuple[str, str]:  # type: ignore[override]  # for copy.copy
+        return self.queue, self.item
+
+    @property
+    def priority(self) -> int:
+        """The priority it was enqueued with, 0 to 9; a higher one runs sooner."""
+        return PRIORITY_MAX - int(self.item[0])
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """Return the id in a text.
+
+        Raises:
+            Misuse: the text is not an id.
+        """
+        queue, colon, item = text.partition(":")
+        if not colon or not _ITEM.fullmatch(item):
+            detail = f"job id {text!r}: a queue, a colon, a digit and 20 hexadecimal digits"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
+        return cls(check_name("queue", queue), item)
+
+
+def rank(priority: object) -> str:
+    """Return the digit that sorts jobs of `priority` (0 to 9; a higher one runs sooner).
+
+    Raises:
+        Misuse: the priority is invalid.
+    """
+    if not isinstance(priority, int) or not 0 <= priority <= PRIORITY_MAX:
+        detail = f"priority {priority!r:.100}: 0 to {PRIORITY_MAX}, higher runs sooner"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    return str(PRIORITY_MAX - priority)
+
+
+class Backoff(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The waits between attempts: base * factor ** (n - 1) after attempt n, at most `max_ms`.
+
+    `jitter` is the random fraction of the wait: with 0.2, it is 80 % to 100 % of the full time.
+    """
+
+    base_ms: int = 1_000
+    factor: float = 2.0
+    max_ms: int = 600_000
+    jitter: float = 0.2
+
+
+class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A failed attempt: where, when, why, and the end of its output."""
+
+    number: int
+    cause: str
+    worker: str = ""
+    started_unix_ms: int = 0
+    ended_unix_ms: int = 0
+    log: str = ""
+
+
+class Job(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A job as enqueued, with its failed attempts.
+
+    Attributes:
+        name: the name of the job function.
+        args: the arguments by name, including positional ones.
+        tags: labels for people.
+        created_unix_ms: when it was enqueued, by the clock of the program that did.
+        due_unix_ms: it does not start earlier; 0 for at once.
+        expires_unix_ms: it expires if its first attempt has not started by then; 0 for never.
+        attempts_max: number of attempts before it is dead.
+        backoff: the waits between attempts.
+        soft_limit_ms: after so long, an attempt is asked to end; 0 for never.
+        hard_limit_ms: after so long, an attempt is killed; 0 for never.
+        result_ttl_ms: how long its ending is stored; 0 for not at all.
+        unique: hash of its unique key; "" for none.
+        unique_until_unix_ms: until when the key is taken; 0 for until the job has ended.
+        limits: names of the limits it is under.
+        group: the group it belongs to, such as a pipeline's stage; "" for none.
+        feeds: later stages of its pipeline to which it may add jobs.
+        tries: attempts recorded here; the store counts those lost with a worker (claims).
+        snoozes: how often it asked to be run later.
+        history: the last failed or interrupted attempts, oldest first.
+        checked: whether its arguments match the function as known to the program that enqueued it.
+        total_limit_ms: so long after its first start, it is dead; 0 for never.
+        started_unix_ms: its first start, once that run is over; else 0.
+        position: its last checkpoint as JSON; "" for none.
+        needs_hooks: whether it was made outside the application, such as by the steward, so that
+            its worker must show it to `before_enqueue`.
+    """
+
+    name: str
+    args: dict[str, object] = {}
+    tags: tuple[str, ...] = ()
+    created_unix_ms: int = 0
+    due_unix_ms: int = 0
+    expires_unix_ms: int = 0
+    attempts_max: int = 5
+    backoff: Backoff = Backoff()
+    soft_limit_ms: int = 0
+    hard_limit_ms: int = 0
+    result_ttl_ms: int = DAY_MS
+    unique: str = ""
+    unique_until_unix_ms: int = 0
+    limits: tuple[str, ...] = ()
+    group: str = ""
+    feeds: tuple[str, ...] = ()
+    tries: int = 0
+    snoozes: int = 0
+    history: tuple[Attempt, ...] = ()
+    checked: bool = False
+    total_limit_ms: int = 0
+    started_unix_ms: int = 0
+    position: str = ""
+    needs_hooks: bool = False
+
+    @property
+    def was_started(self) -> bool:
+        """Whether it was started before, and now waits to run again; it then no longer expires."""
+        return self.tries > 0 or self.snoozes > 0 or self.started_unix_ms > 0
+
+    @property
+    def is_staged(self) -> bool:
+        """Whether it belongs to a pipeline, which keeps the endings of its jobs."""
+        return self.group.startswith(PIPELINE_GROUPS)
+
+    @property
+    def kept_ms(self) -> int:
+        """How long any of its data is stored after its end; 0 for not at all."""
+        if self.result_ttl_ms or not self.group or self.is_staged:
+            return self.result_ttl_ms
+        return GROUP_TTL_MS
+
+    def with_attempt(self, attempt: Attempt) -> "Job":
+        """Return the job with one more failed attempt."""
+        return msgspec.structs.replace(self.with_run(attempt), tries=attempt.number)
+
+    def with_run(self, run: Attempt) -> "Job":
+        """Return the job with one more entry in its history, and no more attempts counted."""
+        return msgspec.structs.replace(self, history=(*self.history, run)[-HISTORY_MAX:])
+
+    def overdue_unix_ms(self, start_unix_ms: int) -> int:
+        """Return when its total limit ends, for a run that starts at this time; 0 for never."""
+        return self.total_limit_ms and (self.started_unix_ms or start_unix_ms) + self.total_limit_ms
+
+    def __iter__(self) -> Iterator[tuple[str, Any]]:
+        """Yield all details by name in plain form, so that `dict(job)` is ready for JSON."""
+        shown: dict[str, Any] = plain_value(self)
+        shown.update(args=plain_value(self.args), history=_details(self.history))
+        yield from shown.items()
+
+
+class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The ending of a job.
+
+    Attributes:
+        state: DONE, DEAD, CANCELLED or EXPIRED.
+        name: the name of the job function.
+        token: the token of the claim under which it ended; 0 if it was not claimed.
+        attempt: the number of the last attempt, from 1; 0 if it never started.
+        worker: the worker that held it.
+        result: the result of the function; null if it did not succeed.
+        result_msgpack: the result if JSON cannot represent it (such as bytes); `result` is then
+            null.
+        cause: why it did not succeed.
+        created_unix_ms, started_unix_ms, ended_unix_ms: by the clocks of the enqueuing program and
+            the worker.
+        tags: the tags of the job.
+        log: the end of the last attempt's output.
+        history: the earlier attempts; see Job.
+        args: the arguments as JSON shows them, shortened beyond ARGS_KEPT_BYTES_MAX. None if the
+            job itself is kept, as a dead one is, or if the result leaves no room.
+        limits, group, snoozes: see Job; stored with the arguments.
+    """
+
+    state: State
+    name: str
+    token: int = 0
+    attempt: int = 0
+    worker: str = ""
+    result: msgspec.Raw = msgspec.Raw(b"null")
+    result_msgpack: bytes = b""
+    cause: str = ""
+    created_unix_ms: int = 0
+    started_unix_ms: int = 0
+    ended_unix_ms: int = 0
+    tags: tuple[str, ...] = ()
+    log: str = ""
+    history: tuple[Attempt, ...] = ()
+    args: dict[str, object] | None = None
+    limits: tuple[str, ...] = ()
+    group: str = ""
+    snoozes: int = 0
+
+    def __iter__(self) -> Iterator[tuple[str, Any]]:
+        """Yield all details by name in plain form, so that `dict(ending)` is ready for JSON."""
+        shown = msgspec.structs.asdict(self)
+        del shown["result_msgpack"]
+        shown.update(
+            state=self.state.value,
+            result=plain_result(self),
+            tags=list(self.tags),
+            limits=list(self.limits),
+            history=_details(self.history),
+        )
+        yield from shown.items()
+
+
+_json = msgspec.json.Encoder()
+_msgpack = msgspec.msgpack.Encoder()
+_from_json = msgspec.json.Decoder(Job)
+_from_msgpack = msgspec.msgpack.Decoder(Job)
+_ending_from_json = msgspec.json.Decoder(Ending)
+_STARTS = {
+    state: _json.encode(Ending(state, "")).partition(b",")[0]  # the state comes first
+    for state in (State.DONE, State.CANCELLED, State.EXPIRED)
+}
+
+
+def encode_job(job: Job) -> bytes:
+    """Return a job as stored.
+
+    Raises:
+        BadArguments: neither JSON nor msgpack can represent an argument.
+        Misuse: the job is too large.
+    """
+    encode = (_json if is_json(job.args) else _msgpack).encode
+    try:
+        value = encode(job)
+    except (TypeError, ValueError, OverflowError, RecursionError) as error:
+        raise not_kept(job.name, job.args, encode, error) from None
+    if len(value) > VALUE_BYTES_MAX:
+        detail = f"job {job.name!r} takes {len(value)} bytes; {VALUE_BYTES_MAX} are allowed"
+        raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
+    return value
+
+
+def decode_job(value: bytes) -> Job | None:
+    """Return a decoded job; None if the value is not one."""
+    try:
+        return (_from_json if value[:1] == b"{" else _from_msgpack).decode(value)
+    except UNREADABLE:
+        return None
+
+
+def is_json(found: object) -> bool:
+    """Tell whether JSON can represent a value; bytes, nan and infinities need msgpack."""
+    if isinstance(found, float):
+        return math.isfinite(found)
+    if isinstance(found, dict):
+        return all(isinstance(key, str) and is_json(value) for key, value in found.items())
+    if isinstance(found, list | tuple):
+        return all(map(is_json, found))
+    return not isinstance(found, bytes | bytearray | memoryview)
+
+
+def _details(attempts: Iterable[Attempt]) -> list[dict[str, Any]]:
+    return [msgspec.structs.asdict(attempt) for attempt in attempts]
+
+
+def plain_value(value: object) -> Any:
+    """Return a value of a job in plain form, with bytes in base64."""
+    return msgspec.json.decode(_json.encode(value))
+
+
+def plain_result(ending: Ending) -> Any:
+    """Return the result of a job in plain form, with bytes in base64."""
+    if ending.result_msgpack:
+        return msgspec.to_builtins(msgspec.msgpack.decode(ending.result_msgpack), str_keys=True)
+    return msgspec.json.decode(ending.result)
+
+
+def encode_ending(ending: Ending) -> bytes:
+    """Return an ending as stored."""
+    return _json.encode(ending)
+
+
+def encode_record(ending: Ending, job: Job) -> bytes:
+    """Return an ending as stored in place of its job, with what people look for in the job."""
+    record = msgspec.structs.replace(
+        ending, args=job.args, limits=job.limits, group=job.group, snoozes=job.snoozes
+    )
+    value = _json_or_nothing(record)
+    if not 0 < len(value) <= ARGS_KEPT_BYTES_MAX:
+        value = _json.encode(msgspec.structs.replace(record, args=_shortened(job.args)))
+    return value if len(value) <= VALUE_BYTES_MAX else encode_ending(ending)
+
+
+def _shortened(args: dict[str, object]) -> dict[str, object]:
+    """Return arguments of a limited size: the largest ones are replaced by a note."""
+    sizes = {name: len(_json_or_nothing(value)) for name, value in args.items()}
+    kept, left_bytes = dict(args), ARGS_KEPT_BYTES_MAX
+    for name in sorted(sizes, key=sizes.__getitem__):
+        left_bytes -= sizes[name]
+        if not sizes[name]:
+            kept[name] = "(not kept: JSON cannot show it)"
+        elif left_bytes < 0:
+            kept[name] = f"(not kept: {sizes[name]} bytes)"
+    return kept
+
+
+def _json_or_nothing(value: object) -> bytes:
+    try:
+        return _json.encode(value)
+    except TypeError:  # keys that only msgpack has, such as tuples
+        return b""
+
+
+def is_done(value: bytes) -> bool:
+    """Tell whether an encoded ending is DONE, without decoding it."""
+    return value.startswith(_STARTS[State.DONE])
+
+
+def ending_prefix(states: Set[State]) -> bytes:
+    """Return the beginning of the values to read for jobs of these states; empty for all values.
+
+    It is empty for several states, for those without endings, and for DONE, which most endings are.
+    """
+    (state, *others) = states
+    return b"" if others or state is State.DONE else _STARTS.get(state, b"")
+
+
+def decode_ending(value: bytes) -> Ending | None:
+    """Return a decoded ending; None if the value is not one."""
+    try:
+        return _ending_from_json.decode(value)
+    except UNREADABLE:
+        return None

@@ -1,0 +1,296 @@
+"""The keys of the job framework in the store; all other code takes them from here.
+
+Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID are as in `job`):
+
+    queue/Q/ready/ITEM         may be claimed now, in this order          value: Job
+    queue/Q/held/WORKER/ITEM   held by a worker, under its lease          value: Job
+    queue/Q/later/ITEM         waits for a time                           value: Job
+    queue/Q/parked/ITEM        waits for a limit or a suitable worker     value: Job
+    queue/Q/done/ITEM          how it ended, under a lease for its time   value: Ending
+    queue/Q/dead/ITEM          has failed for good, can be replayed       value: Job
+    queue/Q/shut/WHY           the queue is closed while such a key exists: pause, gate-NAME
+    queue/Q/pauser             the user who paused it
+    queue/Q/limit              name of the limit that all jobs of the queue are under
+    queue/Q/idle/              the line of idle workers
+    queue/Q/free/WORKER/SLOT   a free slot of an idle worker, under its lease
+    queue/Q/handed/WORKER/ITEM a note that a job was handed over, until the job has a verdict
+    queue/Q/wanted/KIND        what a worker needs to run this kind of left jobs   value: Wanted
+    queue/Q/left/KIND/jobs/ITEM   entry of a left job, which is parked
+    queue/Q/left/KIND/taken/WORKER/ITEM   the same entry, claimed by a worker that can run the job
+    queue/Q/left/KIND/idle/    the line of idle workers that can run this kind
+
+    due/MS/KIND/ID             what to do with a job at a Unix time (in ms, 16 hex digits)
+    cancel/ID                  a request to cancel a running job
+    unique/HASH/ID             the job that has a unique key
+    limit/NAME/rule            the allowed number at once and per time; NAME may be a pattern
+    limit/NAME/bucket          what is left of the rate, as last counted by the steward
+    limit/NAME/waiting/ID      parked behind the limit, in this order
+    limit/NAME/admitted/ID     counted by the limit: ready or held
+    admission                  rewritten to make admissions fail whose outcome is unknown
+    group/GROUP/open/ID        a job of the group that has not ended
+    group/GROUP/ended/ID       a job of the group that has ended          value: Ending
+    group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job
+    progress/ID                progress of a running job, under its worker's lease
+    worker/NAME                a living worker, under its lease
+    functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
+    order/NAME                 an order to a living worker
+    stacks/NAME                the stacks of its jobs, written on request under its lease
+    steward/                   the election of the steward
+    schedule/, pipeline/, gate/  see `schedules`, `pipelines`, `gates` in `coord.workers`
+"""
+
+from functools import lru_cache
+from typing import Any
+
+from attrs import Factory, field, frozen
+
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.names import DEBOUNCE_LIMITS
+
+SPACE_DEFAULT = b"coord/"
+
+
+def _under(name: str) -> Any:
+    """Declare a field that is computed from the prefix."""
+    place = name.encode()
+    made: Any = Factory(lambda queue: queue.prefix + place, takes_self=True)
+    return field(init=False, eq=False, repr=False, default=made)
+
+
+@frozen
+class QueuePlaces:
+    """The keys and prefixes of one queue."""
+
+    prefix: bytes
+    ready: bytes = _under("ready/")
+    """Jobs that may be claimed."""
+    held: bytes = _under("held/")
+    """Jobs held by workers: held/WORKER/ITEM."""
+    later: bytes = _under("later/")
+    """Jobs that wait for a time."""
+    parked: bytes = _under("parked/")
+    """Jobs that wait for a limit, or for a worker that can run them."""
+    done: bytes = _under("done/")
+    """Endings of jobs."""
+    dead: bytes = _under("dead/")
+    """Dead jobs."""
+    shut: bytes = _under("shut/")
+    """Reasons why the queue is closed."""
+    pauser: bytes = _under("pauser")
+    """The user who paused it."""
+    limit: bytes = _under("limit")
+    """The limit that all jobs of the queue are under."""
+    idle: bytes = _under("idle/")
+    """The line of idle workers."""
+    free: bytes = _under("free/")
+    """Free slots of idle workers: free/WORKER/SLOT."""
+    handed: bytes = _under("handed/")
+    """Notes about jobs handed over to workers: handed/WORKER/ITEM."""
+    wanted: bytes = _under("wanted/")
+    """What a worker needs to run left jobs, by kind."""
+
+    def held_by(self, worker: str) -> bytes:
+        """Return the prefix of the jobs held by one worker."""
+        return self.held + worker.encode() + b"/"
+
+    def free_of(self, worker: str) -> bytes:
+        """Return the prefix of the free slots of one worker."""
+        return self.free + worker.encode() + b"/"
+
+    def handed_to(self, worker: str) -> bytes:
+        """Return the prefix of the notes about jobs handed over to one worker."""
+        return self.handed + worker.encode() + b"/"
+
+    def left(self, kind: str) -> bytes:
+        """Return the prefix of the entries of one kind of left jobs."""
+        return self._left(kind, "jobs")
+
+    def taken(self, kind: str) -> bytes:
+        """Return the prefix of entries claimed by workers that can run them: taken/WORKER/ITEM."""
+        return self._left(kind, "taken")
+
+    def idle_for(self, kind: str) -> bytes:
+        """Return the prefix of the line of idle workers that can run this kind."""
+        return self._left(kind, "idle")
+
+    def _left(self, kind: str, part: str) -> bytes:
+        return self.prefix + f"left/{kind}/{part}/".encode()
+
+
+@lru_cache(maxsize=1024)  # used in every step of every job
+def _queue_places(prefix: bytes) -> QueuePlaces:
+    return QueuePlaces(prefix)
+
+
+@frozen
+class Places:
+    """The keys and prefixes of one space."""
+
+    space: bytes = SPACE_DEFAULT
+
+    def queue(self, name: str) -> QueuePlaces:
+        """Return the keys of one queue."""
+        return _queue_places(self.queues + name.encode() + b"/")
+
+    @property
+    def queues(self) -> bytes:
+        """The prefix of all queues."""
+        return self.space + b"queue/"
+
+    @property
+    def due(self) -> bytes:
+        """The prefix of entries with due times, earliest first."""
+        return self.space + b"due/"
+
+    def due_at(self, unix_ms: int) -> bytes:
+        """Return the prefix of the entries for one time."""
+        return self.due + b"%016x/" % unix_ms
+
+    def cancel(self, job: JobId) -> bytes:
+        """Return the key that requests the cancellation of a running job."""
+        return self.cancels + str(job).encode()
+
+    @property
+    def cancels(self) -> bytes:
+        """The prefix of all requests to cancel jobs."""
+        return self.space + b"cancel/"
+
+    @property
+    def uniques(self) -> bytes:
+        """The prefix of all unique keys."""
+        return self.space + b"unique/"
+
+    def unique(self, unique: str) -> bytes:
+        """Return the prefix for the one job that has a unique key."""
+        return self.uniques + unique.encode() + b"/"
+
+    def standing(self, schedule: str) -> bytes:
+        """Return the prefix for the job or pipeline of a schedule that has not ended."""
+        return self.unique(unique_of(schedule))
+
+    def limit(self, name: str) -> bytes:
+        """Return the prefix of one limit."""
+        return self.limits + name.encode() + b"/"
+
+    @property
+    def limits(self) -> bytes:
+        """The prefix of all limits."""
+        return self.space + b"limit/"
+
+    @property
+    def debounce_limits(self) -> bytes:
+        """The prefix of the limits of all debounce keys."""
+        return self.limits + DEBOUNCE_LIMITS.encode()
+
+    @property
+    def admission(self) -> bytes:
+        """The key that fences the steward's admissions within one term."""
+        return self.space + b"admission"
+
+    def rule(self, limit: str) -> bytes:
+        """Return the key of a limit's rule."""
+        return self.limit(limit) + b"rule"
+
+    def bucket(self, limit: str) -> bytes:
+        """Return the key with what is left of a limit's rate."""
+        return self.limit(limit) + b"bucket"
+
+    def waiting(self, limit: str) -> bytes:
+        """Return the prefix of jobs parked behind a limit."""
+        return self.limit(limit) + b"waiting/"
+
+    def admitted(self, limit: str) -> bytes:
+        """Return the prefix of the jobs counted by a limit."""
+        return self.limit(limit) + b"admitted/"
+
+    def group_open(self, group: str) -> bytes:
+        """Return the prefix of a group's jobs that have not ended."""
+        return self.space + b"group/" + group.encode() + b"/open/"
+
+    def group_ended(self, group: str) -> bytes:
+        """Return the prefix of a group's jobs that have ended."""
+        return self.space + b"group/" + group.encode() + b"/ended/"
+
+    def group_kept(self, group: str) -> bytes:
+        """Return the prefix of a group's jobs that were cancelled or expired, kept for replay."""
+        return self.space + b"group/" + group.encode() + b"/kept/"
+
+    @property
+    def groups(self) -> bytes:
+        """The prefix of all groups."""
+        return self.space + b"group/"
+
+    @property
+    def progress(self) -> bytes:
+        """The prefix of progress reports."""
+        return self.space + b"progress/"
+
+    @property
+    def logs(self) -> bytes:
+        """The prefix for following the logs of running jobs."""
+        return self.space + b"log/"
+
+    @property
+    def log_wishes(self) -> bytes:
+        """The prefix of requests to follow a log."""
+        return self.logs + b"wish/"
+
+    def log_wish(self, job: str) -> bytes:
+        """Return the prefix of requests to follow the log of one job."""
+        return self.log_wishes + job.encode() + b"/"
+
+    def job_of_log_wish(self, wish: bytes) -> str:
+        """Return the id of the job in a request to follow its log."""
+        job, _, _ = wish.removeprefix(self.log_wishes).partition(b"/")
+        return job.decode(errors="replace")
+
+    def log_piece(self, wish: bytes) -> bytes:
+        """Return the key with the newest piece of the log for one request."""
+        return self.logs + b"piece/" + wish.removeprefix(self.log_wishes)
+
+    @property
+    def workers(self) -> bytes:
+        """The prefix of living workers."""
+        return self.space + b"worker/"
+
+    @property
+    def functions(self) -> bytes:
+        """The prefix of the job functions of living workers."""
+        return self.space + b"functions/"
+
+    def functions_of(self, known: str, worker: str = "") -> bytes:
+        """Return the key for the functions of one worker, by their hash, or the prefix for all."""
+        return self.functions + f"{known}/{worker}".encode()
+
+    def order(self, worker: str) -> bytes:
+        """Return the key for orders to a worker."""
+        return self.space + b"order/" + worker.encode()
+
+    def stacks(self, worker: str) -> bytes:
+        """Return the key where a worker writes the stacks of its jobs."""
+        return self.space + b"stacks/" + worker.encode()
+
+    @property
+    def steward(self) -> bytes:
+        """The prefix of the steward's election."""
+        return self.space + b"steward/"
+
+    @property
+    def schedules(self) -> bytes:
+        """The prefix of schedules, with their state and history."""
+        return self.space + b"schedule/"
+
+    @property
+    def pipelines(self) -> bytes:
+        """The prefix of pipelines, with their state."""
+        return self.space + b"pipeline/"
+
+    @property
+    def gates(self) -> bytes:
+        """The prefix of gates."""
+        return self.space + b"gate/"
+
+
+def unique_of(name: str) -> str:
+    """Return the unique key of a schedule's jobs; it cannot be equal to a hash."""
+    return f"schedule.{name}"

@@ -1,0 +1,225 @@
+"""Lists the jobs of a queue, and searches those of several, in pages of bounded cost."""
+
+from collections.abc import AsyncIterator, Callable, Iterable, Set
+from itertools import groupby
+
+from attrs import frozen
+
+from coord.client import ops
+from coord.errors import ErrorCode, error_from
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import SortOrder
+from coord.recipes.parts.paging import read_page
+from coord.workers.jobs.finding import Found, ended, holder_of, standing
+from coord.workers.jobs.job import JobId, ending_prefix, is_done
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import ENDED, State
+
+PAGE_JOBS = 500  # per read; jobs can be large
+PAGE_JOBS_MAX = 4_000  # per read, if earlier pages had no matching job
+_ENDINGS = frozenset({State.DONE, State.CANCELLED, State.EXPIRED})
+
+
+@frozen
+class Page:
+    """Some jobs, and `after` for the next page; "" if this is the last."""
+
+    jobs: tuple[Found, ...]
+    after: str
+
+
+async def list_jobs(site: Site, queue: str, state: State, limit: int, after: str) -> Page:
+    """Return a page of a queue's jobs of one state; see `JobStore.list`."""
+    jobs: list[Found] = []
+    async for found, place in _scan(site, queue, {state}, after):
+        if len(jobs) == limit:
+            return Page(tuple(jobs), after)
+        jobs.append(found)
+        after = place
+    return Page(tuple(jobs), "")
+
+
+async def every_job(site: Site, queue: str, state: State) -> AsyncIterator[Found]:
+    """Yield a queue's jobs of one state; each page is as of the time when it is read."""
+    async for found, _ in _scan(site, queue, {state}, ""):
+        yield found
+
+
+async def first_jobs(
+    site: Site, queue: str, states: Iterable[State], limit: int, wanted: Callable[[Found], bool]
+) -> list[Found]:
+    """Return the first matching jobs of a queue: all of one state, then those of the next.
+
+    The states of ended jobs share one place, which is read only once for all of them.
+    """
+    jobs: list[Found] = []
+    for _, group in groupby(states, key=lambda state: place_of(site, queue, state)):
+        found: dict[State, list[Found]] = {state: [] for state in group}
+        first, looked_for = next(iter(found)), set(found)
+        left = limit - len(jobs)
+        if not left:
+            break
+        async for each, _ in _scan(site, queue, looked_for, "", left):
+            if wanted(each):
+                found[each.state].append(each)
+                if len(found[each.state]) == left:
+                    looked_for.discard(each.state)
+                if first not in looked_for:
+                    break
+        jobs += [each for some in found.values() for each in some][:left]
+    return jobs
+
+
+async def _scan(
+    site: Site, queue: str, states: Set[State], after: str, page_jobs: int = PAGE_JOBS
+) -> AsyncIterator[tuple[Found, str]]:
+    """Yield the jobs of some states that share one place, each with its `after`.
+
+    The caller may remove states from `states` during the iteration, except the last one.
+    """
+    prefix = place_of(site, queue, next(iter(states)))
+    end = ops.prefix_end(prefix)
+    start = prefix + after.encode() + b"\0" if after else prefix
+    more, limit = True, min(page_jobs, PAGE_JOBS)
+    while more:
+        reply, limit = await read_page(
+            site.client, start, end, limit, value_prefix=ending_prefix(states)
+        )
+        is_bare = True
+        for kv in reply.kvs:
+            found = found_at(queue, states, prefix, kv)
+            if found is not None:
+                is_bare = False
+                yield found, kv.key.removeprefix(prefix).decode()
+        more = reply.more
+        if more:
+            start = reply.kvs[-1].key + b"\0"
+            limit = min(2 * limit, PAGE_JOBS_MAX) if is_bare else limit
+
+
+def place_of(site: Site, queue: str, state: State) -> bytes:
+    """Return the key prefix for a queue's jobs of one state.
+
+    Raises:
+        Misuse: the name of the queue or the state is invalid.
+    """
+    at = site.places.queue(check_name("queue", queue))
+    places = {
+        State.READY: at.ready,
+        State.HELD: at.held,
+        State.LATER: at.later,
+        State.PARKED: at.parked,
+        State.DEAD: at.dead,
+        State.DONE: at.done,
+        State.CANCELLED: at.done,
+        State.EXPIRED: at.done,
+    }
+    if state not in places:
+        allowed = ", ".join(map(str, places))
+        raise error_from(ErrorCode.INVALID_OPTION, f"state {state!r:.100}: {allowed}")
+    return places[state]
+
+
+def found_at(queue: str, states: Set[State], prefix: bytes, kv: KeyValue) -> Found | None:
+    """Return the job in a key under `prefix`; None if it is in none of these states."""
+    if states <= _ENDINGS:
+        if State.DONE not in states and is_done(kv.value):
+            return None
+        found = ended(JobId(queue, kv.key.removeprefix(prefix).decode()), kv)
+        return found if found.state in states else None
+    (state,) = states
+    worker = holder_of(prefix, kv.key) if state is State.HELD else ""
+    return standing(JobId(queue, kv.key.rpartition(b"/")[2].decode()), state, kv, worker)
+
+
+# After that many jobs, the search returns with the position to continue from. A page without
+# results may therefore be followed by others.
+
+
+LOOKED_AT_MAX = 2_000  # jobs read per search
+READ_AT_ONCE = 200
+_PLACES: tuple[frozenset[State], ...] = (
+    frozenset({State.HELD}),
+    frozenset({State.READY}),
+    frozenset({State.PARKED}),
+    frozenset({State.LATER}),
+    frozenset({State.DEAD}),
+    frozenset({State.DONE, State.CANCELLED, State.EXPIRED}),
+)
+"""States that share one place, in the order in which they are searched."""
+
+
+async def search(
+    site: Site,
+    queues: Iterable[str],
+    states: Set[State],
+    wanted: Callable[[Found], bool],
+    limit: int,
+    after: str = "",
+) -> Page:
+    """Return a page of matching jobs: queue by queue, running jobs first, ended ones last.
+
+    Waiting jobs are in the order in which they will run, ended ones newest first.
+
+    Args:
+        site: the store to search.
+        queues: the names of the queues, in ascending order.
+        states: the states to search.
+        wanted: returns whether a job matches.
+        limit: maximum number of jobs per page.
+        after: `after` of the previous page. A page with a non-empty `after` is not the last, even
+            if it has no jobs.
+
+    Raises:
+        Misuse: `after` is not from a page, or the name of a queue is invalid.
+    """
+    begin = _read_mark(after)
+    jobs: list[Found] = []
+    looked_at = 0
+    for queue in queues:
+        for number, place in enumerate(_PLACES):
+            if (queue, number) < begin[:2] or not states & place:
+                continue
+            start = begin[2] if (queue, number) == begin[:2] else ""
+            value_prefix = ending_prefix(states & place)
+            async for found, at in _standing(site, queue, place, start, value_prefix):
+                looked_at += 1
+                if found.state in states and wanted(found):
+                    jobs.append(found)
+                if len(jobs) == limit or looked_at == LOOKED_AT_MAX:
+                    return Page(tuple(jobs), f"{queue}/{number}/{at}")
+    return Page(tuple(jobs), "")
+
+
+async def _standing(
+    site: Site, queue: str, states: frozenset[State], after: str, value_prefix: bytes
+) -> AsyncIterator[tuple[Found, str]]:
+    """Yield the jobs of one place, each with the position to continue after it."""
+    prefix = place_of(site, queue, next(iter(states)))
+    first, end = prefix, ops.prefix_end(prefix)
+    newest_first = states <= ENDED
+    order = SortOrder.DESCEND if newest_first else SortOrder.NONE
+    limit, last, more = READ_AT_ONCE, prefix + after.encode() if after else b"", True
+    while more:
+        if last and newest_first:
+            end = last
+        elif last:
+            first = last + b"\0"
+        reply, limit = await read_page(site.client, first, end, limit, order, value_prefix)
+        for kv in reply.kvs:
+            found = found_at(queue, states, prefix, kv)
+            if found is not None:
+                yield found, kv.key.removeprefix(prefix).decode()
+        more = reply.more
+        last = reply.kvs[-1].key if reply.kvs else last
+
+
+def _read_mark(after: str) -> tuple[str, int, str]:
+    if not after:
+        return "", 0, ""
+    queue, _, rest = after.partition("/")
+    number, _, place = rest.partition("/")
+    if not number.isdecimal() or not place:
+        raise error_from(ErrorCode.INVALID_OPTION, f"after {after!r:.200}: not from a page")
+    return queue, int(number), place

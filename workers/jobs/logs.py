@@ -1,0 +1,116 @@
+"""The log of a running job: the pieces that its worker sends, and following them with a watch."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
+
+import msgspec
+
+from coord.errors import CoordError
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.interfaces import Following, next_batch
+from coord.workers.jobs.job import Ending, JobId
+from coord.workers.jobs.store import JobStore
+
+
+class LogPiece(msgspec.Struct, frozen=True):
+    """A part of one attempt's log.
+
+    Attributes:
+        attempt: the number of the attempt.
+        worker: the worker that runs it.
+        start: the position of the first byte in the log; earlier ones may be lost.
+        data: the bytes.
+        is_last: whether the attempt has ended.
+    """
+
+    attempt: int
+    worker: str
+    start: int
+    data: bytes
+    is_last: bool = False
+
+
+_encoder = msgspec.msgpack.Encoder()
+_decoder = msgspec.msgpack.Decoder(LogPiece)
+
+
+def encode_piece(piece: LogPiece) -> bytes:
+    """Return a piece as stored."""
+    return _encoder.encode(piece)
+
+
+def decode_piece(value: bytes) -> LogPiece | None:
+    """Return a decoded piece; None if the value is not one."""
+    try:
+        return _decoder.decode(value)
+    except UNREADABLE:
+        return None
+
+
+ANSWER_S = 2.0  # time for a worker to send the output so far
+LAST_S = 1.0  # time for the last output of a job that has ended
+
+
+async def log_so_far(store: JobStore, job_id: JobId) -> LogPiece | None:
+    """Return the end of a running job's output so far; None if no worker answers."""
+    try:
+        async with asyncio.timeout(ANSWER_S), aclosing(follow_log(store, job_id)) as pieces:
+            async for piece in pieces:
+                return piece
+    except TimeoutError:
+        pass
+    return None
+
+
+async def follow_log(store: JobStore, job_id: JobId) -> AsyncGenerator[LogPiece, None]:
+    """Yield the output of a job, attempt by attempt, from its output so far until it ends.
+
+    The first piece of an attempt may be empty. If output arrives faster than it can be passed on,
+    only its end is sent: if a piece does not start where the last one ended, output is missing.
+    """
+    async with store.client.session() as session:
+        wish = store.places.log_wish(str(job_id)) + str(session.lease).encode()
+        piece_key = store.places.log_piece(wish)
+        reply = await store.client.put(wish, b"", lease=session.lease)
+        ending = asyncio.create_task(store.wait(job_id))
+        try:
+            async with store.client.watch(piece_key, start_revision=reply.revision) as watch:
+                async for piece in _until(ending, watch):
+                    yield piece
+        finally:
+            ending.cancel()
+            await asyncio.wait((ending,))
+
+
+async def _until(ending: asyncio.Task[Ending], watch: Following) -> AsyncIterator[LogPiece]:
+    last: LogPiece | None = None
+    while True:
+        coming = asyncio.ensure_future(next_batch(watch))
+        try:
+            await asyncio.wait((coming, ending), return_when=asyncio.FIRST_COMPLETED)
+            if not coming.done():
+                if _is_complete(last, ending):
+                    return
+                await asyncio.wait((coming,), timeout=LAST_S)
+            if not coming.done():
+                return  # the worker was lost before it sent the rest
+            batch = coming.result()
+        finally:
+            coming.cancel()
+            await asyncio.wait((coming,))
+        for event in batch.events:
+            piece = decode_piece(event.kv.value)
+            if piece is not None:
+                last = piece
+                yield piece
+
+
+def _is_complete(last: LogPiece | None, ending: asyncio.Task[Ending]) -> bool:
+    """Whether the whole output of an ended job was received."""
+    error = ending.exception()
+    if error is not None and not isinstance(error, CoordError):
+        raise error
+    # A job whose ending is not stored has ended, too.
+    attempt = last.attempt if last is not None and error else ending.result().attempt
+    return last is not None and last.is_last and last.attempt == attempt

@@ -1,0 +1,98 @@
+"""The states of a job, a table of the steps between them, and the form of a step.
+
+The state of a job is the place of its key (see `keys`). Each step is one transaction, built in
+`transitions` as a Move.
+"""
+
+from enum import Enum
+
+from attrs import frozen
+
+from coord.protocol.requests import Compare, Txn, TxnOp
+
+
+class State(Enum):
+    """The state of a job: the place of its key, or the state in its ending."""
+
+    LATER = "later"  #: waits for a time
+    PARKED = "parked"  #: waits for a limit, or for a worker that can run it
+    READY = "ready"  #: may be claimed
+    HELD = "held"  #: claimed by a worker
+    DONE = "done"  #: succeeded
+    DEAD = "dead"  #: has failed for good; can be replayed
+    CANCELLED = "cancelled"  #: cancelled by request
+    EXPIRED = "expired"  #: was not started in time
+
+
+class Step(Enum):
+    """The steps between states."""
+
+    FALL_DUE = "fall due"  #: its due time has come
+    ADMIT = "admit"  #: its limits admit it
+    PARK = "park"  #: its queue has come under a limit
+    CLAIM = "claim"  #: a worker claims it
+    COMPLETE = "complete"  #: its worker stores the result
+    RETRY = "retry"  #: its worker records a failed attempt and the time of the next one
+    SNOOZE = "snooze"  #: it asks to be run later
+    GIVE_BACK = "give back"  #: its worker returns it to the queue, for example on shutdown
+    LEAVE = "leave"  #: its worker cannot run it, and leaves it to workers that can
+    LOSE = "lose"  #: the lease of its worker has ended
+    BURY = "bury"  #: its worker records that it has failed for good
+    CANCEL = "cancel"  #: a user or program cancels it
+    EXPIRE = "expire"  #: it was not started in time
+    REPLAY = "replay"  #: a user returns it to the queue
+
+
+ENDED = frozenset({State.DONE, State.DEAD, State.CANCELLED, State.EXPIRED})
+
+STEPS: dict[tuple[State, Step], tuple[State, ...]] = {
+    (State.LATER, Step.FALL_DUE): (State.READY, State.PARKED),
+    (State.PARKED, Step.ADMIT): (State.READY,),
+    (State.READY, Step.PARK): (State.PARKED,),
+    (State.READY, Step.CLAIM): (State.HELD,),
+    (State.PARKED, Step.CLAIM): (State.HELD,),  # a left job, claimed by a worker that can run it
+    (State.HELD, Step.COMPLETE): (State.DONE,),
+    (State.HELD, Step.RETRY): (State.LATER,),
+    (State.HELD, Step.SNOOZE): (State.LATER,),
+    (State.HELD, Step.GIVE_BACK): (State.READY,),
+    (State.HELD, Step.LEAVE): (State.PARKED, State.LATER),
+    (State.HELD, Step.LOSE): (State.READY, State.PARKED),  # back to its place before the claim
+    (State.HELD, Step.BURY): (State.DEAD,),
+    (State.HELD, Step.CANCEL): (State.CANCELLED,),
+    (State.HELD, Step.EXPIRE): (State.EXPIRED,),
+    (State.LATER, Step.CANCEL): (State.CANCELLED,),
+    (State.PARKED, Step.CANCEL): (State.CANCELLED,),
+    (State.READY, Step.CANCEL): (State.CANCELLED,),
+    (State.LATER, Step.EXPIRE): (State.EXPIRED,),
+    (State.PARKED, Step.EXPIRE): (State.EXPIRED,),
+    (State.READY, Step.EXPIRE): (State.EXPIRED,),
+    (State.DEAD, Step.REPLAY): (State.READY, State.PARKED),
+    # Only for jobs of a group, which stores cancelled and expired ones; see `keys`.
+    (State.CANCELLED, Step.REPLAY): (State.READY, State.PARKED),
+    (State.EXPIRED, Step.REPLAY): (State.READY, State.PARKED),
+}
+"""All possible steps, with the states they can lead to."""
+
+
+def after(state: State, step: Step) -> tuple[State, ...]:
+    """Return the states that `step` can lead to; none if it is not possible."""
+    return STEPS.get((state, step), ())
+
+
+@frozen
+class Move:
+    """A step of a job as a transaction that is not sent yet.
+
+    It carries out `ops` if all conditions in `compare` hold; otherwise nothing happens.
+    """
+
+    compare: tuple[Compare, ...]
+    ops: tuple[TxnOp, ...]
+
+    def nested(self, *otherwise: TxnOp) -> Txn:
+        """Return the move as a part of a larger transaction.
+
+        Args:
+            otherwise: operations for the case that its conditions do not hold.
+        """
+        return Txn(self.compare, self.ops, otherwise)

@@ -1,0 +1,222 @@
+"""JobStore: the operations on jobs for programs other than workers.
+
+Every change is one transaction, built in the module `transitions`. If its answer is lost, the call
+raises MaybeDone. `cancel`, `pause`, `resume` and `purge` can then be repeated without harm. A
+repeated `replay` is refused. A repeated `enqueue` may enqueue the job twice, unless it has a unique
+key: with `WhenTaken.KEEP`, the second call returns the id of the first job.
+"""
+
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from functools import cache, partial
+
+from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs import cancelling, enqueueing, finding, listing, queues, waiting
+from coord.workers.jobs import cancelling as purging
+from coord.workers.jobs.finding import Found
+from coord.workers.jobs.job import PRIORITY_DEFAULT, Ending, Job, JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.listing import Page
+from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+from coord.workers.jobs.waiting import SharedWaits, Told, collect
+
+LIST_JOBS = 100
+ALONE_MAX = 16  # up to so many waits per queue have a watch each
+NEW_MS = 20  # for so long after enqueuing a job, a watch can start at its creation
+
+
+class JobStore:
+    """The jobs of one space, accessed through one client."""
+
+    def __init__(
+        self, client: JobClient, places: Places | None = None, timer: Timer | None = None
+    ) -> None:
+        timer = timer or WallTimer()
+        self.site: Site = Site(client, places or Places(), timer, ExpiryLeases(client, timer))
+        self._waits: Callable[[str], SharedWaits] = cache(partial(SharedWaits, self.site))
+        self._newest: tuple[JobId | None, int] = None, 0
+
+    @property
+    def client(self) -> JobClient:
+        """The client it uses."""
+        return self.site.client
+
+    @property
+    def places(self) -> Places:
+        """The keys of the space."""
+        return self.site.places
+
+    async def enqueue(
+        self,
+        queue: str,
+        job: Job,
+        priority: int = PRIORITY_DEFAULT,
+        when_taken: WhenTaken = WhenTaken.REJECT,
+        wait_max_ms: int = 0,
+    ) -> JobId:
+        """Enqueue one job, in one transaction, or two if its queue is under a limit.
+
+        Args:
+            queue: the name of the queue, which need not exist yet.
+            job: the job; the caller must set its `created_unix_ms`.
+            priority: 0 to 9; a higher one runs sooner.
+            when_taken: what to do if its unique key is taken.
+            wait_max_ms: with `DEBOUNCE`, the job is due at the latest so long after the first of
+                the calls it stands for; 0 for no maximum.
+
+        Returns:
+            The id of the job; with `KEEP` or `DEBOUNCE`, maybe that of the job that has the key.
+
+        Raises:
+            DuplicateJob: the unique key is taken; with `REPLACE`, by a job that runs or has ended;
+                with `DEBOUNCE`, by such a job that was enqueued with another policy.
+            Misuse: the name of the queue or the priority is invalid, or the job cannot be encoded.
+            MaybeDone: the job may have been enqueued; see the module.
+        """
+        new = NewJob(queue, job, priority, when_taken, wait_max_ms)
+        job_id = await enqueueing.enqueue(self.site, new)
+        if when_taken not in (WhenTaken.KEEP, WhenTaken.DEBOUNCE):  # it may be an old one
+            self._newest = job_id, self.site.timer.now_unix_ms()
+        return job_id
+
+    async def enqueue_many(self, news: Iterable[NewJob]) -> list[JobId]:
+        """Enqueue jobs in order, about a thousand per transaction.
+
+        Each transaction is carried out completely or not at all. If one raises, the jobs of earlier
+        ones remain enqueued, and a note of the error (`__notes__`) has their number.
+
+        Returns:
+            The ids, in the order given.
+
+        Raises:
+            DuplicateJob: the unique key of a job with `WhenTaken.REJECT` is taken; no job of the
+                same transaction was enqueued.
+            Misuse, MaybeDone: as for `enqueue`.
+        """
+        return await enqueueing.enqueue_many(self.site, news)
+
+    async def find(self, job_id: JobId) -> Found | None:
+        """Return a job as it is now; None if it is unknown, or no longer known."""
+        return await finding.find(self.site, job_id)
+
+    async def wait(self, job_id: JobId) -> Ending:
+        """Wait until a job has ended, with a watch, and return its ending.
+
+        Any number of waits is cheap, because many waits for jobs of one queue share a watch.
+
+        Raises:
+            UnknownJob: the job is unknown, or no longer known.
+            NotKept: the ending of this job is not stored, so nobody can wait for it.
+        """
+        shared = self._waits(job_id.queue)
+        with shared.counted() as waits:
+            if waits > ALONE_MAX:
+                return await shared.ending(job_id)
+            newest, since_ms = self._newest
+            if job_id == newest and self.site.timer.now_unix_ms() - since_ms < NEW_MS:
+                return await waiting.wait_for_new(self.site, job_id)
+            return await waiting.wait(self.site, job_id)
+
+    def endings(
+        self, job_ids: Iterable[JobId], timeout_s: float | None = None
+    ) -> AsyncGenerator[list[Told], None]:
+        """Wait for many jobs; yield their endings in batches, as they become known.
+
+        Jobs that have already ended cost one read per several hundred. All others share one watch
+        per queue.
+
+        Args:
+            job_ids: the jobs.
+            timeout_s: the maximum time for all jobs together; None for no limit.
+
+        Returns:
+            An iterator of lists of pairs: the index of a job in `job_ids`, and its ending. Instead
+            of the ending, there may be the UnknownJob, NotKept or Refused that `wait` would raise,
+            or a TimeoutError. Each job is returned once.
+
+        Raises:
+            CoordError: during the iteration, if the cluster cannot be asked.
+        """
+        return collect(self._waits, list(job_ids), timeout_s)
+
+    async def cancel(self, job_id: JobId, reason: str = "") -> State:
+        """Cancel a job: at once if it waits, by a stored request to its worker if it runs.
+
+        Returns:
+            CANCELLED if it is cancelled now, HELD if its worker was asked, or the state in which it
+            had already ended.
+
+        Raises:
+            UnknownJob: the job is unknown, or no longer known.
+        """
+        return await cancelling.cancel(self.site, job_id, reason)
+
+    async def replay(self, job_id: JobId) -> None:
+        """Return a dead job to its old place in the queue, with its attempts counted from 0.
+
+        Raises:
+            UnknownJob: the job is unknown, or no longer known.
+            NotReplayable: it is not dead.
+        """
+        await enqueueing.replay(self.site, job_id)
+
+    async def list(self, queue: str, state: State, limit: int = LIST_JOBS, after: str = "") -> Page:
+        """Return a page of a queue's jobs of one state, by priority and time of arrival.
+
+        Args:
+            queue: the name of the queue.
+            state: the state; held jobs are ordered by worker first.
+            limit: maximum number of jobs.
+            after: `after` of the previous page; "" for the first page.
+        """
+        return await listing.list_jobs(self.site, queue, state, limit, after)
+
+    def every(self, queue: str, state: State) -> AsyncIterator[Found]:
+        """Iterate over a queue's jobs of one state; each page is as of the time when it is read."""
+        return listing.every_job(self.site, queue, state)
+
+    async def counts(self, queue: str) -> dict[State, int]:
+        """Return the number of jobs of a queue in each state, all at one revision.
+
+        DONE counts all stored endings except those of dead jobs, so it includes cancelled and
+        expired jobs.
+        """
+        return (await queues.view(self.site, queue)).counts
+
+    async def view(self, queue: str) -> QueueView:
+        """Return a queue as it is now: its counts, its limit, and why it is closed, if it is."""
+        return await queues.view(self.site, queue)
+
+    async def queues(self) -> Sequence[str]:
+        """Return the names of all queues that have any data."""
+        return await queues.queues(self.site)
+
+    async def pause(self, queue: str, reason: str = "") -> None:
+        """Stop workers from claiming jobs of a queue until it is resumed; running jobs continue."""
+        await queues.pause(self.site, queue, reason)
+
+    async def resume(self, queue: str) -> bool:
+        """Let workers claim again, unless the queue is also closed for another reason.
+
+        Returns:
+            Whether the queue was paused.
+        """
+        return await queues.resume(self.site, queue)
+
+    async def purge(self, queue: str, state: State) -> int:
+        """Remove all jobs of one state from a queue.
+
+        Waiting jobs are cancelled, with the reason "purged". Dead and ended jobs are deleted
+        completely. A job that changes its state meanwhile is skipped.
+
+        Returns:
+            The number of removed jobs.
+
+        Raises:
+            Misuse: the state is HELD; cancel running jobs instead.
+        """
+        return await purging.purge(self.site, queue, state)

@@ -1,0 +1,660 @@
+"""Every change of a job's state, as a transaction to be sent. No I/O.
+
+In the order of a job's life: its due times, enqueuing, waiting, being held by a worker, cancelling.
+"""
+
+from collections.abc import Iterable, Mapping
+from enum import Enum
+from functools import lru_cache
+
+import msgspec
+from attrs import frozen
+
+from coord.client import ops
+from coord.errors import CoordError
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, DeleteRange, Put, TxnOp
+from coord.workers.jobs.functions import Wanted, wanted_by
+from coord.workers.jobs.job import (
+    Attempt,
+    Ending,
+    Job,
+    JobId,
+    encode_ending,
+    encode_job,
+    encode_record,
+    rank,
+)
+from coord.workers.jobs.keys import Places, QueuePlaces
+from coord.workers.jobs.states import Move, State
+
+# The kind is part of the key, because a job can have several entries for the same time.
+
+
+class DueKind(Enum):
+    """What to do at the time of the entry."""
+
+    RUN = "run"  #: move a job from later/ into the queue
+    EXPIRE = "expire"  #: end a job that was not started in time
+    FORGET_UNIQUE = "forget"  #: free a unique key at the end of its period
+
+
+@frozen
+class Due:
+    """One entry.
+
+    Attributes:
+        key: its key.
+        mod_revision: the mod revision of the key, as read.
+        unix_ms: its time.
+        kind: what to do.
+        job: the job it concerns.
+        unique: the hash of the unique key to free; stored here, because the job may be gone by
+            then.
+    """
+
+    key: bytes
+    mod_revision: int
+    unix_ms: int
+    kind: DueKind
+    job: JobId
+    unique: str = ""
+
+
+def due_put(places: Places, unix_ms: int, job: JobId, kind: DueKind) -> Put:
+    """Return the operation that creates an entry for a job whose id is known."""
+    return ops.put(_key(places, unix_ms, kind, str(job).encode()))
+
+
+def due_put_beside(
+    places: Places, unix_ms: int, stem: bytes, kind: DueKind, unique: str = ""
+) -> Put:
+    """Return the operation that creates an entry for the job enqueued in the same transaction.
+
+    Args:
+        places: the keys of the space.
+        unix_ms: the time of the entry.
+        stem: the job id without its number: queue, colon, rank.
+        kind: what to do.
+        unique: the hash of the unique key to free.
+    """
+    return ops.put(_key(places, unix_ms, kind, stem), unique, same_sequence=True)
+
+
+def due_delete(places: Places, unix_ms: int, job: JobId, kind: DueKind) -> DeleteRange:
+    """Return the operation that deletes an entry."""
+    return ops.delete(_key(places, unix_ms, kind, str(job).encode()))
+
+
+def drop_due(places: Places, due: Due, *, stale: bool = False) -> Move:
+    """Return the step that deletes an entry whose job no longer needs it, as it runs or has ended.
+
+    Args:
+        places: the keys of the space.
+        due: the entry.
+        stale: delete it even if the job is waiting.
+    """
+    at, item = places.queue(due.job.queue), due.job.item.encode()
+    compare = [ops.modified(due.key, "==", due.mod_revision)]
+    if (
+        due.kind is DueKind.EXPIRE and not stale
+    ):  # entries of other kinds are created again when needed
+        compare += [ops.missing(place + item) for place in (at.later, at.parked, at.ready)]
+    return Move(tuple(compare), (ops.delete(due.key),))
+
+
+def forget_unique(places: Places, due: Due) -> Move:
+    """Return the step that frees a unique key at the end of its period."""
+    standing = places.unique(due.unique) + str(due.job).encode()
+    return Move(
+        (ops.modified(due.key, "==", due.mod_revision),),
+        (ops.delete(due.key), ops.delete(standing)),
+    )
+
+
+def due_unix_ms(places: Places, key: bytes) -> int:
+    """Return the time in the key of an entry.
+
+    Raises:
+        ValueError: the key contains no time.
+    """
+    return int(key[len(places.due) : len(places.due) + 16], 16)
+
+
+def read_due(places: Places, kv: KeyValue) -> Due:
+    """Return a decoded entry.
+
+    Raises:
+        ValueError: it is not a valid entry.
+    """
+    digits, kind, job = kv.key.removeprefix(places.due).decode().split("/")
+    try:
+        job_id = JobId.parse(job)
+    except CoordError as error:
+        raise ValueError(str(error)) from None
+    return Due(kv.key, kv.mod_revision, int(digits, 16), DueKind(kind), job_id, kv.value.decode())
+
+
+def _key(places: Places, unix_ms: int, kind: DueKind, job: bytes) -> bytes:
+    return places.due_at(unix_ms) + kind.value.encode() + b"/" + job
+
+
+# If a worker is idle, the job can be assigned to it in the same transaction; no claim is needed.
+
+
+HANDED_BYTES_MAX = 64 * 1024  # the note contains the job again; larger jobs are claimed as usual
+
+
+def enqueue(places: Places, queue: str, priority: int, job: Job, now_unix_ms: int) -> Move:
+    """Return the transaction that enqueues a job.
+
+    Its first operation is the sequenced put of the job, whose reply contains the key and thus the
+    number of the job. The move fails if the unique key is taken. It also fails if the whole queue
+    is under a limit (`queue/Q/limit` names it) that is not in `job.limits`; then add that limit and
+    try again.
+
+    Args:
+        places: the keys of the space.
+        queue: the name of the queue.
+        priority: 0 to 9; a higher one runs sooner.
+        job: the job; if its due time is in the future, it waits.
+        now_unix_ms: the current time.
+
+    Raises:
+        Misuse: the priority is invalid, or the job cannot be encoded.
+    """
+    at, digit = places.queue(queue), rank(priority)
+    stem = f"{queue}:{digit}".encode()
+    later = job.due_unix_ms > now_unix_ms
+    place = at.later if later else at.parked if job.limits else at.ready
+    steps: list[TxnOp] = [ops.put(place + digit.encode(), encode_job(job), sequence=True)]
+    compare: list[Compare] = []
+    if later:
+        steps.append(due_put_beside(places, job.due_unix_ms, stem, DueKind.RUN))
+    elif job.limits:
+        for limit in job.limits:
+            steps.append(ops.put(places.waiting(limit) + stem, same_sequence=True))
+    if not later and queue_limit(queue) not in job.limits:
+        compare.append(_unlimited(at))
+    if job.expires_unix_ms:
+        steps.append(due_put_beside(places, job.expires_unix_ms, stem, DueKind.EXPIRE))
+    if job.unique:
+        unique = places.unique(job.unique)
+        compare.append(ops.missing(unique, prefix=True))
+        steps.append(ops.put(unique + stem, same_sequence=True))
+        if job.unique_until_unix_ms:
+            until = job.unique_until_unix_ms
+            steps.append(due_put_beside(places, until, stem, DueKind.FORGET_UNIQUE, job.unique))
+    if job.group:
+        steps.append(ops.put(places.group_open(job.group) + stem, same_sequence=True))
+    return Move(tuple(compare), tuple(steps))
+
+
+@lru_cache(maxsize=1024)
+def _unlimited(at: QueuePlaces) -> Compare:
+    return ops.missing(at.limit)
+
+
+def queue_limit(queue: str) -> str:
+    """Return the name of the limit for a queue as a whole, whether it exists or not."""
+    return f"queue.{queue}"
+
+
+# Assigning a new job to an idle worker in the transaction that enqueues it.
+#
+# An idle worker publishes one key per free slot, under its lease. The program that enqueues a job
+# deletes one of them and creates the job's key as if that worker had claimed it. A note informs the
+# worker, and exists until the job has a verdict. This is only done if no other job is overtaken: no
+# job is ready in the queue, and the queue is open. In all other respects, the job is like one that
+# was enqueued and claimed at once.
+@frozen
+class Slot:
+    """A free slot that a worker has published.
+
+    Attributes:
+        worker: the name of the worker.
+        number: the number of the slot.
+        lease: the lease of the worker.
+        functions: hash of the job functions it knows; "" if it does not publish them.
+    """
+
+    worker: str
+    number: bytes
+    lease: int
+    functions: str = ""
+
+
+def slot_of(at: QueuePlaces, kv: KeyValue) -> Slot:
+    """Return the slot that a key under `at.free` stands for."""
+    worker, _, number = kv.key.removeprefix(at.free).rpartition(b"/")
+    functions = kv.value.decode(errors="replace")
+    return Slot(worker.decode(errors="replace"), number, kv.lease, functions)
+
+
+def assign(at: QueuePlaces, slot: Slot, move: Move) -> Move | None:
+    """Return the move that enqueues a job and assigns it to a slot.
+
+    It fails when `move` would fail, and if the slot is taken, a job is ready, or the queue is
+    closed.
+
+    Args:
+        at: the keys of the queue.
+        slot: the slot.
+        move: the move that enqueues the job, from `enqueue`.
+
+    Returns:
+        None if the job waits for a time or a limit first, or is too large.
+    """
+    put, *others = move.ops
+    assert isinstance(put, Put)
+    if not put.key.startswith(at.ready) or len(put.value) > HANDED_BYTES_MAX:
+        return None
+    digit = put.key.removeprefix(at.ready)
+    free = at.free_of(slot.worker) + slot.number
+    claimed = ops.put(
+        at.held_by(slot.worker) + digit,
+        put.value,
+        lease=slot.lease,
+        sequence=True,
+        claimed_from=put.key,
+    )
+    note = at.handed_to(slot.worker) + digit
+    value = slot.number + put.value
+    return Move(
+        (
+            *move.compare,
+            ops.leased(free, "==", slot.lease),
+            *_nothing_before(at),
+        ),
+        (
+            claimed,
+            *others,
+            ops.delete(free),
+            ops.put(note, value, lease=slot.lease, same_sequence=True),
+        ),
+    )
+
+
+@lru_cache(maxsize=1024)
+def _nothing_before(at: QueuePlaces) -> tuple[Compare, Compare]:
+    return ops.missing(at.ready, prefix=True), ops.missing(at.shut, prefix=True)
+
+
+def into_line(
+    places: Places, job_id: JobId, job: Job, *, queue_limited: bool, value: bytes | None = None
+) -> list[TxnOp]:
+    """Return the operations that put a job into its queue: ready, or parked behind its limits.
+
+    Args:
+        places: the keys of the space.
+        job_id: the id of the job.
+        job: the job.
+        queue_limited: whether the whole queue is under a limit.
+        value: the encoded job, if the caller has it.
+    """
+    at, item = places.queue(job_id.queue), job_id.item.encode()
+    limits = limits_of(job, job_id.queue, queue_limited=queue_limited)
+    if limits != job.limits:
+        job, value = msgspec.structs.replace(job, limits=limits), None
+    place = at.parked if limits else at.ready
+    steps: list[TxnOp] = [ops.put(place + item, encode_job(job) if value is None else value)]
+    steps += [ops.put(places.waiting(limit) + str(job_id).encode()) for limit in limits]
+    return steps
+
+
+def limits_of(job: Job, queue: str, *, queue_limited: bool) -> tuple[str, ...]:
+    """Return the limits of a job, depending on whether its whole queue is under a limit now."""
+    own = tuple(limit for limit in job.limits if limit != queue_limit(queue))
+    return (*own, queue_limit(queue)) if queue_limited else own
+
+
+def fall_due(places: Places, due: Due, kv: KeyValue, job: Job, *, queue_limited: bool) -> Move:
+    """Return the step of a job that has fallen due.
+
+    Args:
+        places: the keys of the space.
+        due: its entry.
+        kv: its key under later/, as read.
+        job: its decoded value.
+        queue_limited: whether the whole queue is under a limit. If False, the step fails if the
+            queue has come under one since.
+    """
+    steps = into_line(places, due.job, job, queue_limited=queue_limited, value=kv.value)
+    return Move(
+        (
+            ops.modified(kv.key, "==", kv.mod_revision),
+            *still_unlimited(places, due.job.queue, queue_limited=queue_limited),
+        ),
+        (ops.delete(kv.key), ops.delete(due.key), *steps),
+    )
+
+
+def admit(places: Places, job_id: JobId, kv: KeyValue, job: Job, rules: Mapping[str, int]) -> Move:
+    """Return the step of a parked job that its limits admit.
+
+    Args:
+        places: the keys of the space.
+        job_id: the id of the job.
+        kv: its key, as read.
+        job: its decoded value.
+        rules: for each limit, the revision of the rule that admits the job, 0 if there is no rule.
+            The step fails if a rule was changed since.
+    """
+    unchanged = [ops.modified(places.rule(limit), "==", rules[limit]) for limit in job.limits]
+    return admit_if(places, job_id, kv, job, unchanged)
+
+
+def admit_if(
+    places: Places, job_id: JobId, kv: KeyValue, job: Job, unchanged: Iterable[Compare]
+) -> Move:
+    """Return the step of `admit`, given the conditions on which the decision is based."""
+    at, name = places.queue(job_id.queue), str(job_id).encode()
+    steps: list[TxnOp] = [ops.delete(kv.key), ops.put(at.ready + job_id.item.encode(), kv.value)]
+    for limit in job.limits:
+        steps += [ops.delete(places.waiting(limit) + name), ops.put(places.admitted(limit) + name)]
+    return Move((ops.modified(kv.key, "==", kv.mod_revision), *unchanged), tuple(steps))
+
+
+def park(places: Places, job_id: JobId, kv: KeyValue, job: Job) -> Move:
+    """Return the step that parks a ready job (`kv`) whose queue has come under a limit.
+
+    All its limits must admit it again. The job itself now counts the attempts lost with workers,
+    because the store counts them only for the old key.
+    """
+    name = str(job_id).encode()
+    counted = msgspec.structs.replace(job, tries=job.tries + kv.claims)
+    return Move(
+        (ops.modified(kv.key, "==", kv.mod_revision), ops.exists(places.queue(job_id.queue).limit)),
+        (
+            ops.delete(kv.key),
+            *(ops.delete(places.admitted(limit) + name) for limit in job.limits),
+            *into_line(places, job_id, counted, queue_limited=True),
+        ),
+    )
+
+
+def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limited: bool) -> Move:
+    """Return the step that puts a dead job back into the queue, with its attempts counted from 0.
+
+    Args:
+        places: the keys of the space.
+        job_id: the id of the job.
+        kv: its key, under dead/ or under kept/ of its group.
+        job: its decoded value.
+        queue_limited: whether the whole queue is under a limit.
+    """
+    at, item = places.queue(job_id.queue), job_id.item.encode()
+    fresh = msgspec.structs.replace(
+        job, tries=0, snoozes=0, started_unix_ms=0, due_unix_ms=0, expires_unix_ms=0
+    )
+    steps = into_line(places, job_id, fresh, queue_limited=queue_limited)
+    if job.group:
+        name = str(job_id).encode()
+        steps += [
+            ops.put(places.group_open(job.group) + name),
+            ops.delete(places.group_ended(job.group) + name),
+        ]
+    return Move(
+        (
+            ops.modified(kv.key, "==", kv.mod_revision),
+            *still_unlimited(places, job_id.queue, queue_limited=queue_limited),
+        ),
+        (ops.delete(kv.key), ops.delete(at.done + item), *steps),
+    )
+
+
+def still_unlimited(places: Places, queue: str, *, queue_limited: bool) -> tuple[Compare, ...]:
+    """Return the condition that a queue without a limit has not come under one."""
+    return () if queue_limited else (ops.missing(places.queue(queue).limit),)
+
+
+# The token of a claim is the create revision of the claimed key.
+
+
+AGAIN_MS_MIN = 1_000
+AGAIN_MS_MAX = 60_000
+AGAIN_SHARE = 10  # the wait is a tenth of the job's age
+LIMITED = b"limited"  # marks a left job that must wait for its limits before it runs
+
+
+def end_held(
+    places: Places, job_id: JobId, job: Job, worker: str, ending: Ending, lease: int = 0
+) -> Move:
+    """Return the step that ends a held job: done, dead, cancelled or expired.
+
+    Args:
+        places: the keys of the space.
+        job_id: the id of the job.
+        job: the job as claimed; if its last attempt failed, with that in its history.
+        worker: the worker that holds it.
+        ending: the ending to store; `ending.token` is the token of the claim.
+        lease: the lease for stored data, which is kept for `job.kept_ms`; the data of a dead job is
+            kept until it is replayed or purged.
+    """
+    key = places.queue(job_id.queue).held_by(worker) + job_id.item.encode()
+    guard = ops.created(key, "==", ending.token)
+    return Move(
+        (guard,),
+        (
+            ops.delete(key),
+            ops.delete(places.cancel(job_id)),
+            *end_steps(places, job_id, job, ending, lease),
+        ),
+    )
+
+
+def end_steps(
+    places: Places, job_id: JobId, job: Job, ending: Ending, lease: int = 0
+) -> list[TxnOp]:
+    """Return the operations that end a job; the caller must delete it from its current place."""
+    at, item, name = places.queue(job_id.queue), job_id.item.encode(), str(job_id).encode()
+    steps: list[TxnOp] = []
+    if ending.state is State.DEAD:
+        steps.append(ops.put(at.done + item, encode_ending(ending)))
+        steps.append(ops.put(at.dead + item, encode_job(job)))
+    elif job.result_ttl_ms:
+        steps.append(ops.put(at.done + item, encode_record(ending, job), lease=lease))
+    for limit in job.limits:
+        steps += [ops.delete(places.admitted(limit) + name)]
+    if job.unique and not job.unique_until_unix_ms:
+        steps.append(ops.delete(places.unique(job.unique) + name))
+    if job.expires_unix_ms:
+        steps.append(due_delete(places, job.expires_unix_ms, job_id, DueKind.EXPIRE))
+    if job.group:
+        # Endings of pipeline jobs are deleted with the pipeline, those of dead jobs when they are
+        # replayed or purged.
+        own = 0 if job.is_staged or ending.state is State.DEAD else lease
+        steps.append(ops.delete(places.group_open(job.group) + name))
+        steps.append(
+            ops.put(places.group_ended(job.group) + name, encode_ending(ending), lease=own)
+        )
+        if ending.state in (State.CANCELLED, State.EXPIRED):
+            steps.append(ops.put(places.group_kept(job.group) + name, encode_job(job), lease=own))
+    return steps
+
+
+def retry(
+    places: Places, job_id: JobId, job: Job, worker: str, token: int, attempt: Attempt, due_ms: int
+) -> Move:
+    """Return the step that records a failed attempt and lets the job wait until `due_ms` (Unix).
+
+    As with a stale claim, the step fails if cancellation was requested; then cancel the job.
+    """
+    return put_off(places, job_id, job.with_attempt(attempt), worker, token, due_ms)
+
+
+def snooze(
+    places: Places, job_id: JobId, job: Job, worker: str, token: int, attempt: int, due_ms: int
+) -> Move:
+    """Return the step that lets a job wait until `due_ms` (Unix); no attempt is counted."""
+    snoozed = msgspec.structs.replace(job, tries=attempt - 1, snoozes=job.snoozes + 1)
+    return put_off(places, job_id, snoozed, worker, token, due_ms)
+
+
+def put_back(
+    places: Places, job_id: JobId, job: Job, worker: str, token: int, attempt: int
+) -> Move:
+    """Return the step that returns a claimed job to its place in the queue; no attempt is counted.
+
+    For jobs that were not started, or were stopped for reasons unrelated to them.
+    """
+    at, item = places.queue(job_id.queue), job_id.item.encode()
+    key = at.held_by(worker) + item
+    back = job if job.tries == attempt - 1 else msgspec.structs.replace(job, tries=attempt - 1)
+    steps: tuple[TxnOp, ...] = (ops.delete(key), ops.put(at.ready + item, encode_job(back)))
+    return Move((ops.created(key, "==", token),), steps)
+
+
+def put_off(places: Places, job_id: JobId, job: Job, worker: str, token: int, due_ms: int) -> Move:
+    """Return the step that lets a held job wait until `due_ms` (Unix), with the value `job`."""
+    at, item, name = places.queue(job_id.queue), job_id.item.encode(), str(job_id).encode()
+    key = at.held_by(worker) + item
+    waiting = msgspec.structs.replace(job, due_unix_ms=due_ms)
+    guards: tuple[Compare, ...] = (
+        ops.created(key, "==", token),
+        ops.missing(places.cancel(job_id)),
+    )
+    freed = [ops.delete(places.admitted(limit) + name) for limit in job.limits]
+    return Move(
+        guards,
+        (
+            ops.delete(key),
+            ops.put(at.later + item, encode_job(waiting)),
+            due_put(places, due_ms, job_id, DueKind.RUN),
+            *freed,
+        ),
+    )
+
+
+# Leaving a job to workers that can run it, and taking a job that was left.
+#
+# A left job is parked, so that it is found like any other waiting job. An entry under
+# ``left/KIND/jobs/`` stands for it, and workers that can run the kind claim that entry. If such a
+# worker is lost, entry and job return to their places. ``wanted/KIND`` announces that there may be
+# jobs of a kind.
+#
+# A job under limits does not count towards them while it waits for a worker. Once a worker has room
+# for it, it waits for its limits again, and then returns to the queue.
+def leave(
+    places: Places,
+    job_id: JobId,
+    job: Job,
+    worker: str,
+    token: int,
+    attempt: int,
+    kind: str,
+    now_unix_ms: int,
+) -> Move:
+    """Return the step that leaves a held job to other workers; no attempt is counted.
+
+    Without a `kind`, the job returns to the queue after a while, for workers that do not publish
+    their functions. The wait grows with the age of the job, from a second to a minute.
+
+    As with a stale claim, the step fails if cancellation was requested; then cancel the job. The
+    same transaction must also contain the operations of `tell`.
+    """
+    back = msgspec.structs.replace(job, tries=attempt - 1)
+    if not kind:
+        age_ms = now_unix_ms - max(job.created_unix_ms, 0)
+        after_ms = min(max(age_ms // AGAIN_SHARE, AGAIN_MS_MIN), AGAIN_MS_MAX)
+        return put_off(places, job_id, back, worker, token, now_unix_ms + after_ms)
+    at, item, name = places.queue(job_id.queue), job_id.item.encode(), str(job_id).encode()
+    key = at.held_by(worker) + item
+    return Move(
+        (ops.created(key, "==", token), ops.missing(places.cancel(job_id))),
+        (
+            ops.delete(key),
+            ops.put(at.parked + item, encode_job(back)),
+            ops.put(at.left(kind) + item, LIMITED if job.limits else b""),
+            *(ops.delete(places.admitted(limit) + name) for limit in job.limits),
+        ),
+    )
+
+
+def line_up(places: Places, job_id: JobId, entry: bytes, kv: KeyValue, job: Job) -> Move:
+    """Return the step that lets a left job wait for its limits, once a worker has room for it.
+
+    Args:
+        places: the keys of the space.
+        job_id: the id of the job.
+        entry: the key that marks it as left, as claimed by that worker.
+        kv: the key of the parked job, as read.
+        job: its decoded value.
+    """
+    limited = queue_limit(job_id.queue) in job.limits
+    steps = into_line(places, job_id, job, queue_limited=limited, value=kv.value)
+    return Move((ops.modified(kv.key, "==", kv.mod_revision),), (ops.delete(entry), *steps))
+
+
+def tell(places: Places, left: Iterable[tuple[str, Wanted]]) -> list[TxnOp]:
+    """Return the operations that announce the kinds of left jobs, unless they are announced."""
+    wanted = {places.queue(queue).wanted + each.kind.encode(): each for queue, each in left}
+    return [
+        ops.txn([ops.missing(key)], [ops.put(key, msgspec.json.encode(each))])
+        for key, each in wanted.items()
+    ]
+
+
+def forget_left(places: Places, job_id: JobId, kv: KeyValue, job: Job) -> list[TxnOp]:
+    """Return the operations that delete the entry of a left job that ends while it waits (`kv`).
+
+    With the last entry of a kind, its announcement is deleted. If an entry remains, as when the
+    arguments had been refused, workers that can run the kind delete it.
+    """
+    at = places.queue(job_id.queue)
+    if not kv.key.startswith(at.parked):
+        return []
+    kind = wanted_by(job).kind
+    entry = at.left(kind) + job_id.item.encode()
+    others = (
+        _none(at.left(kind), entry),
+        _none(entry + b"\0", ops.prefix_end(at.left(kind))),
+        ops.missing(at.taken(kind), prefix=True),
+    )
+    return [ops.delete(entry), ops.txn(others, [ops.delete(at.wanted + kind.encode())])]
+
+
+def tell_no_more(at: QueuePlaces, kind: str) -> Move:
+    """Return the step that deletes the announcement of a kind if no job is left or claimed."""
+    none = (ops.missing(at.left(kind), prefix=True), ops.missing(at.taken(kind), prefix=True))
+    return Move(none, (ops.delete(at.wanted + kind.encode()),))
+
+
+def _none(start: bytes, end: bytes) -> Compare:
+    return msgspec.structs.replace(ops.missing(start), range_end=end)
+
+
+def end_waiting(
+    places: Places, job_id: JobId, kv: KeyValue, job: Job, ending: Ending, lease: int = 0
+) -> Move:
+    """Return the step that ends a job that is ready, parked or waits for its time.
+
+    Args:
+        places: the keys of the space.
+        job_id: the id of the job.
+        kv: its key, as read.
+        job: its decoded value.
+        ending: the ending to store.
+        lease: the lease for stored data, which is kept for `job.kept_ms`.
+    """
+    name = str(job_id).encode()
+    steps: list[TxnOp] = [ops.delete(kv.key)]
+    if kv.key.startswith(places.queue(job_id.queue).later):
+        steps.append(due_delete(places, job.due_unix_ms, job_id, DueKind.RUN))
+    steps += [ops.delete(places.waiting(limit) + name) for limit in job.limits]
+    steps += forget_left(places, job_id, kv, job)
+    steps.append(ops.delete(places.cancel(job_id)))
+    steps += end_steps(places, job_id, job, ending, lease)
+    return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))
+
+
+def ask_to_end(places: Places, job_id: JobId, held: KeyValue, reason: str) -> Move:
+    """Return the step that requests the cancellation of a running job with the key `held`.
+
+    The request is stored. The job's worker sees it by watch; if that worker is lost, the next one
+    that claims the job does.
+    """
+    return Move(
+        (ops.created(held.key, "==", held.create_revision),),
+        (ops.put(places.cancel(job_id), reason),),
+    )

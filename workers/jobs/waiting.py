@@ -1,0 +1,353 @@
+"""Waits for the end of jobs with watches, never by polling, and at most for a given time."""
+
+import asyncio
+from collections import Counter, defaultdict, deque
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager
+from functools import partial
+
+from coord.client.outlasting import outlasting
+from coord.errors import CoordError, ErrorCode, Refused
+from coord.protocol.limits import TXN_OPS_MAX
+from coord.protocol.model import EventKind
+from coord.protocol.requests import Range
+from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch, only
+from coord.workers.jobs.errors import NotKept, UnknownJob
+from coord.workers.jobs.finding import Found, find_all, find_at, range_replies
+from coord.workers.jobs.job import Ending, JobId, decode_ending
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import ENDED, State
+
+
+@asynccontextmanager
+async def time_limit(timeout_s: float | None, late: str) -> AsyncIterator[None]:
+    """Cancel the block after `timeout_s` seconds; None lets it wait for any time.
+
+    Args:
+        timeout_s: the limit in seconds.
+        late: what has not happened by then, such as "gate release has not opened".
+
+    Raises:
+        TimeoutError: the time has passed; the message is `late` with the limit.
+    """
+    limit = asyncio.timeout(timeout_s)
+    try:
+        async with limit:
+            yield
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise TimeoutError(f"{late} after {timeout_s} s") from None
+
+
+# The ending of a job is one key, written when the job ends. A wait reads the job once, and watches
+# that key from the revision of the read, so jobs that ended long ago cost no more than others. For
+# a job enqueued a moment ago, the read is not needed: the watch starts at its creation.
+
+
+SOON_S = 0.05  # most jobs that a program waits for end within this time
+LOOK_ENDINGS = TXN_OPS_MAX  # endings per read
+LOOK_JOBS = 128  # jobs without an ending per read; these are searched in all places
+Told = tuple[int, Ending | CoordError | TimeoutError]
+"""The index of a job in the request, and its ending or the reason why that is unknown."""
+
+
+async def wait_for_new(site: Site, job_id: JobId) -> Ending:
+    """Like `wait`, for a job that was enqueued a moment ago."""
+    since = int(job_id.item[1:17], 16)
+    try:
+        async with asyncio.timeout(SOON_S):
+            ending = await _follow(site, job_id, since)
+        if ending.state is State.DONE:  # final; others may be replayed
+            return ending
+    except TimeoutError:
+        pass
+    except Refused as error:
+        if error.code is not ErrorCode.COMPACTED:
+            raise
+    return await wait(site, job_id)
+
+
+async def wait(site: Site, job_id: JobId) -> Ending:
+    """Wait until a job has ended and return its ending; see `JobStore.wait`."""
+    while True:
+        found, revision = await find_at(site, job_id)
+        if found is None:
+            raise UnknownJob(job_id)
+        if (ending := ending_of(found)) is not None:
+            return ending
+        # If the watch was overtaken by compaction, read the job again.
+        with UntilCompacted():
+            return await _follow(site, job_id, revision)
+
+
+def ending_of(found: Found) -> Ending | None:
+    """Return the ending of a job; None if it has not ended yet.
+
+    Raises:
+        NotKept: its ending will not be stored.
+        Refused: it has ended, and its ending is unreadable.
+    """
+    if found.ending is not None:
+        return found.ending
+    if found.state in ENDED:
+        raise unreadable(found.id)
+    if found.job is not None and not found.job.result_ttl_ms:
+        raise NotKept.of(found.id)
+    return None
+
+
+async def _follow(site: Site, job_id: JobId, revision: int) -> Ending:
+    """Return the first ending written after `revision`."""
+    done = site.places.queue(job_id.queue).done + job_id.item.encode()
+    async with site.client.watch(done, start_revision=revision + 1) as watch:
+        while True:
+            for event in (await next_batch(watch)).events:
+                if event.kind is EventKind.PUT:
+                    ending = decode_ending(event.kv.value)
+                    if ending is None:
+                        raise unreadable(job_id)
+                    return ending
+
+
+def unreadable(job_id: JobId) -> Refused:
+    """Return the error for an unreadable ending."""
+    return Refused(f"the ending of job {job_id} is unreadable", ErrorCode.MALFORMED)
+
+
+# Waiting for many jobs of one queue at once, with one watch and a few large reads.
+#
+# A watch per job would cost the cluster more than the jobs themselves. The shared watch covers all
+# endings of the queue, including those of other programs' jobs. To wait for a single job, a watch
+# of its key is better.
+class SharedWaits:
+    """All waits for jobs of one queue in one event loop."""
+
+    def __init__(self, site: Site, queue: str) -> None:
+        self._site = site
+        self._queue = queue
+        self._at = site.places.queue(queue)
+        self._expected: dict[bytes, asyncio.Future[Ending]] = {}
+        self._waiters: Counter[bytes] = Counter()
+        self._unseen: deque[bytes] = deque()
+        """Items to read; nobody may be waiting for some of them any more."""
+        self._news = asyncio.Event()
+        self._serving: asyncio.Task[None] | None = None
+        self._count = 0
+
+    @contextmanager
+    def counted(self) -> Iterator[int]:
+        """Count one more wait of any kind; yields the current number."""
+        self._count += 1
+        try:
+            yield self._count
+        finally:
+            self._count -= 1
+
+    async def ending(self, job_id: JobId) -> Ending:
+        """Wait until a job has ended and return its ending; see `JobStore.wait`."""
+        with self.expecting([job_id]) as (expected,):
+            return await outlasting(expected)  # other tasks may wait for the same job
+
+    @contextmanager
+    def expecting(self, job_ids: Sequence[JobId]) -> Iterator[list[asyncio.Future[Ending]]]:
+        """Yield a future per job with its ending, or with the error that `JobStore.wait` raises.
+
+        Do not cancel the futures, because other waits may share them.
+        """
+        items = [job_id.item.encode() for job_id in job_ids]
+        self._waiters.update(items)
+        expected = [self._expect(item) for item in items]
+        try:
+            yield expected
+        finally:
+            for item, future in zip(items, expected, strict=True):
+                self._waiters[item] -= 1
+                if not self._waiters[item]:
+                    del self._waiters[item]
+                    if self._expected.get(item) is future:
+                        del self._expected[item]
+            if not self._expected and self._serving is not None:
+                self._serving.cancel()
+                self._serving = None
+
+    def _expect(self, item: bytes) -> asyncio.Future[Ending]:
+        if item not in self._expected:
+            self._expected[item] = asyncio.get_running_loop().create_future()
+            self._unseen.append(item)
+            self._news.set()
+        if self._serving is None:
+            name = f"endings of {self._queue}"
+            self._serving = asyncio.create_task(self._serve(), name=name)
+        return self._expected[item]
+
+    async def _serve(self) -> None:
+        try:
+            while True:
+                await self._serve_one_watch()
+        except CoordError as error:
+            self._fail_all(error)
+        except Exception as error:
+            self._fail_all(error)
+            raise
+
+    async def _serve_one_watch(self) -> None:
+        """Return if compaction has overtaken the watch; the next watch reads all endings again."""
+        async with self._site.client.watch(self._at.done, prefix=True, no_delete=True) as watch:
+            # The watch reports the endings from now on. Earlier ones must be read.
+            self._unseen = deque(self._expected)
+            self._news.set()
+            tasks = [
+                asyncio.create_task(self._follow(watch), name=f"follow endings of {self._queue}"),
+                asyncio.create_task(self._look_for_ever(), name="look for endings"),
+            ]
+            try:
+                ended, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+                for task in ended:
+                    task.result()
+            except Refused as error:
+                if error.code is not ErrorCode.COMPACTED:
+                    raise
+            finally:
+                for task in tasks:
+                    task.cancel()
+                await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _follow(self, watch: Following) -> None:
+        while True:
+            for event in (await next_batch(watch)).events:
+                item = event.kv.key.removeprefix(self._at.done)
+                if event.kind is EventKind.PUT and item in self._expected:
+                    self._take(item, event.kv.value)
+
+    async def _look_for_ever(self) -> None:
+        while True:
+            await self._news.wait()
+            self._news.clear()
+            while wanted := self._next_unseen():
+                await self._look_or_fail(wanted)
+
+    def _next_unseen(self) -> list[bytes]:
+        wanted: list[bytes] = []
+        while self._unseen and len(wanted) < LOOK_ENDINGS:
+            item = self._unseen.popleft()
+            if item in self._expected:
+                wanted.append(item)
+        return wanted
+
+    async def _look_or_fail(self, items: list[bytes]) -> None:
+        try:
+            await self._look(items)
+        except CoordError as error:
+            if error.code is ErrorCode.REPLY_TOO_LARGE and len(items) > 1:
+                half = len(items) // 2
+                await self._look_or_fail(items[:half])
+                await self._look_or_fail(items[half:])
+                return
+            for item in items:
+                self._fail(item, error)
+
+    async def _look(self, items: list[bytes]) -> None:
+        """Read the existing endings; jobs that are unknown or have no stored ending fail."""
+        reads = [Range(self._at.done + item) for item in items]
+        answers = range_replies(await self._site.client.txn(success=reads))
+        others: list[bytes] = []
+        for item, answer in zip(items, answers, strict=True):
+            if kv := only(answer):
+                self._take(item, kv.value)
+            else:
+                others.append(item)
+        for first in range(0, len(others), LOOK_JOBS):
+            await self._look_up([self._id(item) for item in others[first : first + LOOK_JOBS]])
+
+    async def _look_up(self, job_ids: list[JobId]) -> None:
+        """Like `_look`, for jobs that had not ended a moment ago."""
+        found = await find_all(self._site, job_ids)
+        for job_id, job in zip(job_ids, found, strict=True):
+            item = job_id.item.encode()
+            try:
+                if job is None:
+                    raise UnknownJob(job_id)
+                ending = ending_of(job)
+            except CoordError as error:
+                self._fail(item, error)
+            else:
+                if ending is not None:
+                    self._end(item, ending)
+
+    def _take(self, item: bytes, value: bytes) -> None:
+        ending = decode_ending(value)
+        if ending is None:
+            self._fail(item, unreadable(self._id(item)))
+        else:
+            self._end(item, ending)
+
+    def _end(self, item: bytes, ending: Ending) -> None:
+        if expected := self._expected.pop(item, None):
+            expected.set_result(ending)
+
+    def _fail_all(self, error: Exception) -> None:
+        if self._serving is asyncio.current_task():
+            self._serving = None
+            for item in list(self._expected):
+                self._fail(item, error)
+
+    def _fail(self, item: bytes, error: Exception) -> None:
+        if expected := self._expected.pop(item, None):
+            expected.set_exception(error)
+
+    def _id(self, item: bytes) -> JobId:
+        return JobId(self._queue, item.decode())
+
+
+async def collect(
+    waits: Callable[[str], SharedWaits], job_ids: Sequence[JobId], timeout_s: float | None
+) -> AsyncGenerator[list[Told], None]:
+    """Yield the endings of jobs in batches, as they become known; see `JobStore.endings`.
+
+    Args:
+        waits: returns the shared waits of a queue.
+        job_ids: the jobs.
+        timeout_s: the maximum time for all jobs together; None for no limit.
+    """
+    loop = asyncio.get_running_loop()
+    until_s = None if timeout_s is None else loop.time() + timeout_s
+    told: list[Told] = []
+    news = asyncio.Event()
+
+    def take(number: int, ended: asyncio.Future[Ending]) -> None:
+        if not ended.cancelled():
+            error = ended.exception()
+            assert error is None or isinstance(error, CoordError), error
+            told.append((number, error or ended.result()))
+            news.set()
+
+    by_queue: defaultdict[str, list[int]] = defaultdict(list)
+    for number, job_id in enumerate(job_ids):
+        by_queue[job_id.queue].append(number)
+    open_numbers = set(range(len(job_ids)))
+    with ExitStack() as stack:
+        for queue, numbers in by_queue.items():
+            mine = waits(queue).expecting([job_ids[number] for number in numbers])
+            for number, future in zip(numbers, stack.enter_context(mine), strict=True):
+                future.add_done_callback(partial(take, number))
+        while open_numbers:
+            try:
+                async with asyncio.timeout_at(until_s):
+                    await news.wait()
+            except TimeoutError:
+                break
+            news.clear()
+            some = told.copy()
+            told.clear()
+            for number, end in some:
+                if isinstance(end, CoordError) and not isinstance(end, Refused | NotKept):
+                    raise end  # not about a single job: the cluster cannot be asked
+                open_numbers.discard(number)
+            yield some
+        if open_numbers:
+            yield [(number, _late(job_ids[number], timeout_s)) for number in sorted(open_numbers)]
+
+
+def _late(job_id: JobId, timeout_s: float | None) -> TimeoutError:
+    return TimeoutError(f"job {job_id} has not ended after {timeout_s} s")

@@ -1,0 +1,325 @@
+"""The chore for limits: admits parked jobs as soon as their limits allow it.
+
+It decides from its copy of the limits (`limit_mirror`), in the order of `limits.lanes`. A round
+chooses jobs, reads them, and admits each on the condition that it and its rules are unchanged. Only
+this chore admits jobs, so a limit is never exceeded at any revision.
+
+Jobs that are ready when their queue comes under a limit are parked. Jobs that are running then are
+not counted.
+"""
+
+import asyncio
+import heapq
+import itertools
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from functools import cache
+
+import structlog
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare
+from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
+from coord.recipes.parts.timer import Timer
+from coord.recipes.parts.waiting import first_of, until_told
+from coord.workers.jobs.debounce import is_debounced, release_key
+from coord.workers.jobs.job import Job, JobId, decode_job
+from coord.workers.jobs.states import Move
+from coord.workers.jobs.transitions import admit_if, park, queue_limit
+from coord.workers.limits.lanes import Ticket, job_of
+from coord.workers.limits.mirror import LimitMirror
+from coord.workers.limits.rule import encode_bucket, queue_of
+from coord.workers.steward.chore import Term, make_moves, make_moves_after
+from coord.workers.steward.reading import read_keys
+
+LIMITS_AT_ONCE = 1024  # refilled limits per round
+ROUND_JOBS = 500
+WINDOW_MIN = 256  # keys per read before the first round
+WINDOW_MAX = 2048  # keys per read between rounds
+STALE_PAUSE_MS = 100  # longest wait for the change that has made an admission fail
+PAGE_JOBS = 256
+_LANES = ""  # in place of a limit's name: there is something to decide
+
+log = structlog.get_logger("steward")
+
+
+class AdmissionChore:
+    """The chore described in the module."""
+
+    name = "admission"
+
+    def __init__(self, timer: Timer) -> None:
+        self._timer = timer
+        self._last_term: Term | None = None
+
+    async def run(self, term: Term) -> None:
+        """Admit jobs until cancelled."""
+        while True:
+            is_restart, self._last_term = term is self._last_term, term
+            fence, revision = await _fence(term, is_restart=is_restart)
+            mirror = LimitMirror(term.client, term.places, revision)
+            with UntilCompacted():
+                await _Admission(term, self._timer, mirror, fence).run()
+
+
+async def _fence(term: Term, *, is_restart: bool) -> tuple[Compare, int]:
+    """Return a condition for all admissions, and a revision after which there are no others.
+
+    The guard of the term does not stop steps that were on their way when the chore failed. If they
+    took effect after the counts were read again, a limit would be exceeded.
+    """
+    key, is_fenced = term.places.admission, not is_restart
+    while True:
+        reply = await term.client.get(key)
+        kv = only(reply)
+        fence = ops.modified(key, "<", (kv.mod_revision if kv else 0) + 1)
+        if is_fenced:
+            return fence, reply.revision
+        (is_fenced,) = await make_moves(term, [Move((fence,), (ops.put(key),))])
+
+
+class _Admission:
+    """The chore, for as long as its copy of the limits can be kept up to date."""
+
+    def __init__(self, term: Term, timer: Timer, mirror: LimitMirror, fence: Compare) -> None:
+        self._term = term
+        self._timer = timer
+        self._mirror = mirror
+        self._fence = fence
+        self._limits = Attention(timer)
+        self._queues = Attention(timer)
+        self._changed = asyncio.Event()
+
+    async def run(self) -> None:
+        self._attend(await self._mirror.read_heads(WINDOW_MIN))
+        await first_of(self._follow(), self._admit(), self._park())
+
+    def _attend(self, names: list[str]) -> None:
+        """Schedule a round if one is needed, and a look at limits with a new rule or bucket."""
+        if names:
+            self._limits.call(names)
+            self._queues.call(queue for name in names if (queue := queue_of(name)))
+        if not (self._mirror.lanes.is_settled and self._mirror.is_complete):
+            self._limits.call([_LANES])
+
+    async def _follow(self) -> None:
+        async with self._term.client.watch(
+            self._term.places.limits, prefix=True, start_revision=self._mirror.revision + 1
+        ) as watch:
+            while True:
+                self._attend(self._mirror.see((await next_batch(watch)).events))
+                self._changed.set()
+
+    async def _park(self) -> None:
+        while True:
+            for queue in await self._queues.next(1):
+                await park_ready(self._term, queue)
+
+    async def _admit(self) -> None:
+        while True:
+            names = await self._limits.next(LIMITS_AT_ONCE)
+            self._changed.clear()
+            round_ = _Round(self._term, self._mirror, self._fence, self._timer.now_unix_ms())
+            if not await round_.run(names):
+                until_unix_ms = self._timer.now_unix_ms() + STALE_PAUSE_MS
+                await until_told(self._changed, self._timer, until_unix_ms)
+            self._limits.call_at(round_.refills())
+            if not self._mirror.is_complete:
+                await self._mirror.read_more(WINDOW_MAX)
+            self._attend([])
+            await asyncio.sleep(0)  # a round that admits nothing has not let other tasks run
+
+
+class _Round:
+    """One decision, at one time, and the steps that carry it out."""
+
+    def __init__(self, term: Term, mirror: LimitMirror, fence: Compare, now_unix_ms: int) -> None:
+        self._term = term
+        self._lanes, self._usage, self._revision = mirror.lanes, mirror.usage, mirror.revision
+        self._fence = fence
+        self._now_unix_ms = now_unix_ms
+        self._looked_at: dict[str, None] = {}
+        self._rooms: dict[str, int | None] = {}
+        self._used: Counter[str] = Counter()
+
+    async def run(self, refilled: list[str]) -> bool:
+        """Admit the next jobs; return False if the copy has turned out to be stale."""
+        for name in refilled:
+            self._looked_at[name] = None
+            self._lanes.wake(name)
+        chosen = self._lanes.choose(self._room, ROUND_JOBS)
+        jobs, orphans = await self._read(chosen)
+        self._rooms.clear()  # rules may have changed during the read
+        places, unchanged = self._term.places, cache(self._unchanged)
+        moves = {
+            ticket: admit_if(places, job_id, kv, job, unchanged(job.limits))
+            for ticket, (job_id, kv, job) in jobs.items()
+            if self._occupy(ticket, chosen[ticket], job.limits)
+        }
+        # Tokens are stored first, so that no crash lets the next steward spend them again.
+        first = [*self._buckets(refilled), *orphans]
+        done = await make_moves_after(self._term, first, list(moves.values()))
+        refused = [ticket for ticket, is_done in zip(moves, done, strict=True) if not is_done]
+        released = []
+        for ticket in refused:
+            job_id, _, job = jobs[ticket]
+            self._undo(ticket, job.limits)
+            if is_debounced(job):  # calls that keep joining it must not keep it from starting
+                released.append(release_key(places, job_id, job))
+        done = await make_moves(self._term, released)
+        planned = Counter(itertools.chain.from_iterable(chosen.values()))
+        for name in planned - self._used:
+            self._lanes.wake(name)
+        return sum(done) == len(refused)
+
+    def refills(self) -> dict[str, int]:
+        """Return when to look at the limits of this round again, in Unix milliseconds."""
+        return {
+            name: unix_ms
+            for name in self._looked_at
+            if (unix_ms := self._usage.refill_unix_ms(name, self._now_unix_ms)) is not None
+        }
+
+    def _room(self, name: str) -> int | None:
+        """Return the room that a limit had before this round."""
+        if name not in self._rooms:
+            self._looked_at[name] = None
+            self._rooms[name] = self._usage.room(name, self._now_unix_ms)
+        return self._rooms[name]
+
+    async def _read(
+        self, chosen: Mapping[Ticket, tuple[str, ...]]
+    ) -> tuple[dict[Ticket, tuple[JobId, KeyValue, Job]], list[Move]]:
+        """Return the jobs that are still parked, and moves that delete entries without a job."""
+        places, ids = self._term.places, [job_of(ticket) for ticket in chosen]
+        keys = [places.queue(each.queue).parked + each.item.encode() for each in ids]
+        found = await read_keys(self._term.client, keys)
+        jobs: dict[Ticket, tuple[JobId, KeyValue, Job]] = {}
+        orphans: list[Move] = []
+        for ticket, job_id, key, kv in zip(chosen, ids, keys, found, strict=True):
+            job = decode_job(kv.value) if kv else None
+            if kv is not None and job is not None:
+                if kv.create_revision <= self._revision:  # otherwise the watch brings it again
+                    jobs[ticket] = (job_id, kv, job)
+                continue
+            if kv is not None:
+                log.error("unreadable job; it stays where it is", job=str(job_id), key=key)
+            unchanged = ops.modified(key, "==", kv.mod_revision if kv else 0)
+            entries = (places.waiting(name) + job_id.encode() for name in chosen[ticket])
+            orphans.append(Move((unchanged,), tuple(map(ops.delete, entries))))
+        return jobs, orphans
+
+    def _occupy(self, ticket: Ticket, chosen_for: tuple[str, ...], limits: tuple[str, ...]) -> bool:
+        """Count a job at all its limits, or return it to its lane if one does not admit it."""
+        for name in limits:
+            overtakes = name not in chosen_for and self._lanes.needs(name)
+            if overtakes or self._room(name) == self._used[name]:
+                self._lanes.add(ticket, limits)
+                return False
+        for name in dict.fromkeys(limits):
+            self._usage.occupy(name, ticket)
+            self._used[name] += 1
+        return True
+
+    def _undo(self, ticket: Ticket, limits: tuple[str, ...]) -> None:
+        self._lanes.add(ticket, limits)
+        for name in limits:
+            self._usage.release(name, ticket)
+            self._usage.refund(name)
+            self._lanes.wake(name)
+
+    def _unchanged(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
+        """Return the conditions that the copy has the rules and counts of these limits right."""
+        rules = (each for limit in limits for each in self._usage.revisions(limit).items())
+        key = self._term.places.rule
+        return (self._fence, *(ops.modified(key(name), "==", revision) for name, revision in rules))
+
+    def _buckets(self, refilled: list[str]) -> list[Move]:
+        """Spend the tokens of this round; return moves that store buckets or delete full ones."""
+        key, moves = self._term.places.bucket, []
+        for name, count in self._used.items():
+            if left := self._usage.spend(name, count, self._now_unix_ms):
+                put = ops.put(key(name), encode_bucket(left))
+                moves.append(Move(self._unchanged((name,)), (put,)))
+        full = [name for name in refilled if self._usage.drop_bucket(name, self._now_unix_ms)]
+        return moves + [Move((self._fence,), (ops.delete(key(name)),)) for name in full]
+
+
+async def park_ready(term: Term, queue: str) -> None:
+    """Park all ready jobs of `queue` that are not under the queue's limit yet.
+
+    No effect if the queue has no limit, or no longer has one.
+
+    Raises:
+        NotLeader: the term is over.
+    """
+    at = term.places.queue(queue)
+    if not (await term.client.get(at.limit)).kvs:
+        return
+    start, end = at.ready, ops.prefix_end(at.ready)
+    while True:
+        page = await term.client.get(start, range_end=end, limit=PAGE_JOBS)
+        moves: list[Move] = []
+        for kv in page.kvs:
+            job = decode_job(kv.value)
+            if job is not None and queue_limit(queue) not in job.limits:
+                job_id = JobId(queue, kv.key.removeprefix(at.ready).decode())
+                moves.append(park(term.places, job_id, kv, job))
+        await make_moves(term, moves)
+        if not page.more:
+            return
+        start = page.kvs[-1].key + b"\0"
+
+
+class Attention:
+    """A queue of names, each contained once, some of them for a later time."""
+
+    def __init__(self, timer: Timer) -> None:
+        self._timer = timer
+        self._names: dict[str, None] = {}
+        self._times: dict[str, int] = {}
+        self._soonest: list[tuple[int, str]] = []  # a heap; may contain times no longer wanted
+        self._told = asyncio.Event()
+
+    def call(self, names: Iterable[str]) -> None:
+        """Add names to handle as soon as possible."""
+        self._names.update(dict.fromkeys(names))
+        self._told.set()
+
+    def call_at(self, times: Mapping[str, int]) -> None:
+        """Add names to handle at the given times, in Unix milliseconds."""
+        self._times.update(times)
+        for name, unix_ms in times.items():
+            heapq.heappush(self._soonest, (unix_ms, name))
+        if len(self._soonest) > 2 * len(self._times):
+            self._soonest = sorted((unix_ms, name) for name, unix_ms in self._times.items())
+        self._told.set()
+
+    async def next(self, count: int) -> list[str]:
+        """Wait until there are names to handle; remove and return at most `count` of them."""
+        while True:
+            self._take_times()
+            if self._names:
+                names = list(itertools.islice(self._names, count))
+                for name in names:
+                    del self._names[name]
+                    self._times.pop(name, None)
+                return names
+            self._told.clear()
+            await self._wait()
+
+    async def _wait(self) -> None:
+        soonest = self._soonest[0][0] if self._soonest else None
+        await until_told(self._told, self._timer, soonest)
+
+    def _take_times(self) -> None:
+        now_unix_ms = self._timer.now_unix_ms()
+        while self._soonest:
+            unix_ms, name = self._soonest[0]
+            if self._times.get(name) == unix_ms:
+                if unix_ms > now_unix_ms:
+                    return
+                del self._times[name]
+                self._names[name] = None
+            heapq.heappop(self._soonest)

@@ -1,0 +1,122 @@
+"""The steward's copy of the keys under ``limit/``: read once, then kept up to date by a watch.
+
+Rules, counts and the first waiting jobs of every limit and queue are read before anything is
+admitted. The rest of long lines is read between admissions, so that a new steward starts at once.
+Until then, the lane of a job may lack some of its limits.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+
+from coord.client import ops
+from coord.protocol.model import Event, EventKind, KeyValue
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import DEBOUNCE_LIMITS
+from coord.workers.limits.lanes import Lanes, Ticket, ticket_of
+from coord.workers.limits.rule import decode_bucket, is_pattern
+from coord.workers.limits.usage import Usage
+
+
+class LimitMirror:
+    """The copy described in the module.
+
+    Attributes:
+        lanes: the waiting jobs.
+        usage: rules, admitted jobs and buckets.
+        revision: all changes up to this revision are known.
+    """
+
+    def __init__(self, client: JobClient, places: Places, revision: int) -> None:
+        """Prepare; `see` must get all events after `revision`, once `read_heads` has returned."""
+        self.lanes = Lanes()
+        self.usage = Usage()
+        self.revision = self._first_revision = revision
+        self._client = client
+        self._prefix = places.limits
+        self._tails: deque[tuple[bytes, bytes]] = deque()
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all waiting jobs have been read."""
+        return not self._tails
+
+    async def read_heads(self, page_keys: int) -> list[str]:
+        """Read all but the tails of long lines; return the limits with a rule or a bucket."""
+        start, end = self._prefix, ops.prefix_end(self._prefix)
+        named: list[str] = []
+        while True:
+            page = await self._client.get(start, range_end=end, limit=page_keys)
+            named += self._take(page.kvs)
+            if not page.more:
+                return named
+            last = page.kvs[-1].key
+            start, line = ops.key_after(last), last.rpartition(b":")[0] + b":"
+            if self._parts(line)[1] == b"waiting":
+                self._tails.append((start, ops.prefix_end(line)))
+                start = ops.prefix_end(line)
+
+    async def read_more(self, page_keys: int) -> None:
+        """Read one more page; long lines take turns. No job may be admitted meanwhile."""
+        start, end = self._tails.popleft()
+        page = await self._client.get(start, range_end=end, limit=page_keys)
+        self._take(page.kvs)
+        if page.more:
+            self._tails.append((ops.key_after(page.kvs[-1].key), end))
+
+    def see(self, events: Iterable[Event]) -> list[str]:
+        """Apply the events of whole revisions; return the names whose rule has changed."""
+        arrived: dict[Ticket, list[str]] = {}
+        woken: dict[str, None] = {}
+        ruled: list[str] = []
+        for event in events:
+            self.revision = event.kv.mod_revision
+            name, part, job = self._parts(event.kv.key)
+            is_put = event.kind is EventKind.PUT
+            if part == b"waiting" and (ticket := ticket_of(job)):
+                if is_put:
+                    arrived.setdefault(ticket, []).append(name)
+                else:
+                    arrived.pop(ticket, None)
+                    self.lanes.remove(ticket)
+            elif part == b"admitted" and not is_put:
+                self.usage.release(name, ticket_of(job) or job)
+                woken[name] = None
+            elif part == b"rule":
+                self.usage.set_rule(name, event.kv if is_put else None)
+                ruled.append(name)
+                concerned = self.lanes.limits(name[:-1]) if is_pattern(name) else [name]
+                woken.update(dict.fromkeys(concerned))
+        for ticket, limits in arrived.items():
+            self._add(ticket, limits)
+        for name in woken:
+            self.lanes.wake(name)
+        return ruled
+
+    def _take(self, kvs: Iterable[KeyValue]) -> list[str]:
+        named = []
+        for kv in kvs:
+            name, part, job = self._parts(kv.key)
+            if part == b"waiting":
+                # Newer entries come by the watch, after the end of the job's previous admission.
+                if kv.mod_revision <= self._first_revision and (ticket := ticket_of(job)):
+                    self._add(ticket, [name])
+            elif part == b"admitted":
+                self.usage.occupy(name, ticket_of(job) or job)
+            elif part == b"rule":
+                self.usage.set_rule(name, kv)
+                named.append(name)
+            elif part == b"bucket" and (bucket := decode_bucket(kv.value)):
+                self.usage.set_bucket(name, bucket, kv.mod_revision)
+                named.append(name)
+        return named
+
+    def _add(self, ticket: Ticket, limits: list[str]) -> None:
+        # The limit of a debounce key would give each job a lane, and its tenant a turn for each.
+        self.lanes.add(ticket, [name for name in limits if not name.startswith(DEBOUNCE_LIMITS)])
+
+    def _parts(self, key: bytes) -> tuple[str, bytes, bytes]:
+        """Return the limit, the kind and the job id of a key; those it lacks are empty."""
+        name, _, rest = key[len(self._prefix) :].partition(b"/")
+        part, _, job = rest.partition(b"/")
+        return name.decode(errors="replace"), part if name else b"", job

@@ -1,0 +1,122 @@
+"""The keys of pipelines in the store (ID: 20 hexadecimal digits, in order of their start).
+
+    pipeline/spec/ID               its definition, which never changes            value: Pipeline
+    pipeline/jobs/ID/STAGE/aNNNN   listed jobs that are too many for the spec     value: Calls
+    pipeline/jobs/ID/STAGE/sSEQ    jobs added by other jobs                       value: Calls
+    pipeline/live/ID               its progress, until it has ended               value: Run
+    pipeline/live/ID/cancel        a request to cancel it, with the reason
+    pipeline/live/ID/signal/NAME   a signal for its gates                         value: Given
+    pipeline/stop/ID/STAGE/JOB     tells workers that it stops, with the cause; see `stops`
+    pipeline/ended/ID              how it ended                                   value: Run
+    pipeline/forget/MS/ID          when to delete all its data
+    pipeline/once/KEY/ID           the pipeline that was started with this key
+    pipeline/draft/ID              being written, under its writer's lease
+
+Its jobs are in the groups "pipeline.ID.STAGE", see `coord.workers.jobs.keys`.
+"""
+
+import re
+
+from attrs import frozen
+
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import PIPELINE_GROUPS
+
+INLINE_PAGE = "a0000"  # the page of the jobs in the spec itself
+
+
+@frozen
+class PipelinePlaces:
+    """The keys of all pipelines of a space."""
+
+    space: Places
+
+    @property
+    def specs(self) -> bytes:
+        """The prefix of all specs."""
+        return self.space.pipelines + b"spec/"
+
+    @property
+    def live(self) -> bytes:
+        """The prefix of pipelines that have not ended."""
+        return self.space.pipelines + b"live/"
+
+    @property
+    def ended(self) -> bytes:
+        """The prefix of pipelines that have ended."""
+        return self.space.pipelines + b"ended/"
+
+    @property
+    def drafts(self) -> bytes:
+        """The prefix of pipelines being written."""
+        return self.space.pipelines + b"draft/"
+
+    @property
+    def forget(self) -> bytes:
+        """The prefix of the times when pipelines are deleted, earliest first."""
+        return self.space.pipelines + b"forget/"
+
+    @property
+    def stops(self) -> bytes:
+        """The prefix of the notices that pipelines stop."""
+        return self.space.pipelines + b"stop/"
+
+    def stops_of(self, pipeline: str) -> bytes:
+        """Return the prefix of these notices for one pipeline."""
+        return self.stops + pipeline.encode() + b"/"
+
+    def spec(self, pipeline: str) -> bytes:
+        """Return the key of one spec."""
+        return self.specs + pipeline.encode()
+
+    def run(self, pipeline: str) -> bytes:
+        """Return the key of a living pipeline's progress."""
+        return self.live + pipeline.encode()
+
+    def cancel(self, pipeline: str) -> bytes:
+        """Return the key that requests its cancellation."""
+        return self.run(pipeline) + b"/cancel"
+
+    def signal(self, pipeline: str, name: str) -> bytes:
+        """Return the key of one signal."""
+        return self.run(pipeline) + b"/signal/" + name.encode()
+
+    def end(self, pipeline: str) -> bytes:
+        """Return the key of an ended pipeline."""
+        return self.ended + pipeline.encode()
+
+    def forget_at(self, unix_ms: int, pipeline: str) -> bytes:
+        """Return the key for the time when it is deleted."""
+        return self.forget + b"%016x/" % unix_ms + pipeline.encode()
+
+    def once(self, key: str) -> bytes:
+        """Return the prefix for the pipeline that was started with a key."""
+        return self.space.pipelines + b"once/" + key.encode() + b"/"
+
+    def jobs(self, pipeline: str) -> bytes:
+        """Return the prefix of all its listed or added jobs that are not in the spec."""
+        return self.space.pipelines + b"jobs/" + pipeline.encode() + b"/"
+
+    def pages(self, pipeline: str, stage: str) -> bytes:
+        """Return the prefix of these jobs for one stage."""
+        return self.jobs(pipeline) + stage.encode() + b"/"
+
+    def groups(self, pipeline: str) -> bytes:
+        """Return the prefix of the groups of its stages."""
+        return self.space.groups + PIPELINE_GROUPS.encode() + pipeline.encode() + b"."
+
+
+def group_of(pipeline: str, stage: str) -> str:
+    """Return the group of a stage's jobs."""
+    return f"{PIPELINE_GROUPS}{pipeline}.{stage}"
+
+
+def is_pipeline_id(text: str) -> bool:
+    """Tell whether a text has the form of a pipeline's id, which no job's id has."""
+    return re.fullmatch(r"[0-9a-f]{20}", text) is not None
+
+
+def stage_of(group: str) -> tuple[str, str] | None:
+    """Return the pipeline and stage of a group; None if it does not belong to a pipeline."""
+    pipeline, dot, stage = group.removeprefix(PIPELINE_GROUPS).partition(".")
+    return (pipeline, stage) if group.startswith(PIPELINE_GROUPS) and dot else None

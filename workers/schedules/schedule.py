@@ -1,0 +1,346 @@
+"""A schedule: a job or pipeline, its due times, its policies, and how it is encoded."""
+
+from datetime import datetime, timedelta
+from enum import Enum
+from typing import Any, Self, TypeAlias, TypeVar
+
+import msgspec
+
+from coord.errors import ErrorCode, Misuse, error_from
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, is_json
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.pipelines.spec import Pipeline
+
+# `schedule_for` creates one from a job with its options, and `rule_of` a rule from a simple value.
+# A schedule is stored as the value of one key. `checks.check_schedule` validates it.
+
+
+CATCH_UP_MS = 3_600_000
+NO_JOB = Job("")  # of a schedule for a pipeline; older versions take it for invalid and ignore it
+StartedId: TypeAlias = JobId | Any
+"""A JobId, or the id of a pipeline as a str. With Any, callers that know need no check."""
+
+
+class Cron(msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):
+    """Due when the local time in `zone` matches a cron line.
+
+    Attributes:
+        line: five fields (minute, hour, day of month, month, day of week), or six with seconds
+            first, in the syntax of `cronsim`; or @hourly, @daily, @weekly, @monthly, @yearly.
+        zone: a name in the IANA database, such as "Europe/Berlin".
+    """
+
+    line: str
+    zone: str = "UTC"
+
+
+class Every(msgspec.Struct, frozen=True, omit_defaults=True, tag="every"):
+    """Due at `anchor_unix_ms` and every `interval_ms` after it, regardless of daylight saving time.
+
+    The anchor is independent of when the schedule was created, so edits do not move the due times.
+    An anchor of 0 gives round times.
+    """
+
+    interval_ms: int
+    anchor_unix_ms: int = 0
+
+
+class Once(msgspec.Struct, frozen=True, tag="once"):
+    """Due at a single time."""
+
+    at_unix_ms: int
+
+
+ScheduleRule = Cron | Every | Once
+Rule = ScheduleRule  # the same, by another name
+When: TypeAlias = Rule | str | timedelta | datetime
+"""A rule, or a simple value for one: a cron line, an interval, or a time with its zone."""
+
+
+class Overlap(Enum):
+    """What happens at a due time if the previous job has not ended."""
+
+    SKIP = "skip"  #: no job is enqueued
+    QUEUE = "queue"  #: the job is enqueued when the previous one has ended; at most one waits so
+    CANCEL_OLD = (
+        "cancel_old"  #: the previous job is cancelled, and the new one enqueued after its end
+    )
+    ALLOW = "allow"  #: the job is enqueued anyway
+
+
+class CatchUp(Enum):
+    """Which missed due times fire later, if they are within the catch-up period."""
+
+    ALL = "all"  #: all, in order; the overlap policy applies to them
+    LATEST = "latest"  #: only the latest
+
+
+class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A schedule.
+
+    Attributes:
+        name: its name.
+        job: the job to enqueue at each due time, with its options. Leave its times and unique key
+            unset: the schedule determines them.
+        rule: the rule for its due times.
+        queue: the queue of its jobs.
+        priority: the priority of its jobs, 0 to 9; a higher one runs sooner.
+        overlap: see Overlap.
+        catch_up: see CatchUp.
+        catch_up_ms: the catch-up period: a due time that could only fire later than this counts as
+            missed.
+        jitter_ms: a due time fires up to so much later: always the same for one due time, and
+            always before the next one.
+        expires_ms: a job expires if it has not started so long after enqueuing; 0 for never.
+        paused: whether it is paused and thus never due.
+        note: the reason for the last edit.
+        edited_by: who made the last edit.
+        edited_unix_ms: the time of the last edit, by the clock of the program that made it.
+        edited_user: the user who made the last edit; "" if unknown.
+        pipeline: the pipeline to start instead of a job; see `of_pipeline`.
+    """
+
+    name: str
+    job: Job
+    rule: Rule
+    queue: str = "default"
+    priority: int = PRIORITY_DEFAULT
+    overlap: Overlap = Overlap.SKIP
+    catch_up: CatchUp = CatchUp.ALL
+    catch_up_ms: int = CATCH_UP_MS
+    jitter_ms: int = 0
+    expires_ms: int = 0
+    paused: bool = False
+    note: str = ""
+    edited_by: str = ""
+    edited_unix_ms: int = 0
+    edited_user: str = ""
+    pipeline: Pipeline | None = None
+
+    @classmethod
+    def of_pipeline(cls, name: str, pipeline: Pipeline, rule: Rule, **settings: Any) -> Self:
+        """Return a schedule that starts a pipeline; `settings` are further fields, by name.
+
+        The overlap policy applies to the whole pipeline.
+
+        Raises:
+            Misuse: there is no such field.
+        """
+        _check_fields(name, settings)
+        return cls(name, NO_JOB, rule, pipeline=pipeline, **settings)
+
+    @property
+    def runs(self) -> str:
+        """What it starts, for people: the name of the function, or "pipeline NAME"."""
+        return self.job.name if self.pipeline is None else f"pipeline {self.pipeline.name}"
+
+    @property
+    def kinds_of_jobs(self) -> list[tuple[str, Job]]:
+        """A queue and a job for each function that it needs, to ask whether a worker can run it."""
+        if self.pipeline is None:
+            return [(self.queue, self.job)]
+        kinds = {
+            (call.queue, call.name): Job(call.name, call.args | dict.fromkeys(stage.added_args))
+            for stage in self.pipeline.stages
+            for call in stage.calls
+        }
+        return [(queue, job) for (queue, _), job in kinds.items()]
+
+    def says_the_same(self, other: "Schedule") -> bool:
+        """Tell whether two schedules are equal apart from their last edit."""
+        return (
+            msgspec.structs.replace(
+                other,
+                note=self.note,
+                edited_by=self.edited_by,
+                edited_unix_ms=self.edited_unix_ms,
+                edited_user=self.edited_user,
+            )
+            == self
+        )
+
+
+class State(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The state of a schedule's due times. It remains when the schedule is removed.
+
+    Attributes:
+        settled_unix_ms: all due times up to this one are decided for good.
+        buffered_unix_ms: the due time that waits for the previous job to end; 0 for none.
+        asked_to_end: the job that was cancelled in its favour; "" for none.
+        firings: number of jobs enqueued, including those from `run` and `backfill`.
+        skipped: number of due times skipped because the previous job had not ended.
+        missed: number of due times that did not fire in time; after a very long time, a lower
+            bound.
+    """
+
+    settled_unix_ms: int
+    buffered_unix_ms: int = 0
+    asked_to_end: str = ""
+    firings: int = 0
+    skipped: int = 0
+    missed: int = 0
+
+
+class Cause(Enum):
+    """Why a job was enqueued."""
+
+    DUE = "due"
+    BUFFERED = "buffered"  #: due earlier, but it had to wait for the previous job
+    RUN = "run"  #: requested by a user
+    BACKFILL = "backfill"  #: for a past due time, on request
+
+
+class Firing(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A job that was enqueued: for which due time, why, and when."""
+
+    due_unix_ms: int
+    cause: Cause
+    fired_unix_ms: int
+
+
+class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Past due times to fire again: those after `after_unix_ms`, up to `until_unix_ms`.
+
+    The steward increases `after_unix_ms` as it proceeds.
+    """
+
+    after_unix_ms: int
+    until_unix_ms: int
+    by: str = ""
+    user: str = ""
+
+
+class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One edit, as stored in the history.
+
+    Attributes:
+        what: "set", "pause", "resume", "remove", "undo".
+        schedule: the schedule afterwards; None if it was removed.
+        by: who made it.
+        why: the reason they gave.
+        at_unix_ms: the time, by their clock.
+        restores: for an undo, the number of the restored version; 0 means that there was no
+            schedule.
+        user: the logged-in user; "" if unknown.
+    """
+
+    what: str
+    schedule: Schedule | None
+    by: str = ""
+    why: str = ""
+    at_unix_ms: int = 0
+    restores: int | None = None
+    user: str = ""
+
+
+def rule_of(when: object, zone: str = "UTC") -> Rule:
+    """Return the rule for a simple value.
+
+    Args:
+        when: see `When`.
+        zone: the time zone of a cron line.
+
+    Raises:
+        Misuse: a time has no zone, or the value has another type.
+    """
+    match when:
+        case str():
+            return Cron(when, zone)
+        case timedelta():
+            return Every(when // timedelta(milliseconds=1))
+        case datetime(tzinfo=None):
+            raise Misuse(f"at {when}: the time zone is missing", ErrorCode.INVALID_OPTION)
+        case datetime():
+            return Once(round(when.timestamp() * 1000))
+        case Cron() | Every() | Once():
+            return when
+    detail = f"when {when!r:.100}: a cron line, a timedelta, a datetime or a rule"
+    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
+def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedule:
+    """Return a schedule that enqueues the job `new` at each due time.
+
+    Args:
+        name: the name of the schedule.
+        rule: the rule for its due times.
+        new: the job with its options. The overlap policy replaces its unique key. A job with a
+            delay is refused when the schedule is set.
+        settings: other fields of the schedule, by name.
+
+    Raises:
+        Misuse: there is no such field.
+    """
+    _check_fields(name, settings)
+    job = new.job
+    expires_ms = job.expires_unix_ms - job.created_unix_ms if job.expires_unix_ms else 0
+    plain = msgspec.structs.replace(
+        job, created_unix_ms=0, expires_unix_ms=0, unique="", unique_until_unix_ms=0
+    )
+    return Schedule(
+        name,
+        plain,
+        rule,
+        **{"queue": new.queue, "priority": new.priority, "expires_ms": expires_ms, **settings},
+    )
+
+
+def _check_fields(name: str, settings: dict[str, Any]) -> None:
+    for each in settings:
+        if each not in Schedule.__struct_fields__:
+            known = ", ".join(Schedule.__struct_fields__)
+            detail = f"schedule {name}: no field {each!r}; there are {known}"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
+# The first byte distinguishes them, as for jobs.
+
+
+Kept = Schedule | Edit | State | Firing | Backfill
+T = TypeVar("T", Schedule, Edit, State, Firing, Backfill)
+
+_json = msgspec.json.Encoder()
+_msgpack = msgspec.msgpack.Encoder()
+_DECODERS: dict[type, tuple[Any, Any]] = {
+    kind: (msgspec.json.Decoder(kind), msgspec.msgpack.Decoder(kind))
+    for kind in (Schedule, Edit, State, Firing, Backfill)
+}
+
+
+def encode(kept: Kept) -> bytes:
+    """Return a value as stored.
+
+    Raises:
+        Misuse: neither JSON nor msgpack can represent the arguments, or the value is too large.
+    """
+    args = _args(kept)
+    try:
+        value = _json.encode(kept) if not args or is_json(args) else _msgpack.encode(kept)
+    except (TypeError, ValueError, OverflowError, RecursionError) as error:
+        detail = f"arguments of a schedule's job cannot be kept: {error}"
+        raise error_from(ErrorCode.INVALID_OPTION, detail) from None
+    if len(value) > VALUE_BYTES_MAX:
+        detail = f"a schedule takes {len(value)} bytes; {VALUE_BYTES_MAX} are allowed"
+        raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
+    return value
+
+
+def decode(value: bytes, kind: type[T]) -> T | None:
+    """Return a decoded value; None if it is not of this type."""
+    as_json, as_msgpack = _DECODERS[kind]
+    try:
+        found: T = (as_json if value[:1] == b"{" else as_msgpack).decode(value)
+    except UNREADABLE:
+        return None
+    return found
+
+
+def _args(kept: Kept) -> object:
+    schedule = kept.schedule if isinstance(kept, Edit) else kept
+    if not isinstance(schedule, Schedule):
+        return None
+    if schedule.pipeline is None:
+        return schedule.job.args
+    return [call.args for stage in schedule.pipeline.stages for call in stage.calls]

@@ -1,0 +1,141 @@
+"""Formats jobs: as one line, or as a page of text."""
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+from coord.workers.gates.conditions import time_text
+from coord.workers.jobs.finding import Found
+from coord.workers.jobs.job import Attempt, Ending, Job, headline, plain_result, plain_value
+from coord.workers.jobs.states import State
+
+LINE_CHARS = 60
+
+
+def when(unix_ms: int) -> str:
+    """Return a time as text in UTC; "" for never."""
+    return time_text(unix_ms) if unix_ms else ""
+
+
+def result_line(ending: Ending) -> str:
+    """Return the outcome of a job in one line: its result or the cause of failure."""
+    if ending.state is State.DONE:
+        return json.dumps(plain_result(ending), ensure_ascii=False)
+    line = headline(ending.cause)
+    return f"{ending.state.value}: {line}" if line else ending.state.value
+
+
+def job_json(found: Found) -> dict[str, Any]:
+    """Return all details of a job for JSON."""
+    return dict(found)
+
+
+def job_row(found: Found) -> tuple[object, ...]:
+    """Return a job's row of a listing: id, state, name, attempt, created, further details."""
+    created = when(found.created_unix_ms)
+    state = found.state.value
+    return str(found.id), state, found.name, found.attempt, created, _remark(found)
+
+
+JOB_COLUMNS = ("id", "state", "name", "attempt", "created", "")
+
+
+def job_lines(found: Found) -> Iterator[str]:
+    """Yield the details of a job, line by line."""
+    yield f"job       {found.id}"
+    yield f"state     {found.state.value}"
+    yield f"name      {found.name}"
+    yield f"priority  {found.id.priority}"
+    yield f"attempt   {found.attempt}" + (f" of {found.job.attempts_max}" if found.job else "")
+    yield f"created   {when(found.created_unix_ms)}"
+    if found.tags:
+        yield f"tags      {' '.join(found.tags)}"
+    if found.worker:
+        yield f"worker    {found.worker}"
+    if found.cancel_reason is not None:
+        yield f"cancel requested: {found.cancel_reason}"
+    if (known := found.job or found.ending) is not None:
+        yield from _call_lines(known)
+    if found.job is not None:
+        yield from _standing_lines(found.job)
+    if found.ending is not None:
+        yield from _ending_lines(found.ending)
+    ending, job = found.ending, found.job
+    history = ending.history if ending else job.history if job else ()
+    for attempt in history:
+        yield f"attempt {attempt.number} on {attempt.worker or '?'}: {headline(attempt.cause)}"
+
+
+def attempts_of(found: Found) -> tuple[Attempt, ...]:
+    """Return the ended attempts with their logs, including the last one."""
+    ending = found.ending
+    if ending is None:
+        return found.job.history if found.job else ()
+    # Numbers repeat after a replay or an interruption.
+    is_known = any(each.number == ending.attempt for each in ending.history)
+    if not ending.attempt or (is_known and not ending.started_unix_ms):
+        return ending.history
+    last = Attempt(
+        ending.attempt,
+        ending.cause,
+        ending.worker,
+        ending.started_unix_ms,
+        ending.ended_unix_ms,
+        ending.log,
+    )
+    return (*ending.history, last)
+
+
+def _call_lines(known: Job | Ending) -> Iterator[str]:
+    if known.args is not None:
+        yield f"args      {json.dumps(plain_value(known.args), ensure_ascii=False)}"
+    if known.limits:
+        yield f"limits    {' '.join(known.limits)}"
+    if known.group:
+        yield f"group     {known.group}"
+    if known.snoozes:
+        yield f"snoozes   {known.snoozes}"
+
+
+def _standing_lines(job: Job) -> Iterator[str]:
+    if job.position:
+        yield f"position  {job.position}"
+    if job.total_limit_ms and job.started_unix_ms:
+        yield f"overdue   {when(job.overdue_unix_ms(job.started_unix_ms))}"
+    if job.due_unix_ms:
+        yield f"due       {when(job.due_unix_ms)}"
+    if job.expires_unix_ms:
+        yield f"expires   {when(job.expires_unix_ms)}"
+
+
+def _ending_lines(ending: Ending) -> Iterator[str]:
+    if ending.started_unix_ms:
+        yield f"started   {when(ending.started_unix_ms)}"
+    yield f"ended     {when(ending.ended_unix_ms)}"
+    if ending.worker:
+        yield f"worker    {ending.worker}"
+    if ending.state is State.DONE:
+        yield f"result    {json.dumps(plain_result(ending), ensure_ascii=False)}"
+    if ending.cause:
+        yield f"cause     {ending.cause}"
+
+
+def _remark(found: Found) -> str:
+    if found.ending is not None:
+        return _short(result_line(found.ending))
+    if found.state is State.HELD:
+        asked = ", cancel requested" if found.cancel_reason is not None else ""
+        return f"on {found.worker}{asked}"
+    if found.job is None:
+        return "is no job"
+    if found.state is State.LATER:
+        return f"due {when(found.job.due_unix_ms)}"
+    if found.state is State.PARKED:
+        return f"behind {' '.join(found.job.limits)}"
+    if found.job.history:
+        return _short(headline(found.job.history[-1].cause))
+    return ""
+
+
+def _short(text: str) -> str:
+    return text if len(text) <= LINE_CHARS else f"{text[: LINE_CHARS - 1]}…"

@@ -1,0 +1,45 @@
+"""Formats pipelines: as a line, a table row or JSON."""
+
+from typing import Any
+
+from coord.workers.app.json_form import as_json
+from coord.workers.pipelines.explaining import PipelineExplanation
+from coord.workers.pipelines.run import STAGE_ENDED_WELL, Run, StageState
+from coord.workers.views.job_text import when
+
+COLUMNS = ("id", "name", "state", "stages", "now", "started", "ended")
+
+
+def run_row(pipeline: str, run: Run, waits_for: str = "") -> tuple[object, ...]:
+    """Return a table row for a pipeline, with what it waits for if no stage is running."""
+    done = sum(stage.state in STAGE_ENDED_WELL for stage in run.stages.values())
+    return (
+        pipeline,
+        run.name,
+        run.state.value,
+        f"{done}/{len(run.stages)}",
+        " ".join(at_work(run)) or waits_for or run.cause,
+        when(run.started_unix_ms),
+        when(run.ended_unix_ms),
+    )
+
+
+def run_json(pipeline: str, run: Run) -> dict[str, Any]:
+    """Return the progress of a pipeline for JSON."""
+    return {"id": pipeline, **as_json(run)}
+
+
+def explanation_json(found: PipelineExplanation) -> dict[str, Any]:
+    """Return all details of a pipeline for JSON."""
+    stages = [_stage_json(as_json(stage)) for stage in found.stages]
+    return {**run_json(found.id, found.run), "stages": stages}
+
+
+def _stage_json(stage: dict[str, Any]) -> dict[str, Any]:
+    return {"name": stage.pop("name"), **stage.pop("run"), **stage}
+
+
+def at_work(run: Run) -> list[str]:
+    """Return the stages whose jobs can run now."""
+    states = (StageState.OPEN, StageState.RUNNING)
+    return [name for name, stage in run.stages.items() if stage.state in states]

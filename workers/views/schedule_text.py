@@ -1,0 +1,169 @@
+"""Formats schedules: as one line, as a page of text, or as JSON."""
+
+import json
+import zlib
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from coord.durations import seconds_text
+from coord.workers.app import json_form
+from coord.workers.jobs.job import JobId
+from coord.workers.pipelines.run import encode
+from coord.workers.pipelines.spec import Pipeline
+from coord.workers.schedules.editing import Version
+from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
+from coord.workers.schedules.store import Fired, Listed
+from coord.workers.schedules.times import iso
+
+NOTE_CHARS = 40
+
+
+def who(by: str, user: str) -> str:
+    """Return the author: the given name and the logged-in user."""
+    if by and user and by != user:
+        return f"{by} (user {user})"
+    return by or user or "?"
+
+
+def rule_text(rule: Rule) -> str:
+    """Return a rule in one line."""
+    match rule:
+        case Cron():
+            return f"cron {rule.line} {rule.zone}"
+        case Every():
+            after = f" from {iso(rule.anchor_unix_ms)}" if rule.anchor_unix_ms else ""
+            return f"every {seconds_text(rule.interval_ms)}s{after}"
+        case Once():
+            return f"once {iso(rule.at_unix_ms)}"
+
+
+def zone_of(rule: Rule) -> str:
+    """Return the time zone in which a rule's times are shown."""
+    return rule.zone if isinstance(rule, Cron) else "UTC"
+
+
+def next_text(listed: Listed) -> str:
+    """Return the next due time of a schedule, or why there is none."""
+    if listed.schedule.paused:
+        return "paused"
+    if listed.next_unix_ms is None:
+        return "never"
+    return iso(listed.next_unix_ms, zone_of(listed.schedule.rule))
+
+
+COLUMNS = ("name", "job", "rule", "next", "fired", "skipped", "missed", "note")
+
+
+def row(listed: Listed) -> tuple[object, ...]:
+    """Return a table row for a schedule."""
+    schedule, state = listed.schedule, listed.state
+    return (
+        schedule.name, schedule.runs, rule_text(schedule.rule), next_text(listed),
+        state.firings, state.skipped, state.missed, schedule.note[:NOTE_CHARS],
+    )  # fmt: skip
+
+
+def line(listed: Listed) -> str:
+    """Return a schedule in one line: name, job, rule, when next."""
+    schedule = listed.schedule
+    rule = rule_text(schedule.rule)
+    return f"{schedule.name}  {schedule.runs}  {rule}  next {next_text(listed)}"
+
+
+def as_json(
+    listed: Listed, fired: Sequence[Fired] = (), standing: JobId | None = None
+) -> dict[str, Any]:
+    """Return all details of a schedule for JSON."""
+    return {
+        **json_form.as_json(listed.schedule),
+        "revision": listed.revision,
+        "next_unix_ms": listed.next_unix_ms,
+        "state": json_form.as_json(listed.state),
+        "unended": None if standing is None else str(standing),
+        "fired": [_fired_json(each) for each in fired],
+    }
+
+
+def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Iterator[str]:
+    """Yield the details of a schedule, line by line."""
+    schedule, state = listed.schedule, listed.state
+    job, zone = schedule.job, zone_of(schedule.rule)
+    yield f"schedule  {schedule.name}"
+    if schedule.pipeline is None:
+        yield f"job       {job.name} {json.dumps(json_form.as_json(job.args), ensure_ascii=False)}"
+        yield f"queue     {schedule.queue}, priority {schedule.priority}"
+    else:
+        yield f"pipeline  {_pipeline_text(schedule.pipeline)}"
+    yield f"rule      {rule_text(schedule.rule)}"
+    yield f"next      {next_text(listed)}"
+    yield f"overlap   {schedule.overlap.value}"
+    window = seconds_text(schedule.catch_up_ms)
+    yield f"catch up  {schedule.catch_up.value}, within {window}s"
+    if schedule.jitter_ms:
+        yield f"jitter    {seconds_text(schedule.jitter_ms)}s"
+    if schedule.expires_ms:
+        yield f"expires   {seconds_text(schedule.expires_ms)}s after it was enqueued"
+    yield f"fired     {state.firings}, skipped {state.skipped}, missed {state.missed}"
+    if state.buffered_unix_ms:
+        yield f"waits     due {iso(state.buffered_unix_ms, zone)}, until the previous job ends"
+    if standing is not None:
+        yield f"not ended {standing}"
+    yield from _edit_lines(schedule)
+    for each in fired:
+        due = iso(each.firing.due_unix_ms, zone)
+        yield f"#{each.number} {each.firing.cause.value} {due} {each.job_id}"
+
+
+def version_line(version: Version, before: Schedule | None) -> str:
+    """Return an edit in one line: number, time, author, action, reason and changes."""
+    edit = version.edit
+    what = edit.what if edit.restores is None else f"{edit.what} to {edit.restores}"
+    words = [str(version.number), iso(edit.at_unix_ms), who(edit.by, edit.user), what]
+    changed = ", ".join(changes(before, edit.schedule))
+    return "  ".join([*words, *([edit.why] if edit.why else []), *([changed] if changed else [])])
+
+
+def version_json(version: Version) -> dict[str, Any]:
+    """Return an edit for JSON."""
+    return {
+        "number": version.number,
+        "revision": version.revision,
+        **json_form.as_json(version.edit),
+    }
+
+
+def changes(before: Schedule | None, after: Schedule | None) -> Iterator[str]:
+    """Yield the differences between two versions, by field."""
+    if before is None or after is None:
+        return
+    old, new = _fields(before), _fields(after)
+    for field in new:
+        if old[field] != new[field]:
+            yield f"{field}: {old[field]} -> {new[field]}"
+
+
+def _fields(schedule: Schedule) -> dict[str, object]:
+    fields = {**json_form.as_json(schedule), "rule": rule_text(schedule.rule)}
+    if schedule.pipeline is not None:
+        fields["pipeline"] = _pipeline_text(schedule.pipeline)
+    job = fields.pop("job")
+    for field in ("note", "edited_by", "edited_unix_ms", "edited_user"):
+        del fields[field]
+    return {**fields, **{f"job.{field}": value for field, value in job.items()}}
+
+
+def _pipeline_text(pipeline: Pipeline) -> str:
+    """Return a pipeline in one line; the checksum shows that its jobs were changed."""
+    stages = " ".join(stage.name for stage in pipeline.stages)
+    return f"{pipeline.name} (stages {stages}; checksum {zlib.crc32(encode(pipeline)):08x})"
+
+
+def _edit_lines(schedule: Schedule) -> Iterator[str]:
+    if schedule.edited_unix_ms:
+        why = f": {schedule.note}" if schedule.note else ""
+        by = who(schedule.edited_by, schedule.edited_user)
+        yield f"edited    {iso(schedule.edited_unix_ms)} by {by}{why}"
+
+
+def _fired_json(fired: Fired) -> dict[str, Any]:
+    return {"number": fired.number, "job": str(fired.job_id), **json_form.as_json(fired.firing)}
