@@ -8,7 +8,7 @@ TESTERS ?= 2
 PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
-.PHONY: help proto demo test check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-scale bench-profile
+.PHONY: help bytecode proto demo test check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-scale bench-profile
 .PHONY: bench-celery test-celery bench-growth bench-steady bench-jobs bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
 help: ## list all targets
@@ -18,13 +18,18 @@ $(VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
 	@VENV=$(VENV) PYTHON="$(PYTHON)" .ci/set-up
 	@touch $@
 
-demo: $(VENV)/.stamp ## build a search index on a cluster while the leader and a worker are killed
+demo: bytecode ## build a search index on a cluster while the leader and a worker are killed
 	$(BIN)/coord demo index
 
-test: $(VENV)/.stamp ## run all tests except the slow ones
+# Tests start thousands of processes. Where PYTHONDONTWRITEBYTECODE is set, as in most containers,
+# each would compile coord anew, which takes longer than all else that it does.
+bytecode: $(VENV)/.stamp
+	@$(BIN)/python -m compileall -q coord transport recipes workers
+
+test: bytecode ## run all tests except the slow ones
 	$(BIN)/python -m pytest -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
 
-check: $(VENV)/.stamp ## run linters, type checks, import contracts and house rules
+check: bytecode ## run linters, type checks, import contracts and house rules
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
 	$(BIN)/mypy $(PATHS)
@@ -125,7 +130,7 @@ fuzz: $(VENV)/.stamp ## feed damaged input to all decoders for SECONDS (60), the
 	$(BIN)/python tests/fuzz/fuzz_decoders.py --seconds $(SECONDS)
 	HYPOTHESIS_PROFILE=fuzz $(BIN)/python -m pytest -q -m hypothesis --timeout 1200
 
-examples: $(VENV)/.stamp ## run all examples on a temporary cluster
+examples: bytecode ## run all examples on a temporary cluster
 	@$(BIN)/python -m coord.testing.with_cluster --nodes 1 -- sh -ec \
 	    'for file in examples/*.py; do echo "== $$file"; timeout 120 $(BIN)/python $$file; done'
 
