@@ -52,7 +52,7 @@ def named(reply: Reply, name_of: Callable[[int], str]) -> Reply:
     if type(reply) is not ErrorReply or not reply.detail.startswith(ALARM_OF):
         return reply
     numbers, separator, rest = reply.detail.removeprefix(ALARM_OF).partition(";")
-    names = ", ".join([name_of(int(number)) for number in numbers.split(",")])
+    names = ", ".join(sorted(name_of(int(number)) for number in numbers.split(",")))
     return ErrorReply(reply.code, f"no disk space on {names}{separator}{rest}")
 
 
