@@ -42,6 +42,7 @@ __all__, __getattr__ = lazy_names(
         "coord.recipes.parts.claims": "Claimer",
         "coord.recipes.parts.hold": "Hold",
         "coord.recipes.parts.idle": "IdleLine",
+        "coord.recipes.parts.timer": "WallTimer",
         "coord.recipes.presence": "Presence",
         "coord.recipes.priority_queue": "PriorityQueue",
         "coord.recipes.progress": "Board Progress Reporter rolled_up",

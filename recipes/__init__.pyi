@@ -64,6 +64,7 @@ from coord.recipes.partitioner import Share as Share
 from coord.recipes.parts.claims import Claimer as Claimer
 from coord.recipes.parts.hold import Hold as Hold
 from coord.recipes.parts.idle import IdleLine as IdleLine
+from coord.recipes.parts.timer import WallTimer as WallTimer
 from coord.recipes.presence import Presence as Presence
 from coord.recipes.priority_queue import PriorityQueue as PriorityQueue
 from coord.recipes.progress import Board as Board

@@ -14,12 +14,13 @@ Cost: an election to take part, two watches while waiting, a read and a transact
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar, cast
 
 from attrs import frozen
 
 from coord.client import ops
 from coord.client.ops import Text
+from coord.client.racing import unless
 from coord.errors import MaybeDone
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import RangeReply
@@ -145,18 +146,12 @@ class Build:
 
 async def _while_leading(leadership: Leadership, awaited: Coroutine[Any, Any, T]) -> T:
     """Await `awaited`. If the leadership ends first, cancel it and raise NotLeader."""
-    work = asyncio.ensure_future(awaited)
-    ended = asyncio.ensure_future(leadership.ended())
-    try:
-        await asyncio.wait((work, ended), return_when=asyncio.FIRST_COMPLETED)
-        if work.done():
-            return work.result()
-        ended.result()
+
+    async def refuse() -> NoReturn:
+        await leadership.ended()
         raise NotLeader
-    finally:
-        work.cancel()
-        ended.cancel()
-        await asyncio.gather(work, ended, return_exceptions=True)
+
+    return cast("T", await unless(refuse(), awaited, None))
 
 
 def _built(kv: KeyValue) -> Built:

@@ -15,6 +15,7 @@ from coord.errors import ErrorCode, MaybeDone, Misuse, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, DeleteRange, GiveBack, SortOrder, Txn, TxnOp
 from coord.recipes.errors import NotHolder, SessionLost, StaleClaim
+from coord.recipes.gates.condition_tree import refuse_namesakes
 from coord.recipes.parts.claims import Claimer, Shape
 from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
 from coord.recipes.parts.idle import IdleLine
@@ -53,6 +54,7 @@ class Consumer:
     def __init__(
         self, queue: Queue, session: KeptLease, name: str, gate: Gate | None = None
     ) -> None:
+        refuse_namesakes(gate, "coord.recipes")
         if not name or "/" in name:
             raise Misuse(
                 f"consumer name {name!r} must not be empty or contain a slash",

@@ -19,6 +19,7 @@ from collections.abc import Sequence
 
 from coord.client import ops
 from coord.client.ops import Text
+from coord.client.racing import first_of
 from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, RangeReply, Txn, TxnOp
@@ -26,7 +27,7 @@ from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.recipes.parts.waiting import first_of, pause_before_retry
+from coord.recipes.parts.waiting import pause_before_retry
 from coord.recipes.queue import FIRST, Queue, QueueSettings, id_bytes
 
 MOVED_MAX = 128  # items in one transaction

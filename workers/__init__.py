@@ -48,7 +48,9 @@ __all__, __getattr__ = lazy_names(
             "CatchUp Cron Every Once Overlap Schedule ScheduleRule schedule_for"
         ),
         "coord.workers.schedules.store": "ScheduleStore",
-        "coord.workers.steward.chore": "Chore Term",
+        "coord.workers.jobs.keys": "Places",
+        "coord.workers.steward.steward": "Steward",
+        "coord.workers.steward.chore": "Chore Tenure Term",
         "coord.workers.testing.kit": "AsyncKit Kit",
         "coord.workers.testing.kit_world": "StillRunning Stuck",
         "coord.workers.testing.running_worker": "working",

@@ -51,6 +51,7 @@ from coord.workers.jobs.job import Backoff as Backoff
 from coord.workers.jobs.job import Ending as Ending
 from coord.workers.jobs.job import Job as Job
 from coord.workers.jobs.job import JobId as JobId
+from coord.workers.jobs.keys import Places as Places
 from coord.workers.jobs.new_job import NewJob as NewJob
 from coord.workers.jobs.new_job import WhenTaken as WhenTaken
 from coord.workers.jobs.states import State as State
@@ -80,7 +81,9 @@ from coord.workers.schedules.schedule import ScheduleRule as ScheduleRule
 from coord.workers.schedules.schedule import schedule_for as schedule_for
 from coord.workers.schedules.store import ScheduleStore as ScheduleStore
 from coord.workers.steward.chore import Chore as Chore
+from coord.workers.steward.chore import Tenure as Tenure
 from coord.workers.steward.chore import Term as Term
+from coord.workers.steward.steward import Steward as Steward
 from coord.workers.testing.kit import AsyncKit as AsyncKit
 from coord.workers.testing.kit import Kit as Kit
 from coord.workers.testing.kit_world import StillRunning as StillRunning

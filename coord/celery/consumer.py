@@ -26,6 +26,7 @@ from coord.celery.publisher import NO_ACK, ONE_SLOT
 from coord.celery.stored_message import StoredMessage, decode_message
 from coord.client import ops
 from coord.client.client import Client
+from coord.client.racing import first_of
 from coord.client.session import Session
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
 from coord.protocol.limits import CLAIM_KEYS_MAX
@@ -35,7 +36,7 @@ from coord.recipes.delay_queue import DelayQueue, Mover
 from coord.recipes.election import Election
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
-from coord.recipes.parts.waiting import first_of, pause_before_retry
+from coord.recipes.parts.waiting import pause_before_retry
 
 UNREAD_MAX = 500
 """Messages delivered but not yet read by the application, if the channel has no prefetch limit."""

@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable
 
 from coord.celery.result_store import ResultStore
 from coord.client.client import Client
+from coord.client.racing import first_of
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch
-from coord.recipes.parts.waiting import first_of
 from coord.workers.steward.reading import read_keys
 
 SINGLE_MAX = 100

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import FrameType
-from typing import Any
+from typing import Any, TypeVar
 
 import attrs
 import click
@@ -22,6 +22,7 @@ from coord.cli.arguments import SECONDS
 from coord.cli.exits import ExitCode
 from coord.cli.own_store import tell_own_store
 
+R = TypeVar("R")
 Command = Callable[..., int | None]
 
 
@@ -40,22 +41,7 @@ class Connector:
 def with_client(command: Command) -> Command:
     """Pass a connected client to a command, and add the options that select the cluster."""
 
-    @access_options
-    @click.option(
-        "--endpoints",
-        envvar="COORD_ENDPOINTS",
-        metavar="ADDRESSES",
-        help="Client addresses of some members: tcp://host:port,tcp://host:port. Default: "
-        "COORD_ENDPOINTS, else the embedded store of this machine.",
-    )
-    @click.option(
-        "--timeout",
-        "timeout_ms",
-        type=SECONDS,
-        default="10",
-        show_default=True,
-        help="Timeout of a request in seconds, including retries.",
-    )
+    @cluster_options
     @functools.wraps(command)
     def run(*args: Any, endpoints: str | None, timeout_ms: int, **kwargs: Any) -> int | None:
         connector = click.get_current_context().find_object(Connector) or Connector()
@@ -63,6 +49,26 @@ def with_client(command: Command) -> Command:
             return command(client, *args, **kwargs)
 
     return run
+
+
+def cluster_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add the options that select a cluster, passed as `endpoints` and `timeout_ms`."""
+    endpoints = click.option(
+        "--endpoints",
+        envvar="COORD_ENDPOINTS",
+        metavar="ADDRESSES",
+        help="Client addresses of some members: tcp://host:port,tcp://host:port. Default: "
+        "COORD_ENDPOINTS, else the embedded store of this machine.",
+    )
+    timeout = click.option(
+        "--timeout",
+        "timeout_ms",
+        type=SECONDS,
+        default="10",
+        show_default=True,
+        help="Timeout of a request in seconds, including retries.",
+    )
+    return access_options(endpoints(timeout(command)))
 
 
 @contextmanager

@@ -15,6 +15,7 @@ import attrs
 
 from coord import aio
 from coord.client.credentials import Access
+from coord.client.racing import first_of
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.gateway.callers import Callers
 from coord.gateway.grpc_server import GrpcServer
@@ -83,7 +84,8 @@ async def serve(settings: GatewaySettings, ready: Callable[[str], None]) -> None
             for name, password in settings.cert_users.items()
         }
         member = Member(client, settings.member, stranger)
-        if await _unless(ending, _met(member, [client, *certified.values()])):
+        await first_of(ending.wait(), _met(member, [client, *certified.values()]))
+        if not ending.is_set():
             callers = Callers(client, member, connect, certified=certified)
             async with _listening(settings, callers) as address:
                 ready(address)
@@ -158,16 +160,3 @@ async def _met(member: Member, clients: Iterable[aio.Client]) -> None:
                 await asyncio.sleep(_RETRY_S)
             else:
                 break
-
-
-async def _unless(ending: asyncio.Event, work: object) -> bool:
-    """Do `work` unless stopped before; return whether it was completed."""
-    ended = asyncio.create_task(ending.wait())
-    doing = asyncio.ensure_future(work)  # type: ignore[call-overload]
-    await asyncio.wait({ended, doing}, return_when=asyncio.FIRST_COMPLETED)
-    ended.cancel()
-    if not doing.done():
-        doing.cancel()
-        return False
-    doing.result()
-    return True

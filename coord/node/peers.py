@@ -111,13 +111,16 @@ class Knock(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=104):
     """Digest of the data with which it would start a cluster; see Origin."""
 
 
-class Verdict(IntEnum):
+class KnockAnswer(IntEnum):
     """The possible answers to a Knock."""
 
     WAIT = 0  #: not decided yet; ask again
     WELCOME = 1
     REFUSED = 2  #: refused by the leader: this will not change by itself
     DOUBTED = 3  #: refused by a member without a leader, as far as it knows
+
+
+Verdict = KnockAnswer  # its former name
 
 
 class KnockReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=105):

@@ -1,0 +1,14 @@
+"""For tests: a store inside the test's process, and real clusters on loopback.
+
+The rest of this package is coord's own simulator and its checks.
+"""
+
+from coord.lazy_names import lazy_names
+
+__all__, __getattr__ = lazy_names(
+    __name__,
+    {
+        "coord.testing.local": "LocalClient LocalCluster",
+        "coord.testing.local_cluster": "LocalProcesses started_cluster",
+    },
+)

@@ -22,7 +22,7 @@ from coord.testing.faults import (
     draw_swarm,
     draw_user_changes,
 )
-from coord.testing.linearizability import Verdict
+from coord.testing.linearizability import SearchResult
 from coord.testing.member_checks import count_changes
 from coord.testing.minority import draw_minority_run
 from coord.testing.schedule import Schedule, Trace
@@ -171,8 +171,8 @@ def count(world: World) -> dict[str, int]:
         "sessions lost by expiry": world.sessions_lost,
         "jobs claimed": world.claims,
         "jobs given back": world.returned,
-        "registers linearizable": world.verdicts[Verdict.OK],
-        "registers undecided": world.verdicts[Verdict.UNKNOWN],
+        "registers linearizable": world.verdicts[SearchResult.OK],
+        "registers undecided": world.verdicts[SearchResult.UNKNOWN],
         "clusters founded": len({cluster for host in world.hosts for cluster in host.clusters}),
         "disks lost": world.losses.wipes,
         "files damaged": world.losses.damages,
@@ -193,12 +193,17 @@ def count(world: World) -> dict[str, int]:
 
 def run_campaign(seeds: Iterable[int], jobs: int) -> Iterator[Outcome]:
     """Run many seeds, `jobs` at a time; yield outcomes as they complete."""
+    return run_seeds(run_seed, seeds, jobs)
+
+
+def run_seeds(run: Callable[[int], Outcome], seeds: Iterable[int], jobs: int) -> Iterator[Outcome]:
+    """Call `run` with each seed, in `jobs` processes; yield outcomes as they complete."""
     if jobs == 1:
-        yield from map(run_seed, seeds)
+        yield from map(run, seeds)
         return
     context = multiprocessing.get_context("forkserver" if os.name == "posix" else "spawn")
     with context.Pool(jobs) as pool:
-        yield from pool.imap_unordered(run_seed, seeds, chunksize=1)
+        yield from pool.imap_unordered(run, seeds, chunksize=1)
 
 
 def never_happened(totals: Counter[str]) -> list[str]:

@@ -25,7 +25,7 @@ from coord.protocol.requests import (
     TxnReply,
 )
 from coord.testing.history import Call, History
-from coord.testing.linearizability import FOREVER, Operation, Verdict, check
+from coord.testing.linearizability import FOREVER, Operation, SearchResult, check
 from coord.testing.register import (
     Answer,
     DeleteCall,
@@ -137,13 +137,13 @@ def _place(call: Call, replay: Replay) -> tuple[int, int]:
 # --- the same once more, without knowing the log --------------------------------------------------
 
 
-def check_registers(history: History) -> Counter[Verdict]:
+def check_registers(history: History) -> Counter[SearchResult]:
     """Search for a linearization of each register separately.
 
     Returns:
         The number of registers by verdict; an illegal one raises an error.
     """
-    verdicts: Counter[Verdict] = Counter()
+    verdicts: Counter[SearchResult] = Counter()
     by_key: dict[bytes, list[Operation[RegisterCall, Answer]]] = {}
     for call in history.calls:
         found = _operation(call)
@@ -152,7 +152,7 @@ def check_registers(history: History) -> Counter[Verdict]:
     for key, operations in sorted(by_key.items()):
         verdict = check(Register(), operations, steps_max=100_000)
         verdicts[verdict] += 1
-        if verdict is Verdict.ILLEGAL:
+        if verdict is SearchResult.ILLEGAL:
             raise Violation(f"linearizability: no order explains {key!r}: {operations}")
     return verdicts
 

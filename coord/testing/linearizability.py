@@ -26,12 +26,15 @@ A_contra = TypeVar("A_contra", contravariant=True)
 FOREVER = math.inf
 
 
-class Verdict(Enum):
+class SearchResult(Enum):
     """The result of a search."""
 
     OK = "ok"
     ILLEGAL = "illegal"
     UNKNOWN = "unknown"  #: the limit was reached first
+
+
+Verdict = SearchResult  # its former name
 
 
 @attrs.frozen
@@ -87,7 +90,7 @@ class _Search(Generic[S, C, A]):
                 self._return_of[self._number[place]] = place
         self._unplaced_returns = self._count - sum(self._is_call)
 
-    def run(self, steps_max: int) -> Verdict:
+    def run(self, steps_max: int) -> SearchResult:
         """Search until an order is found, none is possible, or `steps_max` steps were tried."""
         head = self._count
         state = self._model.initial()
@@ -100,7 +103,7 @@ class _Search(Generic[S, C, A]):
             if place != head and self._is_call[place]:
                 steps += 1
                 if steps > steps_max:
-                    return Verdict.UNKNOWN
+                    return SearchResult.UNKNOWN
                 number = self._number[place]
                 operation = self._history[number]
                 after = self._model.step(state, operation.call, operation.answer)
@@ -115,12 +118,12 @@ class _Search(Generic[S, C, A]):
                     place = self._next[place]
                 continue
             if not path:
-                return Verdict.ILLEGAL
+                return SearchResult.ILLEGAL
             place, state = path.pop()
             placed &= ~(1 << self._number[place])
             self._unlift(place)
             place = self._next[place]
-        return Verdict.OK
+        return SearchResult.OK
 
     def _lift(self, place: int) -> None:
         self._unlink(place)
@@ -147,7 +150,7 @@ class _Search(Generic[S, C, A]):
 
 def check(
     model: Model[S, C, A], history: Sequence[Operation[C, A]], steps_max: int = 200_000
-) -> Verdict:
+) -> SearchResult:
     """Decide whether one key's history is linearizable.
 
     Args:

@@ -34,7 +34,7 @@ from coord.testing.lease_checks import (
     check_sessions,
     check_true_time,
 )
-from coord.testing.linearizability import Verdict
+from coord.testing.linearizability import SearchResult
 from coord.testing.losses import Losses
 from coord.testing.machine import WalMachine
 from coord.testing.member_checks import PromotionChecks
@@ -128,7 +128,7 @@ class World:
         }
         self.nemesis = Nemesis(self.schedule, self.network, self.hosts, names, more)
         self.replay = Replay()
-        self.verdicts: Counter[Verdict] = Counter()
+        self.verdicts: Counter[SearchResult] = Counter()
         self.users: Counter[str] = Counter()
         """The numbers of allowed and refused requests of users."""
         self.lease_ends = self.claims = self.returned = self.sessions_lost = 0

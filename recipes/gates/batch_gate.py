@@ -19,6 +19,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from coord.client import ops
 from coord.client.ops import Text
+from coord.client.racing import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, CompareResult, CompareTarget, Txn, TxnOp
 from coord.recipes.errors import NeverOpens
@@ -27,7 +28,6 @@ from coord.recipes.gates.conditions import Condition, Size, Time, leaves
 from coord.recipes.gates.gate import Gate, Guards, Opening, text_of
 from coord.recipes.gates.records import Declared, decoded
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import first_of
 from coord.recipes.queue import Queue
 
 NEVER = -1  # no key has this revision

@@ -9,8 +9,11 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from coord.errors import ErrorCode, Misuse
+
 T = TypeVar("T")
 DEPTH_MAX = 8  # combinations inside each other
+_NAMESAKES = ("AllOf", "AnyOf", "Gate", "Signal", "Size", "Time")
 
 
 class Combination(msgspec.Struct, frozen=True):
@@ -58,3 +61,26 @@ def shape_error(condition: object, leaves_max: int) -> str:
         level = [part for each in inner for part in each.of]
     count = len(leaves(condition))
     return f"{count} conditions; {leaves_max} are allowed" if count > leaves_max else ""
+
+
+def refuse_namesakes(value: object, package: str) -> None:
+    """Refuse a gate or condition of the other package: the same names mean other things there.
+
+    Args:
+        value: a gate, or a condition with all its parts.
+        package: where it has to come from: "coord.recipes" or "coord.workers".
+
+    Raises:
+        Misuse: the message names the right import.
+    """
+    other = "coord.workers" if package == "coord.recipes" else "coord.recipes"
+    level = [value]
+    for _ in range(DEPTH_MAX + 1):
+        for kind in map(type, level):
+            if kind.__module__.startswith(f"{other}.gates."):
+                name = kind.__name__
+                right = f"from {package} import {name}" if name in _NAMESAKES else f"see {package}"
+                detail = f"{name} of {other} does not work here: {right}"
+                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        combinations = (each for each in level if isinstance(each, Combination))
+        level = [part for each in combinations if isinstance(each.of, Sequence) for part in each.of]

@@ -15,7 +15,7 @@ import msgspec
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode
 from coord.recipes.errors import NeverOpens
-from coord.recipes.gates.condition_tree import Combination, shape_error
+from coord.recipes.gates.condition_tree import Combination, refuse_namesakes, shape_error
 from coord.recipes.gates.condition_tree import leaves as leaves
 
 TARGET_MAX = 100_000_000  # more keys than fit into the memory of any member
@@ -100,7 +100,7 @@ class Met(msgspec.Struct, frozen=True, omit_defaults=True):
     unix_ms: int = 0
 
 
-class Verdict(msgspec.Struct, frozen=True):
+class ConditionState(msgspec.Struct, frozen=True):
     """The state of a condition. `of` has the states of its parts."""
 
     condition: str
@@ -108,7 +108,7 @@ class Verdict(msgspec.Struct, frozen=True):
     target: int
     met: Met | None
     since_unix_ms: int
-    of: tuple["Verdict", ...] = ()
+    of: tuple["ConditionState", ...] = ()
 
     def __str__(self) -> str:
         if not self.of:
@@ -118,6 +118,9 @@ class Verdict(msgspec.Struct, frozen=True):
         return f"{self.value} of {self.condition} ({parts})"
 
 
+Verdict = ConditionState  # its former name
+
+
 def reached(condition: Condition, met: Mapping[int, Met]) -> Met | None:
     """Return when the whole condition was met, given the leaves that were met, or None."""
     return verdict(condition, met, {}, 0).met
@@ -125,7 +128,7 @@ def reached(condition: Condition, met: Mapping[int, Met]) -> Met | None:
 
 def verdict(
     condition: Condition, met: Mapping[int, Met], values: Mapping[int, int], since_unix_ms: int
-) -> Verdict:
+) -> ConditionState:
     """Return the state of a condition.
 
     Args:
@@ -136,13 +139,13 @@ def verdict(
     """
     numbers = count()
 
-    def judge(part: Condition) -> Verdict:
+    def judge(part: Condition) -> ConditionState:
         if isinstance(part, Combination):
             parts = tuple(map(judge, part.of))
             moments = [each.met for each in parts if each.met is not None]
             moments.sort(key=lambda each: each.revision)
             words, whole = f"{part.kind} {part.needed}", part.met_at(moments)
-            return Verdict(words, len(moments), part.needed, whole, since_unix_ms, parts)
+            return ConditionState(words, len(moments), part.needed, whole, since_unix_ms, parts)
         number = next(numbers)
         match part:
             case Size(_, target):
@@ -152,7 +155,7 @@ def verdict(
                 words = str(target)
             case _:
                 target, words = 1, f"1: {part}"
-        return Verdict(words, values.get(number, 0), target, met.get(number), since_unix_ms)
+        return ConditionState(words, values.get(number, 0), target, met.get(number), since_unix_ms)
 
     return judge(condition)
 
@@ -163,7 +166,9 @@ def check_condition(condition: Condition) -> None:
     Raises:
         NeverOpens: a target is below 1 or larger than any store, a condition has no parts or no
             name, a time is invalid, or there are too many parts or levels.
+        Misuse: it is a condition of `coord.workers`.
     """
+    refuse_namesakes(condition, "coord.recipes")
     if wrong := shape_error(condition, LEAVES_MAX):
         raise NeverOpens(wrong)
     parts = leaves(condition)

@@ -8,7 +8,7 @@ from attrs import frozen
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, Reply
 from coord.recipes.gates.condition_reads import Epoch
-from coord.recipes.gates.conditions import Condition, Met, Verdict
+from coord.recipes.gates.conditions import Condition, ConditionState, Met
 from coord.recipes.parts.decoding import UNREADABLE
 
 T = TypeVar("T")
@@ -35,7 +35,7 @@ class Explanation(msgspec.Struct, frozen=True):
     """
 
     gate: str
-    verdict: Verdict
+    verdict: ConditionState
     since_unix_ms: int
     opening: Met | None
     shuts_again: bool = False

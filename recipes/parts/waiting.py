@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Coroutine
 from typing import Any, TypeVar
 
+from coord.client.racing import first_of as first_of
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.protocol.model import EventKind
 from coord.recipes.errors import SessionLost, StillHeld
@@ -46,19 +47,6 @@ async def while_kept(session: KeptLease, awaited: Coroutine[Any, Any, T]) -> T:
             await asyncio.gather(work, return_exceptions=True)
         elif not work.cancelled():
             work.exception()  # avoids a warning if this task was cancelled just as the work failed
-
-
-async def first_of(*awaited: Coroutine[Any, Any, object]) -> None:
-    """Return when the first of several is done, or raise its error; cancel the others."""
-    tasks = [asyncio.ensure_future(each) for each in awaited]
-    try:
-        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        for task in done:
-            task.result()
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def until_told(told: asyncio.Event, timer: Timer, due_unix_ms: int | None) -> None:

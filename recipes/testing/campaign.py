@@ -5,8 +5,6 @@ that the campaign is meant to test must have happened at least once.
 """
 
 import functools
-import multiprocessing
-import os
 import time
 import traceback
 from collections import Counter
@@ -18,7 +16,7 @@ import attrs
 from coord.recipes.testing.cast import PARTS, Part
 from coord.recipes.testing.player import Manners
 from coord.recipes.testing.world import RecipeWorld
-from coord.testing.campaign import Outcome, count
+from coord.testing.campaign import Outcome, count, run_seeds
 from coord.testing.faults import Fault, Swarm, draw_plan, draw_swarm
 from coord.testing.schedule import Schedule, Trace
 from coord.testing.violation import Violation
@@ -121,12 +119,7 @@ def run_campaign(seeds: Iterable[int], jobs: int, names: Sequence[str] = ()) -> 
         names: the names of the parts to choose from, or none for all.
     """
     run = functools.partial(run_named, names=tuple(names))
-    if jobs == 1:
-        yield from map(run, seeds)
-        return
-    context = multiprocessing.get_context("forkserver" if os.name == "posix" else "spawn")
-    with context.Pool(jobs) as pool:
-        yield from pool.imap_unordered(run, seeds, chunksize=1)
+    return run_seeds(run, seeds, jobs)
 
 
 def run_named(

@@ -13,6 +13,7 @@ import attrs
 
 from coord.client.client import Client
 from coord.client.ops import Text
+from coord.client.racing import first_of
 from coord.errors import CoordError, MaybeDone
 from coord.recipes.consumer import Consumer
 from coord.recipes.delay_queue import DelayQueue, Mover
@@ -22,7 +23,6 @@ from coord.recipes.gates.conditions import Size
 from coord.recipes.gates.gate import Gate, SizeGate
 from coord.recipes.id_queue import IdQueue
 from coord.recipes.parts.interfaces import KeptLease
-from coord.recipes.parts.waiting import first_of
 from coord.recipes.priority_queue import PriorityQueue
 from coord.recipes.queue import Claimed, Queue, QueueSettings
 from coord.recipes.sharded_queue import ShardedQueue

@@ -7,16 +7,17 @@ import structlog
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.racing import first_of
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Put, TxnOp
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import first_of, until_told
+from coord.recipes.parts.waiting import until_told
 from coord.workers.gates.conditions import next_time
 from coord.workers.gates.gate import Gate, GatePlaces, GateState, Note, decode, encode
 from coord.workers.gates.reading import GateReading, read_gate, watched
-from coord.workers.steward.chore import Term
+from coord.workers.steward.chore import Tenure
 
 # One transaction reads everything the condition depends on; the watches only tell when to read
 # again. Each change is conditional on the definition of the gate, its last state, and the term of
@@ -40,7 +41,7 @@ class Keeper:
         news: set by the owner when one of the gate's own keys has changed.
     """
 
-    term: Term
+    term: Tenure
     timer: Timer
     gates: Mirror
     gate: Gate
@@ -157,7 +158,7 @@ class GateChore:
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
 
-    async def run(self, term: Term) -> None:
+    async def run(self, term: Tenure) -> None:
         """Open and close gates until cancelled."""
         places = GatePlaces(term.places)
         async with Mirror(term.client, places.now) as gates:
@@ -188,7 +189,7 @@ class GateChore:
 class _Keepers:
     """The running keepers, by gate."""
 
-    def __init__(self, term: Term, timer: Timer, gates: Mirror, places: GatePlaces) -> None:
+    def __init__(self, term: Tenure, timer: Timer, gates: Mirror, places: GatePlaces) -> None:
         self._term = term
         self._timer = timer
         self._gates = gates

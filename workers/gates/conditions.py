@@ -136,7 +136,7 @@ class LeafState(msgspec.Struct, frozen=True, omit_defaults=True):
 Look = LeafState  # its former name
 
 
-class Verdict(msgspec.Struct, frozen=True, omit_defaults=True):
+class Evaluation(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether a condition holds, and why, as a tree of the same shape."""
 
     condition: str
@@ -145,7 +145,7 @@ class Verdict(msgspec.Struct, frozen=True, omit_defaults=True):
     target: int
     since_unix_ms: int = 0
     by: str = ""
-    parts: "tuple[Verdict, ...]" = ()
+    parts: "tuple[Evaluation, ...]" = ()
 
     def lines(self, indent: int = 0) -> Iterator[str]:
         """Yield it as text, one line per condition."""
@@ -157,8 +157,8 @@ class Verdict(msgspec.Struct, frozen=True, omit_defaults=True):
         for part in self.parts:
             yield from part.lines(indent + 1)
 
-    def leaves(self) -> Iterator["Verdict"]:
-        """Yield the verdicts on the leaves."""
+    def leaves(self) -> Iterator["Evaluation"]:
+        """Yield the evaluations of the leaves."""
         if not self.parts:
             yield self
         for part in self.parts:
@@ -181,7 +181,10 @@ class Verdict(msgspec.Struct, frozen=True, omit_defaults=True):
         )
 
 
-def evaluate(condition: Condition, look: Callable[[Leaf], LeafState]) -> Verdict:
+Verdict = Evaluation  # its former name
+
+
+def evaluate(condition: Condition, look: Callable[[Leaf], LeafState]) -> Evaluation:
     """Evaluate a condition.
 
     Args:
@@ -190,13 +193,13 @@ def evaluate(condition: Condition, look: Callable[[Leaf], LeafState]) -> Verdict
     """
     if not isinstance(condition, Combination):
         found = look(condition)
-        return Verdict(
+        return Evaluation(
             words(condition), found.holds, found.value, found.target, found.since_unix_ms, found.by
         )
     parts = tuple(evaluate(part, look) for part in condition.of)
     since = sorted(part.since_unix_ms for part in parts if part.holds)
     count, needed, since_unix_ms = len(since), condition.needed, condition.met_at(since) or 0
-    return Verdict(words(condition), count >= needed, count, needed, since_unix_ms, parts=parts)
+    return Evaluation(words(condition), count >= needed, count, needed, since_unix_ms, parts=parts)
 
 
 def signal_state(given: Given | None) -> LeafState:

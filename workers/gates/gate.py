@@ -13,6 +13,7 @@ import msgspec
 from attrs import frozen
 
 from coord.errors import ErrorCode, error_from
+from coord.recipes.gates.condition_tree import refuse_namesakes
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.gates.conditions import Condition, JobThere, QueueSize, Signal, Time, check
 from coord.workers.jobs.checks import check_types
@@ -85,6 +86,8 @@ def check_gate(gate: Gate) -> None:
     Raises:
         Misuse: the message says what is wrong.
     """
+    refuse_namesakes(gate, "coord.workers")
+    refuse_namesakes(gate.condition, "coord.workers")
     check_types("gate", gate)
     check_name("gate", gate.name)
     what = f"gate {gate.name!r}"

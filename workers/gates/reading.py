@@ -9,13 +9,13 @@ from coord.client import ops
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.gates.conditions import (
+    Evaluation,
     JobThere,
     Leaf,
     LeafState,
     QueueSize,
     Signal,
     Time,
-    Verdict,
     decode_given,
     evaluate,
     leaves,
@@ -39,7 +39,7 @@ class GateReading:
         revision: the revision.
     """
 
-    verdict: Verdict
+    verdict: Evaluation
     ready: int
     revision: int
 
@@ -153,7 +153,7 @@ class GateExplanation(msgspec.Struct, frozen=True):
 
     gate: Gate
     state: GateState
-    verdict: Verdict
+    verdict: Evaluation
     ready: int
     others: tuple[str, ...]
 

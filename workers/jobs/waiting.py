@@ -7,6 +7,7 @@ from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
 
 from coord.client.outlasting import outlasting
+from coord.client.racing import first_of
 from coord.errors import CoordError, ErrorCode, Refused
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import EventKind
@@ -197,21 +198,11 @@ class SharedWaits:
             # The watch reports the endings from now on. Earlier ones must be read.
             self._unseen = deque(self._expected)
             self._news.set()
-            tasks = [
-                asyncio.create_task(self._follow(watch), name=f"follow endings of {self._queue}"),
-                asyncio.create_task(self._look_for_ever(), name="look for endings"),
-            ]
             try:
-                ended, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-                for task in ended:
-                    task.result()
+                await first_of(self._follow(watch), self._look_for_ever())
             except Refused as error:
                 if error.code is not ErrorCode.COMPACTED:
                     raise
-            finally:
-                for task in tasks:
-                    task.cancel()
-                await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _follow(self, watch: Following) -> None:
         while True:

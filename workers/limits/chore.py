@@ -18,11 +18,12 @@ from functools import cache
 import structlog
 
 from coord.client import ops
+from coord.client.racing import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import first_of, until_told
+from coord.recipes.parts.waiting import until_told
 from coord.workers.jobs.debounce import is_debounced, release_key
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.states import Move
@@ -30,7 +31,7 @@ from coord.workers.jobs.transitions import admit_if, park, queue_limit
 from coord.workers.limits.lanes import Ticket, job_of
 from coord.workers.limits.mirror import LimitMirror
 from coord.workers.limits.rule import encode_bucket, queue_of
-from coord.workers.steward.chore import Term, make_moves, make_moves_after
+from coord.workers.steward.chore import Tenure, make_moves, make_moves_after
 from coord.workers.steward.reading import read_keys
 
 LIMITS_AT_ONCE = 1024  # refilled limits per round
@@ -51,9 +52,9 @@ class AdmissionChore:
 
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
-        self._last_term: Term | None = None
+        self._last_term: Tenure | None = None
 
-    async def run(self, term: Term) -> None:
+    async def run(self, term: Tenure) -> None:
         """Admit jobs until cancelled."""
         while True:
             is_restart, self._last_term = term is self._last_term, term
@@ -63,7 +64,7 @@ class AdmissionChore:
                 await _Admission(term, self._timer, mirror, fence).run()
 
 
-async def _fence(term: Term, *, is_restart: bool) -> tuple[Compare, int]:
+async def _fence(term: Tenure, *, is_restart: bool) -> tuple[Compare, int]:
     """Return a condition for all admissions, and a revision after which there are no others.
 
     The guard of the term does not stop steps that were on their way when the chore failed. If they
@@ -82,7 +83,7 @@ async def _fence(term: Term, *, is_restart: bool) -> tuple[Compare, int]:
 class _Admission:
     """The chore, for as long as its copy of the limits can be kept up to date."""
 
-    def __init__(self, term: Term, timer: Timer, mirror: LimitMirror, fence: Compare) -> None:
+    def __init__(self, term: Tenure, timer: Timer, mirror: LimitMirror, fence: Compare) -> None:
         self._term = term
         self._timer = timer
         self._mirror = mirror
@@ -134,7 +135,7 @@ class _Admission:
 class _Round:
     """One decision, at one time, and the steps that carry it out."""
 
-    def __init__(self, term: Term, mirror: LimitMirror, fence: Compare, now_unix_ms: int) -> None:
+    def __init__(self, term: Tenure, mirror: LimitMirror, fence: Compare, now_unix_ms: int) -> None:
         self._term = term
         self._lanes, self._usage, self._revision = mirror.lanes, mirror.usage, mirror.revision
         self._fence = fence
@@ -246,7 +247,7 @@ class _Round:
         return moves + [Move((self._fence,), (ops.delete(key(name)),)) for name in full]
 
 
-async def park_ready(term: Term, queue: str) -> None:
+async def park_ready(term: Tenure, queue: str) -> None:
     """Park all ready jobs of `queue` that are not under the queue's limit yet.
 
     No effect if the queue has no limit, or no longer has one.

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from coord.client.clusters import foreigners, own_cluster
 from coord.client.links import SILENT_MS, Links
 from coord.client.links import joined as _and
+from coord.protocol.limits import SLOW_SYNC_MS as SLOW_SYNC_MS
 from coord.protocol.member_warnings import is_held_up, member_warnings
 from coord.protocol.requests import Caller, MemberState, MemberStatus, StatusReply
 from coord.version import VERSION

@@ -9,6 +9,7 @@ import msgspec
 
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import LEASE_TTL_MS_MAX
+from coord.recipes.gates.condition_tree import refuse_namesakes
 from coord.workers.gates.conditions import Ended, Signal, Size, Time, leaves
 from coord.workers.gates.conditions import check as check_condition
 from coord.workers.jobs.checks import TIME_MS_MAX, check_job, check_types, check_whole
@@ -30,6 +31,9 @@ def check(pipeline: Pipeline) -> None:
     Raises:
         Misuse: the message says what is wrong.
     """
+    # Before the types: a namesake is encoded with the same tag, and could pass for ours.
+    for stage in pipeline.stages if isinstance(pipeline.stages, tuple | list) else ():
+        refuse_namesakes(getattr(stage, "gate", None), "coord.workers")
     check_types("pipeline", pipeline)
     check_name("pipeline", pipeline.name)
     if not pipeline.stages:

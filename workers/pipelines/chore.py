@@ -8,16 +8,17 @@ import asyncio
 
 import structlog
 
+from coord.client.racing import first_of
 from coord.errors import CoordError
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import first_of, until_told
+from coord.recipes.parts.waiting import until_told
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.forgetting import forget_for_ever
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.stepping import Stepper, View
-from coord.workers.steward.chore import Term
+from coord.workers.steward.chore import Tenure
 
 STEPS_AT_ONCE = 32
 
@@ -32,7 +33,7 @@ class PipelineChore:
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
 
-    async def run(self, term: Term) -> None:
+    async def run(self, term: Tenure) -> None:
         """Advance pipelines until cancelled."""
         site = Site(term.client, term.places, self._timer, ExpiryLeases(term.client, self._timer))
         places = PipelinePlaces(term.places)

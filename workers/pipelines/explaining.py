@@ -9,7 +9,13 @@ from attrs import field, frozen
 from coord.client import ops
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
-from coord.workers.gates.conditions import Size, Verdict, decode_given, signal_names_of, time_text
+from coord.workers.gates.conditions import (
+    Evaluation,
+    Size,
+    decode_given,
+    signal_names_of,
+    time_text,
+)
 from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
@@ -104,7 +110,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
     open: int
     done: int
     failed: dict[str, str]
-    waits_for: Verdict | None = None
+    waits_for: Evaluation | None = None
     signals: tuple[str, ...] = ()
     unrun: tuple[str, ...] = ()
     failures: int = 0

@@ -10,18 +10,18 @@ from collections.abc import Sequence
 import structlog
 
 from coord.client import ops
+from coord.client.racing import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import first_of
 from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.run import decode_run
 from coord.workers.pipelines.spec import Stage
-from coord.workers.steward.chore import SoonerNews, Term
+from coord.workers.steward.chore import SoonerNews, Tenure
 
 PAGE_ENTRIES = 64
 SLICE_KEYS = 2_000  # deleted at once, in a few milliseconds
@@ -30,7 +30,7 @@ SLICE_JOBS = 500  # of a stage that is cleared; each needs an operation
 log = structlog.get_logger("pipelines")
 
 
-async def forget_for_ever(term: Term, timer: Timer) -> None:
+async def forget_for_ever(term: Tenure, timer: Timer) -> None:
     """Delete each pipeline when its time has come, until cancelled.
 
     Raises:
@@ -42,7 +42,7 @@ async def forget_for_ever(term: Term, timer: Timer) -> None:
     await first_of(news.follow(revision), _forget(term, places, news, timer))
 
 
-async def _forget(term: Term, places: PipelinePlaces, news: SoonerNews, timer: Timer) -> None:
+async def _forget(term: Tenure, places: PipelinePlaces, news: SoonerNews, timer: Timer) -> None:
     while True:
         news.clear()
         head = await term.client.get(places.forget, prefix=True, limit=PAGE_ENTRIES)
@@ -55,7 +55,7 @@ async def _forget(term: Term, places: PipelinePlaces, news: SoonerNews, timer: T
             await news.sleep(times[0] if times else None, timer)
 
 
-async def _forget_one(term: Term, places: PipelinePlaces, entry: KeyValue) -> None:
+async def _forget_one(term: Tenure, places: PipelinePlaces, entry: KeyValue) -> None:
     pipeline = entry.key.rpartition(b"/")[2].decode(errors="replace")
     ended = only(await term.client.get(places.end(pipeline)))
     run = None if ended is None else decode_run(ended.value)

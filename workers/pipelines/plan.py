@@ -14,13 +14,13 @@ from coord.workers.gates.conditions import (
     AllOf,
     Condition,
     Ended,
+    Evaluation,
     Given,
     Leaf,
     LeafState,
     Signal,
     Size,
     Time,
-    Verdict,
     evaluate,
     next_time,
     signal_state,
@@ -286,7 +286,7 @@ def gate_of(stage: Stage) -> Condition:
     return AllOf((*awaited, *(() if stage.gate is None else (stage.gate,))))
 
 
-def verdict(stage: Stage, run: Run, facts: Facts) -> Verdict:
+def verdict(stage: Stage, run: Run, facts: Facts) -> Evaluation:
     """Return whether a stage may open, and what it waits for."""
     endings = STAGE_ENDED_WELL if stage.when == "success" else STAGE_ENDED
     found = evaluate(gate_of(stage), lambda leaf: _state(leaf, run, facts, endings))

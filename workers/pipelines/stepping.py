@@ -50,7 +50,7 @@ from coord.workers.pipelines.run import (
 )
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stops import STOPPED, failed_stages
-from coord.workers.steward.chore import Term, make_moves
+from coord.workers.steward.chore import Tenure, make_moves
 
 # Two watches keep all of it up to date, without polling. Job counts may be slightly older or newer
 # than the runs; `plan` explains why that does no harm.
@@ -198,7 +198,7 @@ class _At:
 class Stepper:
     """Carries out steps of pipelines during one term."""
 
-    def __init__(self, term: Term, site: Site, view: View) -> None:
+    def __init__(self, term: Tenure, site: Site, view: View) -> None:
         self._term = term
         self._site = site
         self._view = view
@@ -385,7 +385,7 @@ class JobsGone(Exception):
 class StageJobs:
     """Operations on the jobs of one stage."""
 
-    term: Term
+    term: Tenure
     site: Site
     pipeline: str
     stage: str

@@ -10,13 +10,13 @@ import structlog
 from attrs import evolve
 
 from coord.client import ops
+from coord.client.racing import first_of
 from coord.errors import Misuse, Refused
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import first_of
 from coord.workers.jobs.cancelling import WAITING, cancelled
 from coord.workers.jobs.finding import find
 from coord.workers.jobs.job import JobId
@@ -31,7 +31,7 @@ from coord.workers.schedules.firing import Known, read_schedules, standing_job, 
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.plan import Plan, plan, wake_unix_ms
 from coord.workers.schedules.schedule import Overlap, Schedule, State, encode
-from coord.workers.steward.chore import Term, make_moves
+from coord.workers.steward.chore import Tenure, make_moves
 
 # It may be slightly behind the store. That does no harm, because each step requires that its data
 # is unchanged; after a refused step, the data is read again.
@@ -190,7 +190,7 @@ class ScheduleChore:
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
 
-    async def run(self, term: Term) -> None:
+    async def run(self, term: Tenure) -> None:
         """Fire due times until cancelled."""
         await _Desk(term, self._timer).run()
 
@@ -198,7 +198,7 @@ class ScheduleChore:
 class _Desk:
     """The state of the chore during one term."""
 
-    def __init__(self, term: Term, timer: Timer) -> None:
+    def __init__(self, term: Tenure, timer: Timer) -> None:
         self._term = term
         self._timer = timer
         self._places = SchedulePlaces(term.places)
@@ -351,7 +351,7 @@ class _Desk:
 
 
 async def cancel_standing(
-    term: Term, timer: Timer, leases: ExpiryLeases, job_id: str, move: Move
+    term: Tenure, timer: Timer, leases: ExpiryLeases, job_id: str, move: Move
 ) -> Move:
     """Return `move` with the cancellation of the previous job or pipeline added.
 

@@ -16,8 +16,8 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import Move
 
-# Every transaction of a chore contains `Term.guard()`, so that a steward that was replaced without
-# noticing changes nothing.
+# Every transaction of a chore contains `Tenure.guard()`, so that a steward that was replaced
+# without noticing changes nothing.
 
 
 class Office(Protocol):
@@ -29,14 +29,14 @@ class Office(Protocol):
 
 
 @frozen
-class Term:
-    """One term of a steward.
+class Tenure:
+    """The time for which one worker is the steward.
 
     Attributes:
         client: connection to the store.
         places: the keys of the space.
         office: the leadership, won in an election.
-        lost: set when the term has ended, as far as this process knows; only the guard is certain.
+        lost: set when it has ended, as far as this process knows; only the guard is certain.
     """
 
     client: JobClient
@@ -49,6 +49,9 @@ class Term:
         return self.office.guard()
 
 
+Term = Tenure  # its former name
+
+
 class Chore(Protocol):
     """Work that exactly one process must do at a time."""
 
@@ -57,7 +60,7 @@ class Chore(Protocol):
         """Its name in log lines."""
         ...
 
-    async def run(self, term: Term) -> None:
+    async def run(self, term: Tenure) -> None:
         """Do the work until cancelled at the end of the term.
 
         Any exception is logged, and the chore is run again after a pause. A chore keeps no state
@@ -78,7 +81,7 @@ ON_THEIR_WAY = 16
 _KEY_BYTES = 150  # assumed for each condition and operation
 
 
-async def make_moves(term: Term, moves: Sequence[Move], *beside: TxnOp) -> list[bool]:
+async def make_moves(term: Tenure, moves: Sequence[Move], *beside: TxnOp) -> list[bool]:
     """Carry out steps, each if its conditions hold.
 
     Args:
@@ -110,7 +113,9 @@ async def make_moves(term: Term, moves: Sequence[Move], *beside: TxnOp) -> list[
     return taken
 
 
-async def make_moves_after(term: Term, first: Sequence[Move], moves: Sequence[Move]) -> list[bool]:
+async def make_moves_after(
+    term: Tenure, first: Sequence[Move], moves: Sequence[Move]
+) -> list[bool]:
     """Carry out `moves` like `make_moves`, but none of them before all of `first`."""
     together = [*first, *moves]
     if first and len(next(_parts(together))) < len(together):
@@ -119,7 +124,7 @@ async def make_moves_after(term: Term, first: Sequence[Move], moves: Sequence[Mo
     return (await make_moves(term, together))[len(first) :]
 
 
-async def _send(term: Term, part: Sequence[Move], beside: tuple[TxnOp, ...]) -> list[bool]:
+async def _send(term: Tenure, part: Sequence[Move], beside: tuple[TxnOp, ...]) -> list[bool]:
     nested = [move.nested() for move in part]
     reply = await term.client.txn([term.guard()], [*nested, *beside])
     if not reply.succeeded:

@@ -13,11 +13,11 @@ import structlog
 from attrs import define
 
 from coord.client import ops
+from coord.client.racing import first_of
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import first_of
 from coord.workers.jobs.debounce import is_debounced
 from coord.workers.jobs.job import Ending, Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
@@ -32,7 +32,7 @@ from coord.workers.jobs.transitions import (
     forget_unique,
     read_due,
 )
-from coord.workers.steward.chore import SoonerNews, Term, make_moves
+from coord.workers.steward.chore import SoonerNews, Tenure, make_moves
 from coord.workers.steward.reading import read_keys
 
 ENTRIES_MAX = 256  # entries handled per read
@@ -45,7 +45,7 @@ log = structlog.get_logger("steward")
 class DueSteps:
     """Reads the jobs of due entries and returns the step for each."""
 
-    def __init__(self, term: Term, timer: Timer, leases: ExpiryLeases) -> None:
+    def __init__(self, term: Tenure, timer: Timer, leases: ExpiryLeases) -> None:
         self._term = term
         self._timer = timer
         self._leases = leases
@@ -125,7 +125,7 @@ class DueChore:
     def __init__(self, timer: Timer) -> None:
         self._timer = timer
 
-    async def run(self, term: Term) -> None:
+    async def run(self, term: Tenure) -> None:
         """Carry out due entries until cancelled."""
         prefix = term.places.due
         news = SoonerNews(
@@ -134,7 +134,7 @@ class DueChore:
         revision = (await term.client.get(prefix)).revision
         await first_of(news.follow(revision), self._work(term, news))
 
-    async def _work(self, term: Term, news: SoonerNews) -> None:
+    async def _work(self, term: Tenure, news: SoonerNews) -> None:
         steps = DueSteps(term, self._timer, ExpiryLeases(term.client, self._timer))
         while True:
             news.clear()
@@ -144,7 +144,7 @@ class DueChore:
             elif not swept.left:
                 await news.sleep(swept.next_unix_ms, self._timer)
 
-    async def _sweep(self, term: Term, steps: DueSteps) -> "_Swept":
+    async def _sweep(self, term: Tenure, steps: DueSteps) -> "_Swept":
         """Carry out all due entries, page by page; the next page is read while one is written."""
         start, end = term.places.due, ops.prefix_end(term.places.due)
         swept, writing = _Swept(), asyncio.ensure_future(_nothing())
@@ -167,7 +167,7 @@ class DueChore:
             writing.cancel()
             await asyncio.gather(writing, return_exceptions=True)
 
-    async def _moves(self, term: Term, steps: DueSteps, kvs: Sequence[KeyValue]) -> list[Move]:
+    async def _moves(self, term: Tenure, steps: DueSteps, kvs: Sequence[KeyValue]) -> list[Move]:
         """Return the steps for some entries.
 
         Only the first entry of each job is handled, because the steps of one transaction do not see

@@ -21,7 +21,7 @@ from coord.recipes.parts.timer import LOOK_S, Timer
 from coord.recipes.parts.waiting import while_kept
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
-from coord.workers.steward.chore import Chore, Term
+from coord.workers.steward.chore import Chore, Tenure
 
 PAUSE_MS_MIN = 100  # before a failed chore is run again
 PAUSE_MS_MAX = 5_000
@@ -84,7 +84,7 @@ class Steward:
 
     async def _serve(self, office: Leadership) -> None:
         log.info("became steward", worker=self._name, token=office.token)
-        term = Term(self._client, self._places, office)
+        term = Tenure(self._client, self._places, office)
         working = asyncio.create_task(self._work(term))
         self.is_in_office = True
         try:
@@ -109,7 +109,7 @@ class Steward:
                 log.warning("cannot watch the election", error=str(error), pause_ms=pause.next_ms)
                 await pause.wait()
 
-    async def _work(self, term: Term) -> None:
+    async def _work(self, term: Tenure) -> None:
         """Do the chores; restart them if the clock was set back, as they wait for the old time."""
         while True:
             tasks = [asyncio.create_task(self._keep(chore, term)) for chore in self._chores]
@@ -131,7 +131,7 @@ class Steward:
                 return
             shown_unix_ms = now_unix_ms
 
-    async def _keep(self, chore: Chore, term: Term) -> None:
+    async def _keep(self, chore: Chore, term: Tenure) -> None:
         """Run a chore, and restart it whenever it fails."""
         pause = _Pause(self._timer)
         while True:

@@ -22,7 +22,7 @@ from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.schedules.times import parse_time
-from coord.workers.steward.chore import Term
+from coord.workers.steward.chore import Tenure
 from coord.workers.testing.faulty_client import FaultyClient
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.steward_term import new_term
@@ -48,7 +48,7 @@ class ScheduleWorld:
     async def steward(
         self,
         client: LocalClient | None = None,
-        term: Term | None = None,
+        term: Tenure | None = None,
         timer: Timer | None = None,
     ) -> asyncio.Task[None]:
         """Start a steward, in a new term unless one is given; earlier ones lose their office."""

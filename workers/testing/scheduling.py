@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable, Mapping
 import msgspec
 
 from coord.client import ops
+from coord.client.racing import first_of
 from coord.errors import CoordError
 from coord.recipes.parts.timer import LOOK_S
-from coord.recipes.parts.waiting import first_of
 from coord.recipes.testing.actor import Actor
 from coord.recipes.testing.cast import Part
 from coord.workers.errors import (

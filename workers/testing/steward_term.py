@@ -4,7 +4,7 @@ from coord.client import ops
 from coord.protocol.requests import Compare
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
-from coord.workers.steward.chore import Term
+from coord.workers.steward.chore import Tenure
 
 
 class HeldOffice:
@@ -19,9 +19,9 @@ class HeldOffice:
         return ops.created(self.key, "==", self._token)
 
 
-async def new_term(client: JobClient, places: Places) -> Term:
+async def new_term(client: JobClient, places: Places) -> Tenure:
     """Start a term; an earlier term in the same space ends."""
     key = places.steward + b"test"
     await client.txn(success=[ops.delete(key)])
     reply = await client.put(key)
-    return Term(client, places, HeldOffice(key, reply.revision))
+    return Tenure(client, places, HeldOffice(key, reply.revision))

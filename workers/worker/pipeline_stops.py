@@ -10,9 +10,9 @@ from collections.abc import Callable, Collection
 
 import structlog
 
+from coord.client.racing import first_of
 from coord.errors import MaybeDone, Unavailable
 from coord.protocol.model import EventKind
-from coord.recipes.parts.waiting import first_of
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.keys import Places

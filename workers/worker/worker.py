@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import structlog
 from attrs import evolve
 
+from coord.client.racing import unless
 from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
@@ -258,15 +259,7 @@ class Worker:
 
     async def _unless_told_to_end(self, work: Coroutine[Any, Any, T]) -> T | None:
         """Return the result of `work`, or None if the worker is told to stop first."""
-        working = asyncio.create_task(work)
-        told = asyncio.create_task(self.shutdown.at_least(Urgency.DRAIN))
-        try:
-            await asyncio.wait((working, told), return_when=asyncio.FIRST_COMPLETED)
-            return working.result() if working.done() else None
-        finally:
-            for task in (working, told):
-                task.cancel()
-            await asyncio.gather(working, told, return_exceptions=True)
+        return await unless(self.shutdown.at_least(Urgency.DRAIN), work, None)
 
     def _obey(self, order: Order) -> None:
         if order is Order.DRAIN:

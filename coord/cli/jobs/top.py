@@ -22,6 +22,7 @@ from rich.text import Text
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import PIPED_WIDTH, Format, print_json, write_out
+from coord.client.racing import first_of
 from coord.errors import CoordError, ErrorCode
 from coord.recipes.parts.interfaces import Following, next_batch
 from coord.workers.jobs.store import JobStore
@@ -134,16 +135,7 @@ async def _live(store: JobStore, interval_ms: int) -> None:
             now_unix_ms = timer.now_unix_ms()
             live.update(screen(overview, ended, trouble, now_unix_ms), refresh=True)
 
-        following = asyncio.create_task(follow(store, draw, interval_ms), name="follow")
-        leaving = asyncio.create_task(left.wait(), name="leave")
-        try:
-            await asyncio.wait((following, leaving), return_when=asyncio.FIRST_COMPLETED)
-            if following.done():
-                following.result()
-        finally:
-            for task in (following, leaving):
-                task.cancel()
-            await asyncio.wait((following, leaving))
+        await first_of(follow(store, draw, interval_ms), left.wait())
 
 
 @contextmanager

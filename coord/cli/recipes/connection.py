@@ -15,8 +15,8 @@ import attrs
 import click
 
 from coord import aio
-from coord.cli.access import access, access_options
-from coord.cli.arguments import SECONDS
+from coord.cli.access import access
+from coord.cli.connection import cluster_options as cluster_options
 from coord.cli.exits import ExitCode
 from coord.cli.own_store import tell_own_store
 from coord.recipes.parts.interfaces import SessionStore
@@ -50,26 +50,6 @@ def with_aio_client(command: Command) -> Callable[..., int]:
         return asyncio.run(until_told(connected()))
 
     return run
-
-
-def cluster_options(command: Callable[..., int]) -> Callable[..., int]:
-    """Add the options that select a cluster, passed as `endpoints` and `timeout_ms`."""
-    endpoints = click.option(
-        "--endpoints",
-        envvar="COORD_ENDPOINTS",
-        metavar="ADDRESSES",
-        help="Client addresses of some members. Default: COORD_ENDPOINTS, else the embedded "
-        "store of this machine.",
-    )
-    timeout = click.option(
-        "--timeout",
-        "timeout_ms",
-        type=SECONDS,
-        default="10",
-        show_default=True,
-        help="Timeout of a request in seconds, including retries.",
-    )
-    return access_options(endpoints(timeout(command)))
 
 
 def connecting(endpoints: str | None, timeout_ms: int) -> AbstractAsyncContextManager[SessionStore]:

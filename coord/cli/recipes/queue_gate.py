@@ -6,13 +6,13 @@ to be unchanged since the consumer read it. A claim therefore cannot pass a gate
 before.
 """
 
-import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 
 import msgspec
 
 from coord.client import ops
+from coord.client.racing import first_of
 from coord.protocol.requests import Claim, Compare, TxnOp
 from coord.recipes.errors import NotLeader
 from coord.recipes.gates.conditions import Condition, check_condition
@@ -128,17 +128,8 @@ class QueueGate:
 
     async def _moved(self, revision: int) -> None:
         """Wait until the gate is opened, changed or removed after `revision`."""
-        tasks = {asyncio.ensure_future(self._changed(revision))}
-        if self._gate is not None:
-            tasks.add(asyncio.ensure_future(self._opened(self._gate, revision)))
-        try:
-            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            for task in done:
-                task.result()
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+        opened = () if self._gate is None else (self._opened(self._gate, revision),)
+        await first_of(self._changed(revision), *opened)
 
     async def _opened(self, gate: Gate, revision: int) -> None:
         with suppress(NotLeader):  # it was changed: the caller reads it again

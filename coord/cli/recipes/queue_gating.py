@@ -15,12 +15,12 @@ from coord.recipes.gates.conditions import (
     AllOf,
     AnyOf,
     Condition,
+    ConditionState,
     Leaf,
     Present,
     Signal,
     Size,
     Time,
-    Verdict,
 )
 from coord.recipes.gates.records import Explanation
 from coord.recipes.parts.interfaces import SessionStore
@@ -143,7 +143,7 @@ def _print(name: str, told: Explanation | None, form: Format) -> None:
         click.echo(told)
 
 
-def _rows(verdict: Verdict, depth: int = 0) -> list[tuple[str, int, int, str]]:
+def _rows(verdict: ConditionState, depth: int = 0) -> list[tuple[str, int, int, str]]:
     met = "" if verdict.met is None else verdict.met.by or f"revision {verdict.met.revision}"
     row = (2 * depth * " " + verdict.condition, verdict.value, verdict.target, met)
     return [row, *(each for part in verdict.of for each in _rows(part, depth + 1))]

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Mapping
 import attrs
 
 from coord.errors import ProtocolError
-from coord.node.peers import Dismissal, Introduce, Knock, KnockReply, Verdict, peer_frames
+from coord.node.peers import Dismissal, Introduce, Knock, KnockAnswer, KnockReply, peer_frames
 from coord.node.report import Report
 from coord.process.clock import Clock
 from coord.raft.messages import Member
@@ -161,11 +161,11 @@ class Arrival:
         if not self._was_answered:
             self._was_answered = True
             self._doubt_ms = None
-        if reply.verdict == Verdict.WELCOME:
+        if reply.verdict == KnockAnswer.WELCOME:
             self._begin(reply.cluster, reply.is_founder, reply.members, reply.lineage)
-        elif reply.verdict == Verdict.REFUSED:
+        elif reply.verdict == KnockAnswer.REFUSED:
             self.refusal = reply.detail
-        elif reply.verdict == Verdict.DOUBTED:
+        elif reply.verdict == KnockAnswer.DOUBTED:
             self._doubt_for(reply.detail)
         else:
             self._doubt_ms = None  # that cluster has a leader, or will have one

@@ -22,9 +22,9 @@ from coord.node.peers import (
     Ending,
     Introduce,
     Knock,
+    KnockAnswer,
     KnockReply,
     NodeFrame,
-    Verdict,
     peer_frames,
 )
 from coord.node.refusals import refusal_of
@@ -441,9 +441,9 @@ class Members:
         founders = self._settings.founders
         is_founder = any(member.node == knock.sender for member in founders)
         if is_founder:
-            verdict, detail = Verdict.WELCOME, ""
-        is_refused = verdict in (Verdict.REFUSED, Verdict.DOUBTED)
-        if verdict is Verdict.WELCOME:
+            verdict, detail = KnockAnswer.WELCOME, ""
+        is_refused = verdict in (KnockAnswer.REFUSED, KnockAnswer.DOUBTED)
+        if verdict is KnockAnswer.WELCOME:
             self.callers.forget(knock.name)
         # Other members only answer that the leader decides.
         elif is_refused or self._consensus.serves:
@@ -457,49 +457,49 @@ class Members:
         )  # fmt: skip
         self._answer(knock.sender, knock.address, reply, now_ms)
 
-    def _judge(self, knock: Knock, now_ms: float) -> tuple[Verdict, str]:
+    def _judge(self, knock: Knock, now_ms: float) -> tuple[KnockAnswer, str]:
         """Decide about a node that is no initial member; only the leader accepts and refuses."""
         if knock.token != self._settings.token:
-            return Verdict.REFUSED, (
+            return KnockAnswer.REFUSED, (
                 f"{self._settings.name} belongs to a cluster with another --cluster-token"
             )
         applied = self._applying.membership
         if knock.sender in all_nodes(applied):
-            return Verdict.WELCOME, ""
+            return KnockAnswer.WELCOME, ""
         members = self._consensus.core.membership
         known = {member.name: member for member in self._directory.members.values()}
         known |= {member.name: member for member in members.directory}
         held = known.get(knock.name)
         if not self._consensus.serves:
             if self._consensus.standing.leader or held is None or not held.node:
-                return Verdict.WAIT, "a word of the leader"
+                return KnockAnswer.WAIT, "a word of the leader"
             if held.node == self._settings.node:
-                return Verdict.DOUBTED, _name_in_use(held)
-            return Verdict.DOUBTED, _data_lost(held)
+                return KnockAnswer.DOUBTED, _name_in_use(held)
+            return KnockAnswer.DOUBTED, _data_lost(held)
         if knock.sender in all_nodes(members):
-            return Verdict.WAIT, "the change to be committed"
+            return KnockAnswer.WAIT, "the change to be committed"
         if held is not None and held.node:
             return self._refuse_namesake(held, now_ms)
         if held is None and knock.first_names:
-            return Verdict.REFUSED, (
+            return KnockAnswer.REFUSED, (
                 f"this cluster is already running and has no member {knock.name}: start "
                 f"it with --join, or run `coord member add {knock.name} {knock.address}` "
                 "first"
             )
         return self._admit(knock, held)
 
-    def _refuse_namesake(self, held: Member, now_ms: float) -> tuple[Verdict, str]:
+    def _refuse_namesake(self, held: Member, now_ms: float) -> tuple[KnockAnswer, str]:
         """Refuse a new node with the name of a member, which either runs or has lost its data."""
         if held.node != self._settings.node:
             if not self._knows_health(now_ms):
-                return Verdict.WAIT, f"the leader, which has just changed, to hear {held.name}"
+                return KnockAnswer.WAIT, f"the leader, which has just changed, to hear {held.name}"
             if held.node not in self._health(now_ms).alive:
-                return Verdict.REFUSED, _data_lost(held)
+                return KnockAnswer.REFUSED, _data_lost(held)
             if not self._still_lives(held.name, now_ms):
-                return Verdict.WAIT, f"the leader to know whether another {held.name} runs"
-        return Verdict.REFUSED, _name_in_use(held)
+                return KnockAnswer.WAIT, f"the leader to know whether another {held.name} runs"
+        return KnockAnswer.REFUSED, _name_in_use(held)
 
-    def _admit(self, knock: Knock, expected: Member | None) -> tuple[Verdict, str]:
+    def _admit(self, knock: Knock, expected: Member | None) -> tuple[KnockAnswer, str]:
         is_observer = knock.is_observer or (expected is not None and expected.is_observer)
         newcomer = Member(knock.sender, knock.name, knock.address, is_observer)
         op = ChangeMembers(MemberAct.ADD, knock.name)
@@ -508,10 +508,10 @@ class Members:
             wanted = member_changes.admit(members, newcomer)
         except CoordError as error:
             is_final = error.code in (ErrorCode.ADDRESS_EXISTS, ErrorCode.MEMBERS_TOO_OLD)
-            return (Verdict.REFUSED if is_final else Verdict.WAIT), str(error)
+            return (KnockAnswer.REFUSED if is_final else KnockAnswer.WAIT), str(error)
         if self._propose(wanted) is not None:
             self._report("member joins", {"member": knock.name, "address": knock.address})
-        return Verdict.WAIT, "the change to be committed"
+        return KnockAnswer.WAIT, "the change to be committed"
 
     def _answer(self, node: int, address: str, frame: NodeFrame, now_ms: float) -> None:
         """Answer a node that may not be a member. Connecting takes a moment; it will ask again."""

@@ -1,6 +1,7 @@
 """The command as a whole: help, endpoints, signals, extensions."""
 
 import signal
+import subprocess
 import sys
 from importlib.metadata import EntryPoint
 from typing import Any
@@ -16,7 +17,7 @@ from coord.version import VERSION
 def test_without_a_command_the_help_is_shown(coord_command: Any) -> None:
     result = coord_command()
     assert result.exit_code == 2
-    assert "Commands:" in result.output
+    assert "Run jobs:" in result.output
 
 
 def test_an_unknown_command_is_misuse(coord_command: Any) -> None:
@@ -83,6 +84,19 @@ def test_other_packages_add_commands_but_cannot_replace_one(
     assert coord_command("hello").stdout == "hello\n"
     assert "hello" in coord_command("--help").stdout
     assert coord_command("get", "a", get=RangeReply(1)).stdout == ""
+
+
+@pytest.mark.integration
+def test_the_help_names_every_command_and_imports_none() -> None:
+    script = """
+import sys, coord.cli
+coord.cli.main(["--help"], standalone_mode=False)
+print(*sys.modules)
+"""
+    shown = subprocess.check_output([sys.executable, "-c", script], text=True)
+    assert [name for name in COMMANDS if f"\n  {name} " not in shown] == []
+    loaded = shown.splitlines()[-1].split()
+    assert [place for place in COMMANDS.values() if place.partition(":")[0] in loaded] == []
 
 
 def test_every_listed_command_loads() -> None:

@@ -1,5 +1,7 @@
-"""What programs imported from version 0.1, they can import still: each module, and each name."""
+"""What programs imported from a release, they can import still: each module, and each name."""
 
+import ast
+import importlib.util
 import os
 import subprocess
 import sys
@@ -7,10 +9,12 @@ from pathlib import Path
 
 import pytest
 
+import coord
+from coord.old_names.moved import MOVED
 from coord.workers.child.__main__ import NOT_LOADED
 
-NAMES = Path(__file__).parents[2] / "golden" / "names-0.1.txt"
-"""A line a module: its name, and the names it defined without a leading underscore."""
+GOLDEN = Path(__file__).parents[2] / "golden"
+"""Has a file of names for each release: a line for each module, with what it defined."""
 
 GONE = {
     "coord.testing.cores:GroupChecks", "coord.testing.world:CLUSTER", "recipes.blocking:T",
@@ -26,23 +30,34 @@ from pathlib import Path
 for line in Path(sys.argv[1]).read_text().splitlines():
     name, _, names = line.partition(":")
     inner = name.startswith(("recipes", "transport", "workers"))
-    module = importlib.import_module(name)
+    try:
+        module = importlib.import_module(name)
+    except ModuleNotFoundError as error:
+        assert error.name in ("celery", "kombu", "amqp"), error  # an extra
+        continue
     if inner:
         assert importlib.import_module("coord." + name) is module, name
     for each in names.split():
         if not hasattr(module, each):
             print(f"{name}:{each}")
+        elif isinstance(found := getattr(module, each), type):
+            # One class, not a copy: `isinstance` and `except` work across old and new paths.
+            home = sys.modules[found.__module__]
+            assert getattr(home, found.__name__, found) is found, (name, each)
 """
 
 
 @pytest.mark.integration
-def test_every_module_and_name_of_the_first_version_can_be_imported(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("release", "gone"), [("0.1", GONE), ("3822c5d", set())])
+def test_every_module_and_name_of_a_release_can_be_imported(
+    release: str, gone: set[str], tmp_path: Path
+) -> None:
     done = subprocess.run(
-        [sys.executable, "-W", "error", "-c", LOOK, str(NAMES)],
+        [sys.executable, "-W", "error", "-c", LOOK, str(GOLDEN / f"names-{release}.txt")],
         cwd=tmp_path, capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
-    assert set(done.stdout.split()) == GONE
+    assert set(done.stdout.split()) == gone
 
 
 @pytest.mark.integration
@@ -73,3 +88,23 @@ def test_a_worker_of_an_older_version_still_starts_children_by_the_old_name(tmp_
     )  # fmt: skip
     assert done.returncode == NOT_LOADED, done.stderr
     assert "none" in done.stderr
+
+
+def test_no_former_name_replaces_another_object_of_its_new_module() -> None:
+    taken = []
+    for entry in MOVED.values():
+        new, *renamed = entry.split()
+        spec = importlib.util.find_spec(new)
+        assert spec is not None, new
+        if renamed:
+            tree = ast.parse(Path(str(spec.origin)).read_text())
+            used = {node.id for node in ast.walk(tree) if isinstance(node, ast.Name)}
+            used |= {getattr(node, "name", "") for node in tree.body}
+            pairs = (each.split("=") for each in renamed)
+            taken += [(new, old) for old, now in pairs if old in used and now.split(":")[-1] != old]
+    assert taken == []
+
+
+def test_a_moved_module_is_still_an_attribute_of_the_package() -> None:
+    assert vars(coord)["__getattr__"]("model").KeyValue is coord.KeyValue
+    assert not hasattr(coord, "nothing")

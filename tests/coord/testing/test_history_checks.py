@@ -18,7 +18,7 @@ from coord.protocol.requests import (
 )
 from coord.testing.history import Call, History
 from coord.testing.history_checks import check_history, check_registers
-from coord.testing.linearizability import Verdict
+from coord.testing.linearizability import SearchResult
 from coord.testing.replay import Replay
 from coord.testing.violation import Violation
 
@@ -65,7 +65,7 @@ class _Told:
 def test_the_truth_passes() -> None:
     told = _Told.truly()
     check_history(told.history, told.replay)
-    assert check_registers(told.history) == {Verdict.OK: 1}
+    assert check_registers(told.history) == {SearchResult.OK: 1}
 
 
 def _lost_write(told: _Told) -> None:
@@ -131,7 +131,7 @@ def test_an_unanswered_write_may_be_in_the_log_or_not() -> None:
     never = told.history.call("c", Put(_KEY, b"never"), 0.0, is_write=True)
     assert never.unknown
     check_history(told.history, told.replay)
-    assert check_registers(told.history) == {Verdict.OK: 1}
+    assert check_registers(told.history) == {SearchResult.OK: 1}
 
 
 def test_the_search_finds_a_stale_read_without_the_log() -> None:

@@ -6,7 +6,7 @@ from random import Random
 import attrs
 import pytest
 
-from coord.testing.linearizability import FOREVER, Operation, Verdict, check
+from coord.testing.linearizability import FOREVER, Operation, SearchResult, check
 from coord.testing.register import (
     Answer,
     Call,
@@ -28,19 +28,19 @@ def _op(called: float, returned: float, call: Call, answer: Answer | None) -> Op
 
 
 def test_an_empty_history_is_linearizable() -> None:
-    assert check(Register(), []) is Verdict.OK
+    assert check(Register(), []) is SearchResult.OK
 
 
 def test_a_read_must_see_a_write_that_returned_before_it() -> None:
     put = _op(0, 1, PutCall(b"a"), Written(2, True))
-    assert check(Register(), [put, _op(2, 3, GetCall(), Found(2, b"a", 2))]) is Verdict.OK
-    assert check(Register(), [put, _op(2, 3, GetCall(), Found(1, None, 0))]) is Verdict.ILLEGAL
+    assert check(Register(), [put, _op(2, 3, GetCall(), Found(2, b"a", 2))]) is SearchResult.OK
+    assert check(Register(), [put, _op(2, 3, GetCall(), Found(1, None, 0))]) is SearchResult.ILLEGAL
 
 
 def test_a_read_beside_a_write_may_see_either() -> None:
     put = _op(0, 10, PutCall(b"a"), Written(2, True))
     for answer in (Found(1, None, 0), Found(2, b"a", 2)):
-        assert check(Register(), [put, _op(1, 2, GetCall(), answer)]) is Verdict.OK
+        assert check(Register(), [put, _op(1, 2, GetCall(), answer)]) is SearchResult.OK
 
 
 def test_two_reads_must_not_go_back_in_time() -> None:
@@ -50,18 +50,18 @@ def test_two_reads_must_not_go_back_in_time() -> None:
         _op(1, 2, GetCall(), Found(2, b"a", 2)),
         _op(3, 4, GetCall(), Found(1, None, 0)),
     ]
-    assert check(Register(), history) is Verdict.ILLEGAL
+    assert check(Register(), history) is SearchResult.ILLEGAL
 
 
 def test_an_unanswered_write_may_have_happened_or_not_and_late() -> None:
     lost = _op(0, FOREVER, PutCall(b"a"), None)
     absent = _op(1, 2, GetCall(), Found(1, None, 0))
     present = _op(3, 4, GetCall(), Found(2, b"a", 2))
-    assert check(Register(), [lost]) is Verdict.OK
-    assert check(Register(), [lost, absent]) is Verdict.OK
-    assert check(Register(), [lost, absent, present]) is Verdict.OK
+    assert check(Register(), [lost]) is SearchResult.OK
+    assert check(Register(), [lost, absent]) is SearchResult.OK
+    assert check(Register(), [lost, absent, present]) is SearchResult.OK
     gone_again = _op(5, 6, GetCall(), Found(2, None, 0))
-    assert check(Register(), [lost, present, gone_again]) is Verdict.ILLEGAL
+    assert check(Register(), [lost, present, gone_again]) is SearchResult.ILLEGAL
 
 
 def test_an_unanswered_write_happens_at_most_once() -> None:
@@ -71,26 +71,28 @@ def test_an_unanswered_write_happens_at_most_once() -> None:
         _op(3, 4, PutCall(b"b"), Written(3, True)),
         _op(5, 6, GetCall(), Found(4, b"a", 4)),
     ]
-    assert check(Register(), history) is Verdict.ILLEGAL
+    assert check(Register(), history) is SearchResult.ILLEGAL
 
 
 def test_only_one_of_two_swaps_from_the_same_value_wins() -> None:
     first = _op(0, 10, SwapCall(None, b"a"), Written(2, True))
     both = _op(1, 9, SwapCall(None, b"b"), Written(3, True))
     one = _op(1, 9, SwapCall(None, b"b"), Written(2, False))
-    assert check(Register(), [first, both]) is Verdict.ILLEGAL
-    assert check(Register(), [first, one]) is Verdict.OK
+    assert check(Register(), [first, both]) is SearchResult.ILLEGAL
+    assert check(Register(), [first, one]) is SearchResult.OK
 
 
 def test_a_delete_says_whether_there_was_something() -> None:
     put = _op(0, 1, PutCall(b"a"), Written(2, True))
-    assert check(Register(), [put, _op(2, 3, DeleteCall(), Written(3, True))]) is Verdict.OK
-    assert check(Register(), [put, _op(2, 3, DeleteCall(), Written(2, False))]) is Verdict.ILLEGAL
+    assert check(Register(), [put, _op(2, 3, DeleteCall(), Written(3, True))]) is SearchResult.OK
+    assert (
+        check(Register(), [put, _op(2, 3, DeleteCall(), Written(2, False))]) is SearchResult.ILLEGAL
+    )
 
 
 def test_the_cap_gives_no_verdict() -> None:
     history = _history(Random(3), clients=6, count=60)
-    assert check(Register(), history, steps_max=3) is Verdict.UNKNOWN
+    assert check(Register(), history, steps_max=3) is SearchResult.UNKNOWN
 
 
 def _history(luck: Random, clients: int, count: int) -> list[Op]:
@@ -173,14 +175,14 @@ def test_it_agrees_with_trying_every_order(seed: int) -> None:
     history = _history(luck, clients=3, count=5)
     if luck.random() < 0.7:
         _spoil(luck, history)
-    assert (check(Register(), history) is Verdict.OK) == _dumb(history)
+    assert (check(Register(), history) is SearchResult.OK) == _dumb(history)
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_true_histories_pass(seed: int) -> None:
     history = _history(Random(seed), clients=8, count=200)
     assert len(history) > 20
-    assert check(Register(), history) is Verdict.OK
+    assert check(Register(), history) is SearchResult.OK
 
 
 def _spoil(luck: Random, history: list[Op]) -> None:
@@ -208,7 +210,7 @@ def _sequential(count: int) -> list[Op]:
 def test_a_dropped_write_is_found(place: int) -> None:
     history = _sequential(20)
     del history[2 * place]
-    assert check(Register(), history) is Verdict.ILLEGAL
+    assert check(Register(), history) is SearchResult.ILLEGAL
 
 
 @pytest.mark.parametrize("place", range(1, 20, 3))
@@ -217,7 +219,7 @@ def test_two_swapped_answers_are_found(place: int) -> None:
     a, b = history[2 * place - 1], history[2 * place + 1]
     history[2 * place - 1] = attrs.evolve(a, answer=b.answer)
     history[2 * place + 1] = attrs.evolve(b, answer=a.answer)
-    assert check(Register(), history) is Verdict.ILLEGAL
+    assert check(Register(), history) is SearchResult.ILLEGAL
 
 
 @pytest.mark.parametrize("place", range(1, 20, 3))
@@ -230,4 +232,4 @@ def test_a_read_stale_by_one_is_found_even_with_a_fresh_revision(place: int) -> 
     for answer in (stale, attrs.evolve(stale, revision=read.answer.revision)):
         spoilt = [*history]
         spoilt[2 * place + 1] = attrs.evolve(read, answer=answer)
-        assert check(Register(), spoilt) is Verdict.ILLEGAL
+        assert check(Register(), spoilt) is SearchResult.ILLEGAL

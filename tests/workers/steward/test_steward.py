@@ -13,7 +13,7 @@ from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.jobs.keys import Places
 from coord.workers.steward import steward as steward_module
-from coord.workers.steward.chore import Chore, Term
+from coord.workers.steward.chore import Chore, Tenure
 from coord.workers.steward.steward import PAUSE_MS_MIN, Steward
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.skewed_timer import SkewedTimer
@@ -26,11 +26,11 @@ class _Diary:
     """A chore that notes when it ran, and does as told."""
 
     name: str = "diary"
-    runs: list[Term] = field(factory=list)
+    runs: list[Tenure] = field(factory=list)
     running: int = 0
     do: Callable[[], None] = field(default=lambda: None)
 
-    async def run(self, term: Term) -> None:
+    async def run(self, term: Tenure) -> None:
         self.runs.append(term)
         self.running += 1
         try:
@@ -59,7 +59,7 @@ class _Candidate:
         await settle()
 
 
-async def _allowed(term: Term) -> bool:
+async def _allowed(term: Tenure) -> bool:
     reply = await term.client.txn([term.guard()], [ops.put("proof")])
     return reply.succeeded
 

@@ -2,8 +2,6 @@
 
 import asyncio
 import functools
-import multiprocessing
-import os
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from random import Random
@@ -13,7 +11,7 @@ import structlog
 from coord.recipes.testing import campaign
 from coord.recipes.testing.campaign import Run
 from coord.recipes.testing.cast import Part
-from coord.testing.campaign import Outcome
+from coord.testing.campaign import Outcome, run_seeds
 from coord.workers.testing.sim.cast import PARTS
 
 PARTS_MAX = 2  # per run
@@ -40,12 +38,7 @@ def run_seed(
 def run_campaign(seeds: Iterable[int], jobs: int, names: Sequence[str] = ()) -> Iterator[Outcome]:
     """Run many seeds, `jobs` at a time; yield the outcomes as they end."""
     run = functools.partial(run_seed, names=tuple(names))
-    if jobs == 1:
-        yield from map(run, seeds)
-        return
-    context = multiprocessing.get_context("forkserver" if os.name == "posix" else "spawn")
-    with context.Pool(jobs) as pool:
-        yield from pool.imap_unordered(run, seeds, chunksize=1)
+    return run_seeds(run, seeds, jobs)
 
 
 def parts_of(seed: int, names: Sequence[str] = ()) -> tuple[Part, ...]:

@@ -28,6 +28,7 @@ from coord.cli.demo.index.processes import Node, Processes, node_programs, worke
 from coord.cli.demo.index.search import search
 from coord.cli.demo.index.summary import Answer, Summary
 from coord.cli.demo.index.view import Build, View, view_of
+from coord.client.racing import unless
 from coord.errors import CoordError
 from coord.recipes.mirror import Mirror
 from coord.workers.jobs.job import Job
@@ -130,18 +131,9 @@ class Director:
         """Start all processes and follow the builds until they end, fail, or reach the deadline."""
         try:
             async with asyncio.timeout(self._settings.deadline_s):
-                surprise = asyncio.create_task(self._processes.surprise.wait())
-                running = asyncio.create_task(self._start_and_follow(roots))
-                try:
-                    await asyncio.wait((running, surprise), return_when=asyncio.FIRST_COMPLETED)
-                    if running.done():
-                        running.result()
-                    else:
-                        self._trouble = "; ".join(self._processes.ended)
-                finally:
-                    for task in (running, surprise):
-                        task.cancel()
-                    await asyncio.gather(running, surprise, return_exceptions=True)
+                surprise = self._processes.surprise.wait()
+                if await unless(surprise, self._start_and_follow(roots), True):
+                    self._trouble = "; ".join(self._processes.ended)
         except TimeoutError:
             self._trouble = f"not complete after {self._settings.deadline_s:.0f} s"
         except CoordError as error:

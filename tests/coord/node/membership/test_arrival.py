@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from coord.node.membership.arrival import Arrival, Newcomer
-from coord.node.peers import FEATURE_LEVEL, Introduce, KnockReply, Verdict, peer_frames
+from coord.node.peers import FEATURE_LEVEL, Introduce, KnockAnswer, KnockReply, peer_frames
 from coord.process.clock import ManualClock
 from coord.raft.messages import Heartbeat, Member
 from coord.wal.origin import Origin
@@ -75,7 +75,7 @@ class _Peers:
         pass
 
 
-def reply(to: int, verdict: Verdict, detail: str = "", **more: Any) -> KnockReply:
+def reply(to: int, verdict: KnockAnswer, detail: str = "", **more: Any) -> KnockReply:
     return KnockReply(9, to, 1, 3, verdict, detail, **more)
 
 
@@ -138,10 +138,10 @@ def test_the_word_of_a_leader_ends_the_waiting() -> None:
     street = Street()
     arrival = street.come("n2")
     members = (Member(5, "n1", "a1"), Member(100, "n2", "a2"))
-    street.say("a2", reply(99, Verdict.REFUSED, "for whoever was here before"))
+    street.say("a2", reply(99, KnockAnswer.REFUSED, "for whoever was here before"))
     street.pass_ms(100)
     assert not arrival.refusal
-    street.say("a2", reply(100, Verdict.WELCOME, members=members))
+    street.say("a2", reply(100, KnockAnswer.WELCOME, members=members))
     street.pass_ms(100)
     assert arrival.origin is not None
     assert (arrival.origin.cluster, arrival.origin.is_founder) == (9, False)
@@ -151,7 +151,7 @@ def test_the_word_of_a_leader_ends_the_waiting() -> None:
 def test_a_refusal_says_what_helps() -> None:
     street = Street()
     arrival = street.come("n2")
-    street.say("a2", reply(100, Verdict.REFUSED, "coord member replace n2"))
+    street.say("a2", reply(100, KnockAnswer.REFUSED, "coord member replace n2"))
     street.pass_ms(100)
     assert arrival.refusal == "coord member replace n2"
 
@@ -159,13 +159,13 @@ def test_a_refusal_says_what_helps() -> None:
 def test_a_doubt_counts_after_a_while_unless_somebody_leads_meanwhile() -> None:
     street = Street()
     arrival = street.come("n2")
-    street.say("a2", reply(100, Verdict.DOUBTED, "a member already"))
+    street.say("a2", reply(100, KnockAnswer.DOUBTED, "a member already"))
     street.pass_ms(2_000)
     assert not arrival.refusal
-    street.say("a2", reply(100, Verdict.WAIT))
+    street.say("a2", reply(100, KnockAnswer.WAIT))
     street.pass_ms(5_000)
     assert not arrival.refusal
-    street.say("a2", reply(100, Verdict.DOUBTED, "a member already"))
+    street.say("a2", reply(100, KnockAnswer.DOUBTED, "a member already"))
     street.pass_ms(3_100)
     assert arrival.refusal == "a member already"
 
@@ -193,7 +193,7 @@ def test_a_joiner_learns_of_members_it_was_not_told_of() -> None:
     street = Street()
     arrival = street.come("n4", {}, join=("a1",))
     street.houses["a2"] = _Peers(street)
-    street.say("a-n4", reply(100, Verdict.WAIT, members=(Member(2, "n2", "a2"),)))
+    street.say("a-n4", reply(100, KnockAnswer.WAIT, members=(Member(2, "n2", "a2"),)))
     street.pass_ms(200)
     assert arrival.origin is None
     assert street.houses["a2"].inbox
@@ -209,7 +209,7 @@ def test_who_is_to_begin_alone_listens_for_a_cluster_that_has_grown_without_it()
     street.pass_ms(5_000)
     assert arrival.origin is None
     assert street.houses["a2"].inbox  # it knocks where the other says it is
-    street.say("a1", reply(100, Verdict.REFUSED, "coord member replace n1"))
+    street.say("a1", reply(100, KnockAnswer.REFUSED, "coord member replace n1"))
     street.pass_ms(100)
     assert arrival.refusal == "coord member replace n1"
 

@@ -1,6 +1,6 @@
 """Changes of members: what the leader says of them before and after they are committed."""
 
-from coord.node.peers import Knock, KnockReply, Verdict, peer_frames
+from coord.node.peers import Knock, KnockAnswer, KnockReply, peer_frames
 from coord.protocol.frames import HelloReply, ReadFrame, ReadReply
 from coord.protocol.requests import ChangeMembers, ListMembers, MemberAct, MembersReply
 from tests.coord.node.one_of_three import ROUTE, Leader, OneOfThree
@@ -57,10 +57,10 @@ def _knock(node: OneOfThree, name: str) -> KnockReply:
 def test_a_new_node_with_the_name_of_a_running_member_is_told_who_has_it() -> None:
     """The advice to replace the member would end one that is well."""
     leader = Leader()
-    assert _knock(leader, "n2").verdict == Verdict.WAIT  # n2 may have stopped just now
+    assert _knock(leader, "n2").verdict == KnockAnswer.WAIT  # n2 may have stopped just now
     leader.pass_ms(3000)
     reply = _knock(leader, "n2")
-    assert reply.verdict == Verdict.REFUSED
+    assert reply.verdict == KnockAnswer.REFUSED
     assert "the name n2 is in use" in reply.detail
     assert "tcp://h:2" in reply.detail
     assert "replace" not in reply.detail
@@ -68,23 +68,23 @@ def test_a_new_node_with_the_name_of_a_running_member_is_told_who_has_it() -> No
 
 def test_a_new_node_with_the_name_of_the_leader_is_refused_at_once() -> None:
     reply = _knock(Leader(), "n1")
-    assert reply.verdict == Verdict.REFUSED
+    assert reply.verdict == KnockAnswer.REFUSED
     assert "the name n1 is in use" in reply.detail
 
 
 def test_a_member_that_returns_without_its_data_is_told_to_be_replaced() -> None:
     leader = Leader()
     leader.silent.add(2)
-    assert _knock(leader, "n2").verdict == Verdict.WAIT
+    assert _knock(leader, "n2").verdict == KnockAnswer.WAIT
     leader.pass_ms(3000)
     reply = _knock(leader, "n2")
-    assert reply.verdict == Verdict.REFUSED
+    assert reply.verdict == KnockAnswer.REFUSED
     assert "coord member replace n2" in reply.detail
 
 
 def test_without_a_leader_a_member_still_knows_that_its_own_name_is_in_use() -> None:
     alone = OneOfThree()
     reply = _knock(alone, "n1")
-    assert reply.verdict == Verdict.DOUBTED
+    assert reply.verdict == KnockAnswer.DOUBTED
     assert "the name n1 is in use" in reply.detail
     assert "coord member replace n2" in _knock(alone, "n2").detail

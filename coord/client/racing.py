@@ -1,0 +1,46 @@
+"""Awaits the first of several coroutines, and leaves none of the others running."""
+
+import asyncio
+from collections.abc import AsyncIterator, Coroutine, Sequence
+from contextlib import asynccontextmanager
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+D = TypeVar("D")
+
+
+async def first_of(*awaited: Coroutine[Any, Any, object]) -> None:
+    """Return when the first of several is done, or raise its error; cancel the others."""
+    async with _raced(awaited) as tasks:
+        for task in tasks:
+            if task.done():
+                task.result()
+
+
+async def unless(
+    stop: Coroutine[Any, Any, object], work: Coroutine[Any, Any, T], otherwise: D
+) -> T | D:
+    """Return the result of `work`; if `stop` returns first, cancel it and return `otherwise`.
+
+    If both end at the same moment, `work` counts. An error of the one that counts is raised.
+    """
+    async with _raced((work, stop)) as (working, stopping):
+        if working.done():
+            result: T = working.result()
+            return result
+        stopping.result()
+        return otherwise
+
+
+@asynccontextmanager
+async def _raced(
+    awaited: Sequence[Coroutine[Any, Any, Any]],
+) -> AsyncIterator[list[asyncio.Task[Any]]]:
+    tasks = [asyncio.ensure_future(each) for each in awaited]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        yield tasks
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)

@@ -1,0 +1,47 @@
+"""The first of several coroutines counts, and none of the others goes on."""
+
+import asyncio
+
+import pytest
+
+from coord.client.racing import first_of, unless
+
+
+async def returning(value):
+    return value
+
+
+async def failing():
+    raise KeyError("lost")
+
+
+async def endless(ended):
+    try:
+        await asyncio.Event().wait()
+    finally:
+        ended.append(True)
+
+
+def test_the_others_have_ended_when_the_first_returns_or_fails():
+    ended: list[bool] = []
+    asyncio.run(first_of(endless(ended), returning(1)))
+    with pytest.raises(KeyError):
+        asyncio.run(first_of(endless(ended), failing()))
+    assert ended == [True, True]
+
+
+def test_work_that_ends_together_with_its_stop_counts():
+    assert asyncio.run(unless(failing(), returning("done"), "stopped")) == "done"
+
+
+def test_work_that_is_stopped_has_ended_when_the_caller_goes_on():
+    async def stopped():
+        ended: list[bool] = []
+        return await unless(returning(None), endless(ended), "stopped"), list(ended)
+
+    assert asyncio.run(stopped()) == ("stopped", [True])
+
+
+def test_an_error_of_the_stop_is_not_taken_for_a_stop():
+    with pytest.raises(KeyError):
+        asyncio.run(unless(failing(), endless([]), None))
