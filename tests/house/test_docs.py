@@ -12,6 +12,7 @@ import pytest
 from coord import recipes
 from coord.cli.access import ACCESS_PARAMETERS
 from coord.cli.main import main
+from coord.workers.jobs.states import STEPS
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = ROOT / "docs" / "commands"
@@ -138,3 +139,51 @@ def test_programs_on_a_page_of_jobs_import_what_they_use_of_ours(page: Path) -> 
     known |= {node.name for node in nodes if isinstance(node, ast.ClassDef)} | set(dir(builtins))
     used = {node.id for node in nodes if isinstance(node, ast.Name) and node.id[0].isupper()}
     assert used <= known
+
+
+def _pages(project_files: list[str]) -> dict[Path, str]:
+    return {
+        ROOT / path: (ROOT / path).read_text() for path in project_files if path.endswith(".md")
+    }
+
+
+def test_every_link_to_a_heading_finds_it(project_files: list[str]) -> None:
+    pages = _pages(project_files)
+    headings = {
+        (page, re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-"))
+        for page, text in pages.items()
+        for heading in re.findall(r"^#+ (.*)", text, re.MULTILINE)
+    }
+    dead = [
+        f"{page.name}: {target}#{anchor}"
+        for page, text in pages.items()
+        for target, anchor in re.findall(r"\]\((?!https?:)([^)#\s]*)#([^)\s]+)\)", text)
+        if ((page.parent / target).resolve() if target else page, anchor) not in headings
+    ]
+    assert dead == []
+
+
+def test_programs_on_pages_import_only_what_is_public(project_files: list[str]) -> None:
+    public = set((ROOT / "docs" / "public.txt").read_text().splitlines())
+    private = [
+        f"{page.name}: {module}.{name}"
+        for page, text in _pages(project_files).items()
+        for module, names in re.findall(
+            r"^ *from (coord[\w.]*) import ([\w, ]+)", text, re.MULTILINE
+        )
+        for name in (each.split()[0] for each in names.split(",") if each.strip())
+        if f"name {module}.{name}" not in public and name != "blocking"
+    ]
+    assert private == []
+
+
+def test_the_page_of_jobs_has_every_change_of_state() -> None:
+    page = (ROOT / "docs" / "jobs" / "README.md").read_text()
+    shown = dict(re.findall(r"^\| (\w+) \|.*\|(.*)\|$", page, re.MULTILINE))
+    missing = [
+        (state.value, after.value)
+        for (state, _), afters in STEPS.items()
+        for after in afters
+        if after.value not in shown[state.value]
+    ]
+    assert missing == []

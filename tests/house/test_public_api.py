@@ -1,4 +1,4 @@
-"""The names users may rely on: pinned, so that none comes or goes by accident.
+"""What users may rely on: pinned, so that nothing comes or goes by accident.
 
 `make api` rewrites the list; a person reads the difference.
 """
@@ -8,30 +8,53 @@ import importlib
 import inspect
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
+import click
 import pytest
 
+from coord.cli.main import main
+from coord.cli.settings import ConfigurableCommand
+from coord.protocol import codec, frames
+from coord.store import blocks
+from coord.transport import framing
+from coord.wal import identity, origin, segment, snapshot, watermark
+from coord.workers.console.application import API
 from tests.house.blocking_types import ROOT, tidied, write_stubs
 
 FACES = (
     "coord",
     "coord.aio",
+    "coord.celery",
     "coord.recipes",
     "coord.recipes.blocking",
-    "coord.transport",
+    "coord.testing",
     "coord.workers",
     "coord.workers.blocking",
 )
 LAZY = (
+    "coord.testing",
     "coord.celery",
     "coord.recipes",
+    "coord.testing",
     "coord.workers",
     "coord.workers.gates",
     "coord.workers.pipelines",
 )
 """Packages that import their names on first use; type checkers read a stub."""
-PINNED = Path(__file__).with_name("public_api.txt")
+PINNED = ROOT / "docs" / "public.txt"
+FORMATS = {
+    "identity": identity.FORMAT_VERSION,
+    "origin": origin.FORMAT_VERSION,
+    "log": segment.FORMAT_VERSION,
+    "snapshot": snapshot.FORMAT_VERSION,
+    "watermark": watermark.FORMAT_VERSION,
+    "store": blocks.VERSION,
+    "entry": codec.BATCH_VERSION,
+    "client-protocol": frames.PROTOCOL_VERSION,
+    "framing": framing.VERSION,
+}
 
 
 def public_names() -> list[str]:
@@ -43,11 +66,54 @@ def public_names() -> list[str]:
     ]
 
 
+def commands(path: str = "coord", group: click.Group = main) -> Iterator[tuple[str, click.Command]]:
+    context = click.Context(group)
+    for name in group.list_commands(context):
+        command = group.get_command(context, name)
+        assert command is not None
+        yield f"{path} {name}", command
+        if isinstance(command, click.Group):
+            yield from commands(f"{path} {name}", command)
+
+
+def public_lines() -> list[str]:
+    """Return the list of all that is public."""
+    options = {
+        path: [each for each in command.params if isinstance(each, click.Option)]
+        for path, command in commands()
+    }
+    flags = [
+        " ".join(("command", path, *sorted(f for o in found if not o.hidden for f in o.opts)))
+        for path, found in options.items()
+    ]
+    variables = {
+        f"setting {variable}"
+        for path, command in commands()
+        if isinstance(command, ConfigurableCommand)
+        for each in options[path]
+        if not each.hidden
+        for variable in command.variables(each)
+    }
+    routes = [
+        f"route {method} {route.path}"
+        for part in API
+        for route in part.ROUTES
+        for method in route.methods - {"HEAD"}
+    ]
+    return [
+        *(f"name {name}" for name in public_names()),
+        *sorted(flags),
+        *sorted(variables),
+        *sorted(routes),
+        *(f"format {name} {version}" for name, version in FORMATS.items()),
+    ]
+
+
 def test_the_public_names_are_those_that_were_agreed_on() -> None:
     pinned = PINNED.read_text().splitlines()
-    found = public_names()
-    assert set(found) - set(pinned) == set(), "new names: run `make api` if they are meant"
-    assert set(pinned) - set(found) == set(), "lost names: run `make api` if that is meant"
+    found = public_lines()
+    assert set(found) - set(pinned) == set(), "new: run `make api` if it is meant"
+    assert set(pinned) - set(found) == set(), "lost: nothing public may be removed"
 
 
 @pytest.mark.parametrize("name", public_names())
@@ -120,4 +186,4 @@ if __name__ == "__main__":
     write_stubs()
     for name in LAZY:
         stub_path(name).write_text(lazy_stub(name))
-    PINNED.write_text("\n".join(public_names()) + "\n")
+    PINNED.write_text("\n".join(public_lines()) + "\n")
