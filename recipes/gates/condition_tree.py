@@ -82,5 +82,5 @@ def refuse_namesakes(value: object, package: str) -> None:
                 right = f"from {package} import {name}" if name in _NAMESAKES else f"see {package}"
                 detail = f"{name} of {other} does not work here: {right}"
                 raise Misuse(detail, ErrorCode.INVALID_OPTION)
-        combinations = (each for each in level if isinstance(each, Combination))
-        level = [part for each in combinations if isinstance(each.of, Sequence) for part in each.of]
+        parts: list[object] = [each.of for each in level if isinstance(each, Combination)]
+        level = [part for of in parts if isinstance(of, Sequence) for part in of]

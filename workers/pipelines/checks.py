@@ -32,8 +32,9 @@ def check(pipeline: Pipeline) -> None:
         Misuse: the message says what is wrong.
     """
     # Before the types: a namesake is encoded with the same tag, and could pass for ours.
-    for stage in pipeline.stages if isinstance(pipeline.stages, tuple | list) else ():
-        refuse_namesakes(getattr(stage, "gate", None), "coord.workers")
+    stages: object = pipeline.stages
+    for given in stages if isinstance(stages, tuple | list) else ():
+        refuse_namesakes(getattr(given, "gate", None), "coord.workers")
     check_types("pipeline", pipeline)
     check_name("pipeline", pipeline.name)
     if not pipeline.stages:
