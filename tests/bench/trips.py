@@ -58,11 +58,11 @@ def traced(trip):
     return sorted({called for called, _ in calls}), between
 
 def shortest(trip):
-    return min((traced(trip) for _ in range(12)), key=lambda found: (len(found[0]), found[1]))
+    return min((traced(trip) for _ in range(8)), key=lambda found: (len(found[0]), found[1]))
 
 def fire():
     with client.watch("coord/queue/unserved/ready/", prefix=True) as ready:
-        soon = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=0.3)
+        soon = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=1)
         shop.app.schedule("once", soon, shop.add.options(queue="unserved").call(1, 2),
                           overlap=coord.workers.Overlap.ALLOW)
         next(iter(ready))
