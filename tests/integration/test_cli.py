@@ -215,7 +215,7 @@ def test_a_node_that_cannot_start_ends_the_whole_cluster(tmp_path: Path) -> None
     )
     assert result.returncode == 1
     assert "identity" in result.stderr
-    assert "n1 ended by itself: exit code 1" in result.stderr
+    assert "n1 ended by itself: exit code 2" in result.stderr
     assert "Traceback" not in result.stderr
 
 

@@ -33,7 +33,7 @@ def test_writes_that_wait_are_taken_together() -> None:
         storage.write(write(ticket, entry(ticket)))
     storage.complete(1)
     assert storage.poll() == [Written(ticket) for ticket in range(1, 6)]
-    assert disk.calls == calls + 2
+    assert disk.calls == calls + 3  # one write, one sync, and the watermark
 
 
 def test_a_snapshot_is_saved_sent_and_installed() -> None:
