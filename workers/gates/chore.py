@@ -1,4 +1,9 @@
-"""The steward's chore for gates: a keeper for each watches what its condition depends on."""
+"""The steward's chore for gates: runs one keeper per gate, and a new one if it is redefined.
+
+A keeper watches the keys that its condition depends on. One transaction reads all of them; the
+watches only tell when to read again. Each change is conditional on the definition of the gate, its
+last state, and the term of the steward.
+"""
 
 import asyncio
 
@@ -19,133 +24,8 @@ from coord.workers.gates.gate import Gate, GatePlaces, GateState, Note, decode, 
 from coord.workers.gates.reading import GateReading, read_gate, watched
 from coord.workers.steward.chore import Tenure
 
-# One transaction reads everything the condition depends on; the watches only tell when to read
-# again. Each change is conditional on the definition of the gate, its last state, and the term of
-# the steward.
-
-
 HISTORY_MAX = 100  # events stored per gate
 HISTORY_SLACK = 20  # additional events before old ones are deleted
-
-
-@frozen
-class Keeper:
-    """Keeps one gate up to date as it is defined; a redefined gate gets a new keeper.
-
-    Attributes:
-        term: the current term of the steward.
-        timer: the clock for conditions with times.
-        gates: a mirror of all gates.
-        gate: the definition of this gate.
-        set_revision: the revision of this definition.
-        news: set by the owner when one of the gate's own keys has changed.
-    """
-
-    term: Tenure
-    timer: Timer
-    gates: Mirror
-    gate: Gate
-    set_revision: int
-    news: asyncio.Event
-
-    @property
-    def _places(self) -> GatePlaces:
-        return GatePlaces(self.term.places)
-
-    async def run(self) -> None:
-        """Keep the gate up to date until cancelled.
-
-        Raises:
-            Refused: COMPACTED; start again.
-        """
-        revision = self.gates.revision
-        keys = watched(self._places, self.gate)
-        follows = [self._follow(key, is_prefix, revision) for key, is_prefix in keys.items()]
-        await first_of(self._keep(), *follows)
-
-    async def _follow(self, key: bytes, is_prefix: bool, revision: int) -> None:
-        watching = self.term.client.watch(key, prefix=is_prefix, start_revision=revision + 1)
-        async with watching as watch:
-            while True:
-                await next_batch(watch)
-                self.news.set()
-
-    async def _keep(self) -> None:
-        while True:
-            self.news.clear()
-            kv = self.gates.keys.get(self._places.state(self.gate.name))
-            state = None if kv is None else decode(kv.value, GateState)
-            wake_unix_ms = None
-            if kv is not None and state is not None and not self._is_settled(state):
-                now_unix_ms = self.timer.now_unix_ms()
-                reading = await read_gate(self.term.client, self._places, self.gate, now_unix_ms)
-                after = self._after(state, reading, now_unix_ms)
-                if after is not None:
-                    await self._change(kv, after)
-                wake_unix_ms = next_time(self.gate.condition, now_unix_ms)
-            await self._sleep(wake_unix_ms)
-
-    def _is_settled(self, state: GateState) -> bool:
-        """Tell whether only a user can still change the state of the gate."""
-        return state.is_open and (state.by_hand or self.gate.rearm == "never")
-
-    def _after(self, state: GateState, reading: GateReading, now_unix_ms: int) -> GateState | None:
-        """Return the new state; None if it does not change."""
-        batches = self.gate.rearm == "empty"
-        if not state.is_open:
-            if not reading.verdict.holds or (batches and not reading.ready):
-                return None
-            by = reading.verdict.evidence()
-            return GateState(True, now_unix_ms, by, openings=state.openings + 1)
-        if batches and reading.ready:
-            return None
-        if not batches and reading.verdict.holds:
-            return None
-        by = ("its queue is empty" if batches else "its condition does not hold any more",)
-        return msgspec.structs.replace(state, is_open=False, since_unix_ms=now_unix_ms, by=by)
-
-    async def _change(self, kv: KeyValue, after: GateState) -> None:
-        places, gate = self._places, self.gate
-        spec = ops.modified(places.spec(gate.name), "==", self.set_revision)
-        steps = changing(places, gate, after)
-        if not after.is_open and gate.rearm == "empty":
-            steps.append(ops.delete(places.signals(gate.name), prefix=True))
-        steps += await forgetting(self.term.client, places, gate.name)
-        await self.term.client.txn(
-            [self.term.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)], steps
-        )
-
-    async def _sleep(self, until_unix_ms: int | None) -> None:
-        await until_told(self.news, self.timer, until_unix_ms)
-
-
-def changing(places: GatePlaces, gate: Gate, after: GateState, user: str = "") -> list[TxnOp]:
-    """Return the operations that change the state of a gate and its queue, and record the event."""
-    what = "opened" if after.is_open else "shut"
-    steps: list[TxnOp] = [
-        ops.put(places.state(gate.name), encode(after)),
-        noting(places, gate.name, Note(after.since_unix_ms, what, after.by, user)),
-    ]
-    if gate.queue:
-        shut = places.shut(gate)
-        steps.append(ops.delete(shut) if after.is_open else ops.put(shut, gate.note))
-    return steps
-
-
-def noting(places: GatePlaces, name: str, note: Note) -> Put:
-    """Return the operation that adds an event to a gate's history."""
-    return ops.put(places.history(name), encode(note), sequence=True)
-
-
-async def forgetting(client: KeyStore, places: GatePlaces, name: str) -> list[TxnOp]:
-    """Return the operations that delete old events from a gate's history, if it is too long."""
-    prefix = places.history(name)
-    count = (await client.get(prefix, prefix=True, count_only=True)).count
-    if count < HISTORY_MAX + HISTORY_SLACK:
-        return []
-    old = await client.get(prefix, prefix=True, limit=count - HISTORY_MAX)
-    return [ops.delete(kv.key) for kv in old.kvs[:HISTORY_MAX]]
-
 
 log = structlog.get_logger("gates")
 
@@ -245,3 +125,122 @@ class _Keepers:
 
     def _parse(self, key: bytes) -> tuple[str, str, str]:
         return key.removeprefix(self._places.now).decode(errors="replace").partition("/")
+
+
+@frozen
+class Keeper:
+    """Keeps one gate up to date as it is defined; a redefined gate gets a new keeper.
+
+    Attributes:
+        term: the current term of the steward.
+        timer: the clock for conditions with times.
+        gates: a mirror of all gates.
+        gate: the definition of this gate.
+        set_revision: the revision of this definition.
+        news: set by the owner when one of the gate's own keys has changed.
+    """
+
+    term: Tenure
+    timer: Timer
+    gates: Mirror
+    gate: Gate
+    set_revision: int
+    news: asyncio.Event
+
+    @property
+    def _places(self) -> GatePlaces:
+        return GatePlaces(self.term.places)
+
+    async def run(self) -> None:
+        """Keep the gate up to date until cancelled.
+
+        Raises:
+            Refused: COMPACTED; start again.
+        """
+        revision = self.gates.revision
+        keys = watched(self._places, self.gate)
+        follows = [self._follow(key, is_prefix, revision) for key, is_prefix in keys.items()]
+        await first_of(self._keep(), *follows)
+
+    async def _follow(self, key: bytes, is_prefix: bool, revision: int) -> None:
+        watching = self.term.client.watch(key, prefix=is_prefix, start_revision=revision + 1)
+        async with watching as watch:
+            while True:
+                await next_batch(watch)
+                self.news.set()
+
+    async def _keep(self) -> None:
+        while True:
+            self.news.clear()
+            kv = self.gates.keys.get(self._places.state(self.gate.name))
+            state = None if kv is None else decode(kv.value, GateState)
+            wake_unix_ms = None
+            if kv is not None and state is not None and not self._is_settled(state):
+                now_unix_ms = self.timer.now_unix_ms()
+                reading = await read_gate(self.term.client, self._places, self.gate, now_unix_ms)
+                after = self._after(state, reading, now_unix_ms)
+                if after is not None:
+                    await self._change(kv, after)
+                wake_unix_ms = next_time(self.gate.condition, now_unix_ms)
+            await until_told(self.news, self.timer, wake_unix_ms)
+
+    def _is_settled(self, state: GateState) -> bool:
+        """Tell whether only a user can still change the state of the gate."""
+        return state.is_open and (state.by_hand or self.gate.rearm == "never")
+
+    def _after(self, state: GateState, reading: GateReading, now_unix_ms: int) -> GateState | None:
+        """Return the new state; None if it does not change."""
+        batches = self.gate.rearm == "empty"
+        if not state.is_open:
+            if not reading.verdict.holds or (batches and not reading.ready):
+                return None
+            by = reading.verdict.evidence()
+            return GateState(True, now_unix_ms, by, openings=state.openings + 1)
+        if batches and reading.ready:
+            return None
+        if not batches and reading.verdict.holds:
+            return None
+        by = ("its queue is empty" if batches else "its condition does not hold any more",)
+        return msgspec.structs.replace(state, is_open=False, since_unix_ms=now_unix_ms, by=by)
+
+    async def _change(self, kv: KeyValue, after: GateState) -> None:
+        places, gate = self._places, self.gate
+        spec = ops.modified(places.spec(gate.name), "==", self.set_revision)
+        steps = changing(places, gate, after)
+        if not after.is_open and gate.rearm == "empty":
+            steps.append(ops.delete(places.signals(gate.name), prefix=True))
+        steps += await forgetting(self.term.client, places, gate.name)
+        await self.term.client.txn(
+            [self.term.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)], steps
+        )
+
+
+# --- operations that the keepers share with GateStore ---------------------------------------------
+
+
+def changing(places: GatePlaces, gate: Gate, after: GateState, user: str = "") -> list[TxnOp]:
+    """Return the operations that change the state of a gate and its queue, and record the event."""
+    what = "opened" if after.is_open else "shut"
+    steps: list[TxnOp] = [
+        ops.put(places.state(gate.name), encode(after)),
+        noting(places, gate.name, Note(after.since_unix_ms, what, after.by, user)),
+    ]
+    if gate.queue:
+        shut = places.shut(gate)
+        steps.append(ops.delete(shut) if after.is_open else ops.put(shut, gate.note))
+    return steps
+
+
+def noting(places: GatePlaces, name: str, note: Note) -> Put:
+    """Return the operation that adds an event to a gate's history."""
+    return ops.put(places.history(name), encode(note), sequence=True)
+
+
+async def forgetting(client: KeyStore, places: GatePlaces, name: str) -> list[TxnOp]:
+    """Return the operations that delete old events from a gate's history, if it is too long."""
+    prefix = places.history(name)
+    count = (await client.get(prefix, prefix=True, count_only=True)).count
+    if count < HISTORY_MAX + HISTORY_SLACK:
+        return []
+    old = await client.get(prefix, prefix=True, limit=count - HISTORY_MAX)
+    return [ops.delete(kv.key) for kv in old.kvs[:HISTORY_MAX]]

@@ -1,4 +1,10 @@
-"""Conditions of gates and pipelines, and the signals they wait for: stored, and evaluated."""
+"""Conditions of gates and pipelines, and the signals they wait for: stored, and evaluated.
+
+Leaves are about queues, jobs, signals and times, and in a pipeline also about its stages. Unlike a
+condition of `coord.recipes`, one that holds may cease to hold. Evaluation is pure, because the
+caller provides the state of each leaf. The same tree therefore serves to decide, to explain, and to
+find the time at which the clock alone can change the result.
+"""
 
 import datetime
 from collections.abc import Callable, Iterator
@@ -15,44 +21,11 @@ from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
 
-
-class Given(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A signal: when and by whom it was given, its message, and the user ("" if unknown)."""
-
-    unix_ms: int
-    by: str = ""
-    message: str = ""
-    user: str = ""
-
-    def __str__(self) -> str:
-        who = f"by {self.by or self.user}" if self.by or self.user else ""
-        return f"{who}: {self.message}" if who and self.message else who or self.message
-
-
-_decoder = msgspec.json.Decoder(Given)
-
-
-def encode_given(given: Given) -> bytes:
-    """Return a signal as stored."""
-    return msgspec.json.encode(given)
-
-
-def decode_given(value: bytes) -> Given:
-    """Return a decoded signal; any other value, such as one put by hand, becomes its message."""
-    try:
-        return _decoder.decode(value)
-    except UNREADABLE:
-        return Given(0, message=value.decode(errors="replace"))
-
-
-# Leaves are about queues, jobs, signals and times, and in a pipeline also about its stages. Unlike
-# a condition of `coord.recipes`, one that holds may cease to hold. Evaluation is pure, because the
-# caller provides the state of each leaf. The same tree therefore serves to decide, to explain, and
-# to find the time at which the clock alone can change the result.
-
-
 PARTS_MAX = 100  # leaves per condition
 QueuePlace = Literal["ready", "held", "later", "parked", "dead", "done"]
+
+
+# --- conditions -----------------------------------------------------------------------------------
 
 
 class Ended(msgspec.Struct, frozen=True, tag="ended", forbid_unknown_fields=True):
@@ -110,6 +83,112 @@ class AllOf(Combination, frozen=True, tag="all", forbid_unknown_fields=True):
 
 Leaf: TypeAlias = Ended | Size | QueueSize | JobThere | Signal | Time
 Condition: TypeAlias = Leaf | AnyOf | AllOf
+
+
+def words(condition: Condition) -> str:
+    """Return a condition as text."""
+    match condition:
+        case Ended(stage):
+            return f"stage {stage} has ended well"
+        case Size(stage, at_least, well):
+            return f"at least {at_least} jobs of stage {stage} ended{' well' if well else ''}"
+        case QueueSize(queue, at_least, place):
+            return f"at least {at_least} jobs {place} in queue {queue}"
+        case JobThere(job, ended):
+            return f"job {job} {'has ended' if ended else 'is there'}"
+        case Signal(name):
+            return f"signal {name} was given"
+        case Time(at_unix_ms):
+            return f"it is {time_text(at_unix_ms)}"
+        case AnyOf() | AllOf():
+            return f"{condition.kind} of"
+
+
+def signal_names_of(condition: Condition | None) -> list[str]:
+    """Return the names of the signals in a condition, without duplicates; none for None."""
+    if condition is None:
+        return []
+    found = [leaf.name for leaf in leaves(condition) if isinstance(leaf, Signal)]
+    return list(dict.fromkeys(found))
+
+
+def next_time(condition: Condition, now_unix_ms: int) -> int | None:
+    """Return the next time at which the clock alone may change the result, if there is any."""
+    times = [leaf.at_unix_ms for leaf in leaves(condition) if isinstance(leaf, Time)]
+    return min((time for time in times if time > now_unix_ms), default=None)
+
+
+def check(what: str, condition: Condition, allowed: tuple[type, ...]) -> None:
+    """Refuse a condition that is invalid or can never hold.
+
+    Args:
+        what: what the condition belongs to, for the error: "gate nightly".
+        condition: the condition.
+        allowed: the types of leaves allowed here.
+
+    Raises:
+        Misuse: the message says what is wrong, and what is allowed.
+    """
+    if wrong := shape_error(condition, PARTS_MAX):
+        raise _wrong(what, wrong)
+    found: tuple[Leaf, ...] = leaves(condition)
+    for leaf in found:
+        if not isinstance(leaf, allowed):
+            raise _wrong(what, f"{words(leaf)!r} has no meaning here")
+        _check_leaf(what, leaf)
+
+
+def _check_leaf(what: str, leaf: Leaf) -> None:
+    match leaf:
+        case Size(at_least=at_least) | QueueSize(at_least=at_least) if at_least < 1:
+            raise _wrong(what, f"{words(leaf)!r} asks for nothing; at least 1 is")
+        case QueueSize(queue=queue):
+            check_name("queue", queue)
+        case Signal(name):
+            check_name("signal", name)
+        case JobThere(job=job):
+            JobId.parse(job)
+        case Time(at_unix_ms) if not 1 <= at_unix_ms <= UNIX_MS_MAX:
+            raise _wrong(what, f"time {at_unix_ms}; unix milliseconds, 1 to {UNIX_MS_MAX}")
+
+
+def _wrong(what: str, detail: str) -> Exception:
+    return error_from(ErrorCode.INVALID_OPTION, f"{what}: {detail}")
+
+
+# --- signals, as they are stored ------------------------------------------------------------------
+
+
+class Given(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A signal: when and by whom it was given, its message, and the user ("" if unknown)."""
+
+    unix_ms: int
+    by: str = ""
+    message: str = ""
+    user: str = ""
+
+    def __str__(self) -> str:
+        who = f"by {self.by or self.user}" if self.by or self.user else ""
+        return f"{who}: {self.message}" if who and self.message else who or self.message
+
+
+_decoder = msgspec.json.Decoder(Given)
+
+
+def encode_given(given: Given) -> bytes:
+    """Return a signal as stored."""
+    return msgspec.json.encode(given)
+
+
+def decode_given(value: bytes) -> Given:
+    """Return a decoded signal; any other value, such as one put by hand, becomes its message."""
+    try:
+        return _decoder.decode(value)
+    except UNREADABLE:
+        return Given(0, message=value.decode(errors="replace"))
+
+
+# --- evaluation -----------------------------------------------------------------------------------
 
 
 class LeafState(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -212,77 +291,6 @@ def time_state(time: Time, now_unix_ms: int) -> LeafState:
     if now_unix_ms < time.at_unix_ms:
         return LeafState(0, 1, by=f"now {time_text(now_unix_ms)}")
     return LeafState(1, 1, time.at_unix_ms)
-
-
-def words(condition: Condition) -> str:
-    """Return a condition as text."""
-    match condition:
-        case Ended(stage):
-            return f"stage {stage} has ended well"
-        case Size(stage, at_least, well):
-            return f"at least {at_least} jobs of stage {stage} ended{' well' if well else ''}"
-        case QueueSize(queue, at_least, place):
-            return f"at least {at_least} jobs {place} in queue {queue}"
-        case JobThere(job, ended):
-            return f"job {job} {'has ended' if ended else 'is there'}"
-        case Signal(name):
-            return f"signal {name} was given"
-        case Time(at_unix_ms):
-            return f"it is {time_text(at_unix_ms)}"
-        case AnyOf() | AllOf():
-            return f"{condition.kind} of"
-
-
-def signal_names_of(condition: Condition | None) -> list[str]:
-    """Return the names of the signals in a condition, without duplicates; none for None."""
-    if condition is None:
-        return []
-    found = [leaf.name for leaf in leaves(condition) if isinstance(leaf, Signal)]
-    return list(dict.fromkeys(found))
-
-
-def next_time(condition: Condition, now_unix_ms: int) -> int | None:
-    """Return the next time at which the clock alone may change the result, if there is any."""
-    times = [leaf.at_unix_ms for leaf in leaves(condition) if isinstance(leaf, Time)]
-    return min((time for time in times if time > now_unix_ms), default=None)
-
-
-def check(what: str, condition: Condition, allowed: tuple[type, ...]) -> None:
-    """Refuse a condition that is invalid or can never hold.
-
-    Args:
-        what: what the condition belongs to, for the error: "gate nightly".
-        condition: the condition.
-        allowed: the types of leaves allowed here.
-
-    Raises:
-        Misuse: the message says what is wrong, and what is allowed.
-    """
-    if wrong := shape_error(condition, PARTS_MAX):
-        raise _wrong(what, wrong)
-    found: tuple[Leaf, ...] = leaves(condition)
-    for leaf in found:
-        if not isinstance(leaf, allowed):
-            raise _wrong(what, f"{words(leaf)!r} has no meaning here")
-        _check_leaf(what, leaf)
-
-
-def _check_leaf(what: str, leaf: Leaf) -> None:
-    match leaf:
-        case Size(at_least=at_least) | QueueSize(at_least=at_least) if at_least < 1:
-            raise _wrong(what, f"{words(leaf)!r} asks for nothing; at least 1 is")
-        case QueueSize(queue=queue):
-            check_name("queue", queue)
-        case Signal(name):
-            check_name("signal", name)
-        case JobThere(job=job):
-            JobId.parse(job)
-        case Time(at_unix_ms) if not 1 <= at_unix_ms <= UNIX_MS_MAX:
-            raise _wrong(what, f"time {at_unix_ms}; unix milliseconds, 1 to {UNIX_MS_MAX}")
-
-
-def _wrong(what: str, detail: str) -> Exception:
-    return error_from(ErrorCode.INVALID_OPTION, f"{what}: {detail}")
 
 
 def time_text(unix_ms: int) -> str:

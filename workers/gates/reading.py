@@ -1,4 +1,7 @@
-"""Evaluates a gate's condition with one read, at one revision, and explains each of its parts."""
+"""Evaluates a gate's condition with one read, at one revision, and explains its state.
+
+An explanation has each part of the condition, with its value, target, time and user.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -6,7 +9,7 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.protocol.requests import RangeReply, TxnOp
+from coord.protocol.requests import RangeReply, Reply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.gates.conditions import (
     Evaluation,
@@ -27,6 +30,8 @@ from coord.workers.gates.gate import Gate, GatePlaces, GateState
 from coord.workers.jobs.finding import held_keys, held_reads
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
+
+# --- evaluating -----------------------------------------------------------------------------------
 
 
 @frozen
@@ -114,7 +119,7 @@ def _job_keys(places: Places, job: JobId) -> list[bytes]:
     return [place + item for place in (at.ready, at.later, at.parked, at.done, at.dead)]
 
 
-def _state(leaf: Leaf, own: Sequence[object], now_unix_ms: int) -> LeafState:
+def _state(leaf: Leaf, own: Sequence[Reply], now_unix_ms: int) -> LeafState:
     """Return the state of a leaf from the replies, without regard to running jobs."""
     match leaf:
         case QueueSize(at_least=at_least):
@@ -123,7 +128,7 @@ def _state(leaf: Leaf, own: Sequence[object], now_unix_ms: int) -> LeafState:
             counted = own if ended else own[:3]
             return LeafState(int(any(_count(answer) for answer in counted)), 1)
         case Signal():
-            kv = only(_reply(own[0]))
+            kv = only(own[0])
             return signal_state(None if kv is None else decode_given(kv.value))
         case Time():
             return time_state(leaf, now_unix_ms)
@@ -131,13 +136,12 @@ def _state(leaf: Leaf, own: Sequence[object], now_unix_ms: int) -> LeafState:
             return LeafState(0, 1, by="has no meaning here")
 
 
-def _count(answer: object) -> int:
-    return _reply(answer).count
-
-
-def _reply(answer: object) -> RangeReply:
+def _count(answer: Reply) -> int:
     assert isinstance(answer, RangeReply), answer
-    return answer
+    return answer.count
+
+
+# --- explaining -----------------------------------------------------------------------------------
 
 
 class GateExplanation(msgspec.Struct, frozen=True):

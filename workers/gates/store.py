@@ -20,9 +20,8 @@ from coord.workers.gates.reading import GateExplanation, explain
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.waiting import time_limit
-
-TRIES_MAX = 100  # attempts that fail because of concurrent changes
 
 
 @frozen

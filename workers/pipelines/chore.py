@@ -1,7 +1,7 @@
 """The steward's chore for pipelines: advances each one as soon as something it waits for happens.
 
-Two watches and one timer report what has happened; see `view` and `stepping`. All state can be read
-from the store again, so a new steward continues where the last one stopped.
+Two watches and one timer report what has happened; see `stepping`. All state can be read from the
+store again, so a new steward continues where the last one stopped.
 """
 
 import asyncio
@@ -56,7 +56,7 @@ class PipelineChore:
             if ready:
                 await self._step_all(stepper, ready)
             else:
-                await self._sleep(view.news, min(stepper.looks.values(), default=None))
+                await until_told(view.news, self._timer, min(stepper.looks.values(), default=None))
 
     async def _step_all(self, stepper: Stepper, pipelines: list[str]) -> None:
         slots = asyncio.Semaphore(STEPS_AT_ONCE)
@@ -76,6 +76,3 @@ class PipelineChore:
         for answer in answers:
             if isinstance(answer, BaseException):
                 raise answer
-
-    async def _sleep(self, news: asyncio.Event, until_unix_ms: int | None) -> None:
-        await until_told(news, self._timer, until_unix_ms)

@@ -1,4 +1,9 @@
-"""Explains what a pipeline waits for, and counts its jobs: as text and as values for JSON."""
+"""Explains what a pipeline waits for, and counts its jobs: as text and as values for JSON.
+
+An enqueued job waits for its time, its limits, a gate of its queue, or a worker. Jobs not enqueued
+yet wait for their stage, which waits for other stages, signals and times. All data is read when it
+is asked for. Jobs that wait or have succeeded are counted by the store, without reading them.
+"""
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
@@ -25,6 +30,11 @@ from coord.workers.pipelines.results import PAGE_FAILURES, endings
 from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED_WELL, Run, StageRun, StageState
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.worker_registry import Knowing, knowing_workers, left_unrun, unrun_text
+
+FAILED_TOLD = 10  # failed jobs listed
+
+
+# --- counting -------------------------------------------------------------------------------------
 
 
 @frozen
@@ -85,9 +95,7 @@ async def open_by_queue(site: Site, pipeline: str, stage: str) -> dict[str, int]
     return counts
 
 
-# An enqueued job waits for its time, its limits, a gate of its queue, or a worker. Jobs not
-# enqueued yet wait for their stage, which waits for other stages, signals and times. All data is
-# read when it is asked for.
+# --- explaining -----------------------------------------------------------------------------------
 
 
 class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -180,9 +188,6 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
     def stage(self, name: str) -> StageExplanation:
         """Return the stage with this name, which must exist."""
         return next(stage for stage in self.stages if stage.name == name)
-
-
-FAILED_TOLD = 10  # failed jobs listed
 
 
 @frozen

@@ -1,4 +1,14 @@
-"""Decides the next step of a pipeline from its definition, run and jobs. Pure functions."""
+"""Decides the next step of a pipeline from its definition, run and jobs. No I/O and no clock.
+
+`advance` carries out all steps that only change the run: stages end, gates open, a failure stops
+the pipeline. `next_work` then returns the next step that changes jobs. The caller writes both in
+transactions that require the run to be unchanged, so nothing is done twice.
+
+The job counts come from a watch and may be outdated, but only in one direction: jobs that have
+ended may still count as open. For the other direction, the transaction has a condition.
+
+`taken_up` returns the run with which an ended pipeline continues.
+"""
 
 import math
 from collections.abc import Callable, Iterable, Mapping
@@ -40,6 +50,11 @@ from coord.workers.pipelines.run import (
 )
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.stops import failure_cause
+
+_IN_HAND = frozenset({StageState.OPEN, StageState.RUNNING})
+
+
+# --- the jobs of a stage and their endings, counted from the keys of its group --------------------
 
 
 @define
@@ -151,14 +166,7 @@ class FollowedTallies(Tallies):
             super().take(event)
 
 
-# `advance` carries out all steps that only change the run: stages end, gates open, a failure stops
-# the pipeline. `next_work` then returns the next step that changes jobs. The caller writes both in
-# transactions that require the run to be unchanged, so nothing is done twice.
-# The job counts come from a watch and may be outdated, but only in one direction: jobs that have
-# ended may still count as open. For the other direction, the transaction has a condition.
-
-
-_IN_HAND = frozenset({StageState.OPEN, StageState.RUNNING})
+# --- the next step --------------------------------------------------------------------------------
 
 
 @frozen
@@ -461,12 +469,14 @@ def _failures(tally: Tally) -> str:
     return f"job {first} is {tally.ended[first].value}" + (f", and {others} more" if others else "")
 
 
-# Jobs that are dead, cancelled or expired return to their queues unchanged, and stages that never
-# opened wait again. A stage that runs anew is cleared first, and then gets new jobs.
+# --- continuing a pipeline that has ended ---------------------------------------------------------
 
 
 def taken_up(spec: Pipeline, run: Run, stage: str, now_unix_ms: int, *, again: bool = False) -> Run:
     """Return the new run for a pipeline that has ended.
+
+    Jobs that are dead, cancelled or expired return to their queues unchanged, and stages that never
+    opened wait again. A stage that runs anew is cleared first, and then gets new jobs.
 
     Args:
         spec: the definition of the pipeline.

@@ -29,19 +29,19 @@ OPS_MAX = 900  # per transaction; each job needs two, and one per limit
 VALUES_BYTES_MAX = 768 * 1024
 
 
-# The source of a stage's jobs: pages of calls, in an order that does not change once it is open.
-#
-#     a0000           the jobs in the spec itself
-#     a0001 ...       pages of listed jobs that are too many for the spec
-#     c               the single job that collects results
-#     eJOB            the jobs made from one result of an earlier stage
-#     s...            jobs added by jobs of earlier stages
-#
-# A cursor (the last complete page, and a number of items of the next one) thus says exactly which
-# jobs are enqueued.
 @frozen
 class StagePages:
-    """The pages of one stage of a pipeline."""
+    """The source of a stage's jobs: pages of calls, in an order that is fixed once it is open.
+
+        a0000           the jobs in the spec itself
+        a0001 ...       pages of listed jobs that are too many for the spec
+        c               the single job that collects results
+        eJOB            the jobs made from one result of an earlier stage
+        s...            jobs added by jobs of earlier stages
+
+    A cursor (the last complete page, and a number of items of the next one) thus says exactly which
+    jobs are enqueued.
+    """
 
     client: KeyStore
     places: PipelinePlaces

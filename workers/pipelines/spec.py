@@ -1,6 +1,6 @@
 """The definition of a pipeline: stages of jobs, what each waits for, and what failures mean.
 
-This module has only values; `checks` validates and `codec` encodes them. A stage gets its jobs in
+This module has only values; `checks` validates and `run` encodes them. A stage gets its jobs in
 one of three ways: they are listed (`jobs`), there is one for each result of an earlier stage
 (`for_each`), or a single one gets the results of earlier stages (`collect`). Jobs of earlier stages
 can add jobs to any stage that `feeds` names.

@@ -1,4 +1,9 @@
-"""What the steward knows of living pipelines, and how it carries out one step of each."""
+"""What the steward knows of living pipelines, and how it carries out one step of each.
+
+A step reads the pipeline from the `View`, decides with `plan`, and writes. Every change of a run
+requires that the run is as it was read and that this process is still the steward. If two stewards
+act at once, or a step is sent twice, only one of them takes effect.
+"""
 
 import asyncio
 from collections.abc import Sequence
@@ -52,15 +57,20 @@ from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.stops import STOPPED, failed_stages
 from coord.workers.steward.chore import Tenure, make_moves
 
-# Two watches keep all of it up to date, without polling. Job counts may be slightly older or newer
-# than the runs; `plan` explains why that does no harm.
-
-
 ID_CHARS = 20
+JOBS_A_STEP = 1024  # cancelled or retried at once; other pipelines wait meanwhile
+ASK_AGAIN_MS = 10_000  # interval of checks for the open jobs of a stopping pipeline
+JOBS_AT_ONCE = 256
+
+log = structlog.get_logger("pipelines")
 
 
 class View:
-    """The living pipelines; run `follow_runs` and `follow_groups` as tasks."""
+    """The runs and job counts of living pipelines; run `follow_runs` and `follow_groups` as tasks.
+
+    These two watches keep all of it up to date, without polling. Job counts may be slightly older
+    or newer than the runs; `plan` explains why that does no harm.
+    """
 
     def __init__(self, client: KeyStore, places: PipelinePlaces, runs: Mirror) -> None:
         """Prepare; nothing is sent.
@@ -167,22 +177,6 @@ class View:
 
     def _id_of(self, key: bytes) -> str:
         return key.removeprefix(self._places.live)[:ID_CHARS].decode(errors="replace")
-
-
-def open_jobs(places: PipelinePlaces, pipeline: str, stage: str) -> Compare:
-    """Return the condition that no job of a stage is open."""
-    return ops.missing(places.groups(pipeline) + stage.encode() + b"/open/", prefix=True)
-
-
-# Every transaction requires that the run is unchanged and that this process is still the steward.
-# If two stewards act at once, or a step is sent twice, only one of them takes effect.
-
-
-JOBS_A_STEP = 1024  # cancelled or retried at once; other pipelines wait meanwhile
-ASK_AGAIN_MS = 10_000  # interval of checks for the open jobs of a stopping pipeline
-JOBS_AT_ONCE = 256
-
-log = structlog.get_logger("pipelines")
 
 
 @frozen
@@ -358,6 +352,11 @@ class Stepper:
         self._asked.pop(pipeline, None)
 
 
+def open_jobs(places: PipelinePlaces, pipeline: str, stage: str) -> Compare:
+    """Return the condition that no job of a stage is open."""
+    return ops.missing(places.groups(pipeline) + stage.encode() + b"/open/", prefix=True)
+
+
 def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
     """Return the operations that store the progress of a pipeline, or its end."""
     if after.state not in RUN_ENDED:
@@ -372,18 +371,18 @@ def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
     ]
 
 
-# Cancels the open jobs of a stage, or retries its failed ones, many at once.
-#
-# Both read all jobs first, and each job has its own conditions, so a job that changes its state
-# meanwhile is simply handled again. The run is not changed, because the groups of the jobs show the
-# progress.
 class JobsGone(Exception):
     """Failed jobs are no longer stored and cannot be retried."""
 
 
 @frozen
 class StageJobs:
-    """Operations on the jobs of one stage."""
+    """Cancels the open jobs of a stage, or retries its failed ones, many at once.
+
+    Both read all jobs first, and each job has its own conditions, so a job that changes its state
+    meanwhile is simply handled again. The run is not changed, because the groups of the jobs show
+    the progress.
+    """
 
     term: Tenure
     site: Site

@@ -1,4 +1,9 @@
-"""Checks schedules: what is not allowed, and rules that do not mean what they seem to."""
+"""Checks schedules: what is not allowed, and rules that do not mean what they seem to.
+
+`check_schedule` refuses an invalid schedule, whether it is being set or read from the store.
+`as_meant` and `long_steps` look for misleading rules only when a schedule is set, so schedules
+already stored are not affected.
+"""
 
 import logging
 import re
@@ -24,6 +29,23 @@ CATCH_UP_MS_MIN = 1_000  # every due time fires slightly late
 NOTE_CHARS_MAX = 1_000
 JOB_BYTES_MAX = 32 * 1024  # several are enqueued in one transaction; store larger data elsewhere
 REMEMBERED = 16_384
+
+_OF_THE_MACHINE = frozenset({"localtime", "posixrules"})
+_MACHINE_ZONE = Path("/etc/localtime")
+_STEP = re.compile(r"(?:\*|(\d+)(?:-(\d+))?)/(\d+)")
+_FIELDS = (
+    ("second", 0, 59),
+    ("minute", 0, 59),
+    ("hour", 0, 23),
+    ("day-of-month", 1, 31),
+    ("month", 1, 12),
+    ("day-of-week", 0, 6),
+)
+
+log = logging.getLogger("coord.workers")
+
+
+# --- what is not allowed --------------------------------------------------------------------------
 
 
 def check_schedule(schedule: Schedule) -> None:
@@ -121,22 +143,7 @@ def _within(field: str, number: int, lowest: int, highest: int) -> None:
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
-# Schedules already stored are not affected.
-
-
-_OF_THE_MACHINE = frozenset({"localtime", "posixrules"})
-_MACHINE_ZONE = Path("/etc/localtime")
-_STEP = re.compile(r"(?:\*|(\d+)(?:-(\d+))?)/(\d+)")
-_FIELDS = (
-    ("second", 0, 59),
-    ("minute", 0, 59),
-    ("hour", 0, 23),
-    ("day-of-month", 1, 31),
-    ("month", 1, 12),
-    ("day-of-week", 0, 6),
-)
-
-log = logging.getLogger("coord.workers")
+# --- rules that mislead ---------------------------------------------------------------------------
 
 
 def as_meant(schedule: Schedule) -> Schedule:

@@ -1,4 +1,8 @@
-"""What people do to schedules: edits with their history, undoing them, and runs on request."""
+"""What people do to schedules: edits with their history, undoing them, and runs on request.
+
+An edit writes the schedule, its state and an entry in the history in one transaction. The edits of
+a schedule are numbered from 1. On request, its job is enqueued now, or for due times in the past.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -25,6 +29,7 @@ from coord.workers.interfaces import user_of
 from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.states import Move
 from coord.workers.schedules.checks import check_schedule, decode_schedule
 from coord.workers.schedules.firing import Known, read_schedule, run_now, standing_job
@@ -42,67 +47,13 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.schedules.times import dues, next_due
 
-
-@frozen
-class Version:
-    """One edit with its number, and the store's revision that wrote it."""
-
-    number: int
-    revision: int
-    edit: Edit
-
-
-async def read_history(client: KeyStore, places: SchedulePlaces, name: str) -> tuple[Version, ...]:
-    """Return the edits of a schedule, oldest first; none if there is no such schedule."""
-    kvs, _ = await read_all(client, places.history(name), prefix=True)
-    in_order = [kvs[key] for key in sorted(kvs)]
-    return tuple(
-        Version(number, kv.mod_revision, edit)
-        for number, (kv, edit) in enumerate(map(_decoded, in_order), 1)
-        if edit is not None
-    )
-
-
-def version_before(history: Sequence[Version]) -> int:
-    """Return the number of the version that an undo restores; 0 means that there was no schedule.
-
-    An undo after an undo goes one version further back; after any other edit, it starts again.
-
-    Raises:
-        NothingToUndo: there is no earlier version.
-    """
-    if not history:
-        raise NothingToUndo("it was never edited")
-    last = history[-1].edit
-    shown = history[-1].number if last.restores is None else last.restores
-    if shown == 0:
-        raise NothingToUndo("there is no version before the first")
-    before = find_version(history, shown - 1) if shown > 1 else None
-    if before is not None and before.edit.restores is not None:
-        return before.edit.restores
-    return shown - 1
-
-
-def find_version(history: Sequence[Version], number: int) -> Version:
-    """Return the version with a number.
-
-    Raises:
-        NothingToUndo: there is no such version.
-    """
-    for version in history:
-        if version.number == number:
-            return version
-    raise NothingToUndo(f"no version {number}; there are {len(history)}")
-
-
-def _decoded(kv: KeyValue) -> tuple[KeyValue, Edit | None]:
-    return kv, decode(kv.value, Edit)
-
-
-TRIES_MAX = 100
+BACKFILL_MAX = 10_000  # due times per request
 
 Change = Callable[[Schedule | None], Schedule | None]
 """Returns the new schedule for the current one; None stands for no schedule."""
+
+
+# --- edits ----------------------------------------------------------------------------------------
 
 
 @frozen
@@ -234,7 +185,66 @@ def there(schedule: Schedule | None, name: str) -> Schedule:
     return schedule
 
 
-BACKFILL_MAX = 10_000  # due times per request
+# --- the history, and which version an undo restores ----------------------------------------------
+
+
+@frozen
+class Version:
+    """One edit with its number, and the store's revision that wrote it."""
+
+    number: int
+    revision: int
+    edit: Edit
+
+
+async def read_history(client: KeyStore, places: SchedulePlaces, name: str) -> tuple[Version, ...]:
+    """Return the edits of a schedule, oldest first; none if there is no such schedule."""
+    kvs, _ = await read_all(client, places.history(name), prefix=True)
+    in_order = [kvs[key] for key in sorted(kvs)]
+    return tuple(
+        Version(number, kv.mod_revision, edit)
+        for number, (kv, edit) in enumerate(map(_decoded, in_order), 1)
+        if edit is not None
+    )
+
+
+def version_before(history: Sequence[Version]) -> int:
+    """Return the number of the version that an undo restores; 0 means that there was no schedule.
+
+    An undo after an undo goes one version further back; after any other edit, it starts again.
+
+    Raises:
+        NothingToUndo: there is no earlier version.
+    """
+    if not history:
+        raise NothingToUndo("it was never edited")
+    last = history[-1].edit
+    shown = history[-1].number if last.restores is None else last.restores
+    if shown == 0:
+        raise NothingToUndo("there is no version before the first")
+    before = find_version(history, shown - 1) if shown > 1 else None
+    if before is not None and before.edit.restores is not None:
+        return before.edit.restores
+    return shown - 1
+
+
+def find_version(history: Sequence[Version], number: int) -> Version:
+    """Return the version with a number.
+
+    Raises:
+        NothingToUndo: there is no such version.
+    """
+    for version in history:
+        if version.number == number:
+            return version
+    raise NothingToUndo(f"no version {number}; there are {len(history)}")
+
+
+def _decoded(kv: KeyValue) -> tuple[KeyValue, Edit | None]:
+    return kv, decode(kv.value, Edit)
+
+
+# --- runs on request ------------------------------------------------------------------------------
 
 
 async def known_schedule(desk: Desk, name: str) -> Known:

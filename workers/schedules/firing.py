@@ -1,6 +1,12 @@
-"""Reads a schedule at one revision, and turns the decision about it into one transaction."""
+"""Reads a schedule at one revision, and turns the decision about it into one transaction.
+
+The transaction enqueues the jobs and stores the state. It requires that schedule and state are as
+they were read. Decisions from outdated data, such as those of a replaced steward, or a transaction
+sent twice, thus change nothing.
+"""
 
 from collections.abc import Iterable, Mapping
+from itertools import islice
 
 import msgspec
 import structlog
@@ -9,8 +15,9 @@ from attrs import evolve, frozen
 from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, RangeReply, TxnOp
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.states import Move
 from coord.workers.jobs.transitions import enqueue, queue_limit
@@ -33,8 +40,12 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.schedules.times import iso
 
-# The transaction requires that schedule and state are as they were read. Decisions from outdated
-# data, such as those of a replaced steward, or a transaction sent twice, thus change nothing.
+SCHEDULES_MAX = 200  # per read; each needs five operations, and a transaction has at most 1024
+
+log = structlog.get_logger("schedules")
+
+
+# --- reading --------------------------------------------------------------------------------------
 
 
 @frozen
@@ -61,6 +72,96 @@ class Known:
     backfill: Backfill | None = None
     backfill_revision: int = 0
     queue_limited: bool = False
+
+
+async def read_schedules(
+    client: KeyStore, places: SchedulePlaces, queues: Mapping[str, str]
+) -> dict[str, Known]:
+    """Read schedules.
+
+    Args:
+        client: connection to the store.
+        places: the keys of schedules.
+        queues: the presumed queue of each schedule, by name; at most `SCHEDULES_MAX`.
+
+    Returns:
+        The schedules by name, without those that are missing, unreadable or have another queue.
+    """
+    assert len(queues) <= SCHEDULES_MAX
+    reads: list[TxnOp] = []
+    for name, queue in queues.items():
+        reads += [
+            ops.get(places.spec(name)),
+            ops.get(places.state(name)),
+            ops.get(places.standing(name), prefix=True, limit=1),
+            ops.get(places.backfill(name)),
+            ops.get(places.space.queue(queue).limit, count_only=True),
+        ]
+    answers = iter(range_replies(await client.txn(success=reads)))
+    found: dict[str, Known] = {}
+    for name, queue in queues.items():
+        spec, state, standing, backfill, limit = islice(answers, 5)
+        known = _known(places, name, only(spec), only(state), only(standing), only(backfill))
+        if known is not None and known.schedule.queue == queue:
+            found[name] = evolve(known, queue_limited=limit.count > 0)
+    return found
+
+
+async def read_schedule(client: KeyStore, places: SchedulePlaces, name: str) -> Known | None:
+    """Read one schedule; None if there is none of this name."""
+    while True:
+        spec = only(await client.get(places.spec(name)))
+        schedule = None if spec is None else decode_schedule(spec.value)
+        if schedule is None or schedule.name != name:
+            return None
+        found = await read_schedules(client, places, {name: schedule.queue})
+        if name in found:
+            return found[name]
+
+
+def started_id(text: str) -> StartedId:
+    """Return the id of what a schedule has started.
+
+    Raises:
+        Misuse: the text is the id of neither a job nor a pipeline.
+    """
+    return text if is_pipeline_id(text) else JobId.parse(text)
+
+
+def standing_job(places: SchedulePlaces, name: str, kv: KeyValue) -> StartedId | None:
+    """Return the job or pipeline in a key under `places.standing(name)`."""
+    try:
+        return started_id(kv.key.removeprefix(places.standing(name)).decode())
+    except (CoordError, UnicodeDecodeError):
+        return None
+
+
+def _known(
+    places: SchedulePlaces,
+    name: str,
+    spec: KeyValue | None,
+    state: KeyValue | None,
+    standing: KeyValue | None,
+    backfill: KeyValue | None,
+) -> Known | None:
+    if spec is None:
+        return None
+    schedule = decode_schedule(spec.value)
+    if schedule is None or schedule.name != name:
+        log.error("invalid schedule in the store", name=name)
+        return None
+    return Known(
+        schedule,
+        spec.mod_revision,
+        None if state is None else decode(state.value, State),
+        None if state is None else state.value,
+        None if standing is None else standing_job(places, name, standing),
+        None if backfill is None else decode(backfill.value, Backfill),
+        0 if backfill is None else backfill.mod_revision,
+    )
+
+
+# --- firing ---------------------------------------------------------------------------------------
 
 
 def take(places: SchedulePlaces, known: Known, plan: Plan, now_unix_ms: int) -> tuple[Move, State]:
@@ -195,101 +296,3 @@ def _fire(
 
 def _stands(places: SchedulePlaces, schedule: Schedule, started: str) -> Compare:
     return ops.exists(places.standing(schedule.name) + started.encode())
-
-
-SCHEDULES_MAX = 200  # per read; each needs five operations, and a transaction has at most 1024
-
-log = structlog.get_logger("schedules")
-
-
-async def read_schedules(
-    client: KeyStore, places: SchedulePlaces, queues: Mapping[str, str]
-) -> dict[str, Known]:
-    """Read schedules.
-
-    Args:
-        client: connection to the store.
-        places: the keys of schedules.
-        queues: the presumed queue of each schedule, by name; at most `SCHEDULES_MAX`.
-
-    Returns:
-        The schedules by name, without those that are missing, unreadable or have another queue.
-    """
-    assert len(queues) <= SCHEDULES_MAX
-    reads: list[TxnOp] = []
-    for name, queue in queues.items():
-        reads += [
-            ops.get(places.spec(name)),
-            ops.get(places.state(name)),
-            ops.get(places.standing(name), prefix=True, limit=1),
-            ops.get(places.backfill(name)),
-            ops.get(places.space.queue(queue).limit, count_only=True),
-        ]
-    answers = iter((await client.txn(success=reads)).replies)
-    found: dict[str, Known] = {}
-    for name, queue in queues.items():
-        spec, state, standing, backfill, limit = (_read(next(answers)) for _ in range(5))
-        known = _known(places, name, only(spec), only(state), only(standing), only(backfill))
-        if known is not None and known.schedule.queue == queue:
-            found[name] = evolve(known, queue_limited=limit.count > 0)
-    return found
-
-
-async def read_schedule(client: KeyStore, places: SchedulePlaces, name: str) -> Known | None:
-    """Read one schedule; None if there is none of this name."""
-    while True:
-        spec = only(await client.get(places.spec(name)))
-        schedule = None if spec is None else decode_schedule(spec.value)
-        if schedule is None or schedule.name != name:
-            return None
-        found = await read_schedules(client, places, {name: schedule.queue})
-        if name in found:
-            return found[name]
-        # It was removed or has another queue by now.
-
-
-def started_id(text: str) -> StartedId:
-    """Return the id of what a schedule has started.
-
-    Raises:
-        Misuse: the text is the id of neither a job nor a pipeline.
-    """
-    return text if is_pipeline_id(text) else JobId.parse(text)
-
-
-def standing_job(places: SchedulePlaces, name: str, kv: KeyValue) -> StartedId | None:
-    """Return the job or pipeline in a key under `places.standing(name)`."""
-    try:
-        return started_id(kv.key.removeprefix(places.standing(name)).decode())
-    except (CoordError, UnicodeDecodeError):
-        return None
-
-
-def _known(
-    places: SchedulePlaces,
-    name: str,
-    spec: KeyValue | None,
-    state: KeyValue | None,
-    standing: KeyValue | None,
-    backfill: KeyValue | None,
-) -> Known | None:
-    if spec is None:
-        return None
-    schedule = decode_schedule(spec.value)
-    if schedule is None or schedule.name != name:
-        log.error("invalid schedule in the store", name=name)
-        return None
-    return Known(
-        schedule,
-        spec.mod_revision,
-        None if state is None else decode(state.value, State),
-        None if state is None else state.value,
-        None if standing is None else standing_job(places, name, standing),
-        None if backfill is None else decode(backfill.value, Backfill),
-        0 if backfill is None else backfill.mod_revision,
-    )
-
-
-def _read(answer: object) -> RangeReply:
-    assert isinstance(answer, RangeReply), answer
-    return answer

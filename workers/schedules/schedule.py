@@ -1,4 +1,11 @@
-"""A schedule: a job or pipeline, its due times, its policies, and how it is encoded."""
+"""A schedule: a job or pipeline, its due times, and what happens if these overlap or are missed.
+
+`schedule_for` creates one from a job with its options, and `rule_of` a rule from a simple value.
+`checks.check_schedule` validates it.
+
+A schedule is stored as the value of one key. It and its records are encoded as JSON, or as msgpack
+if arguments contain bytes. The first byte distinguishes the two, as for jobs.
+"""
 
 from datetime import datetime, timedelta
 from enum import Enum
@@ -13,14 +20,13 @@ from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, is_json
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.pipelines.spec import Pipeline
 
-# `schedule_for` creates one from a job with its options, and `rule_of` a rule from a simple value.
-# A schedule is stored as the value of one key. `checks.check_schedule` validates it.
-
-
 CATCH_UP_MS = 3_600_000
 NO_JOB = Job("")  # of a schedule for a pipeline; older versions take it for invalid and ignore it
 StartedId: TypeAlias = JobId | Any
 """A JobId, or the id of a pipeline as a str. With Any, callers that know need no check."""
+
+
+# --- rules ----------------------------------------------------------------------------------------
 
 
 class Cron(msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):
@@ -59,14 +65,40 @@ When: TypeAlias = Rule | str | timedelta | datetime
 """A rule, or a simple value for one: a cron line, an interval, or a time with its zone."""
 
 
+def rule_of(when: object, zone: str = "UTC") -> Rule:
+    """Return the rule for a simple value.
+
+    Args:
+        when: see `When`.
+        zone: the time zone of a cron line.
+
+    Raises:
+        Misuse: a time has no zone, or the value has another type.
+    """
+    match when:
+        case str():
+            return Cron(when, zone)
+        case timedelta():
+            return Every(when // timedelta(milliseconds=1))
+        case datetime(tzinfo=None):
+            raise Misuse(f"at {when}: the time zone is missing", ErrorCode.INVALID_OPTION)
+        case datetime():
+            return Once(round(when.timestamp() * 1000))
+        case Cron() | Every() | Once():
+            return when
+    detail = f"when {when!r:.100}: a cron line, a timedelta, a datetime or a rule"
+    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
+# --- schedules ------------------------------------------------------------------------------------
+
+
 class Overlap(Enum):
     """What happens at a due time if the previous job has not ended."""
 
     SKIP = "skip"  #: no job is enqueued
     QUEUE = "queue"  #: the job is enqueued when the previous one has ended; at most one waits so
-    CANCEL_OLD = (
-        "cancel_old"  #: the previous job is cancelled, and the new one enqueued after its end
-    )
+    CANCEL_OLD = "cancel_old"  #: the previous job is cancelled; the new one follows its end
     ALLOW = "allow"  #: the job is enqueued anyway
 
 
@@ -162,6 +194,44 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
         )
 
 
+def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedule:
+    """Return a schedule that enqueues the job `new` at each due time.
+
+    Args:
+        name: the name of the schedule.
+        rule: the rule for its due times.
+        new: the job with its options. The overlap policy replaces its unique key. A job with a
+            delay is refused when the schedule is set.
+        settings: other fields of the schedule, by name.
+
+    Raises:
+        Misuse: there is no such field.
+    """
+    _check_fields(name, settings)
+    job = new.job
+    expires_ms = job.expires_unix_ms - job.created_unix_ms if job.expires_unix_ms else 0
+    plain = msgspec.structs.replace(
+        job, created_unix_ms=0, expires_unix_ms=0, unique="", unique_until_unix_ms=0
+    )
+    return Schedule(
+        name,
+        plain,
+        rule,
+        **{"queue": new.queue, "priority": new.priority, "expires_ms": expires_ms, **settings},
+    )
+
+
+def _check_fields(name: str, settings: dict[str, Any]) -> None:
+    for each in settings:
+        if each not in Schedule.__struct_fields__:
+            known = ", ".join(Schedule.__struct_fields__)
+            detail = f"schedule {name}: no field {each!r}; there are {known}"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
+# --- records of what a schedule has done ----------------------------------------------------------
+
+
 class State(msgspec.Struct, frozen=True, omit_defaults=True):
     """The state of a schedule's due times. It remains when the schedule is removed.
 
@@ -235,67 +305,7 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
     user: str = ""
 
 
-def rule_of(when: object, zone: str = "UTC") -> Rule:
-    """Return the rule for a simple value.
-
-    Args:
-        when: see `When`.
-        zone: the time zone of a cron line.
-
-    Raises:
-        Misuse: a time has no zone, or the value has another type.
-    """
-    match when:
-        case str():
-            return Cron(when, zone)
-        case timedelta():
-            return Every(when // timedelta(milliseconds=1))
-        case datetime(tzinfo=None):
-            raise Misuse(f"at {when}: the time zone is missing", ErrorCode.INVALID_OPTION)
-        case datetime():
-            return Once(round(when.timestamp() * 1000))
-        case Cron() | Every() | Once():
-            return when
-    detail = f"when {when!r:.100}: a cron line, a timedelta, a datetime or a rule"
-    raise Misuse(detail, ErrorCode.INVALID_OPTION)
-
-
-def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedule:
-    """Return a schedule that enqueues the job `new` at each due time.
-
-    Args:
-        name: the name of the schedule.
-        rule: the rule for its due times.
-        new: the job with its options. The overlap policy replaces its unique key. A job with a
-            delay is refused when the schedule is set.
-        settings: other fields of the schedule, by name.
-
-    Raises:
-        Misuse: there is no such field.
-    """
-    _check_fields(name, settings)
-    job = new.job
-    expires_ms = job.expires_unix_ms - job.created_unix_ms if job.expires_unix_ms else 0
-    plain = msgspec.structs.replace(
-        job, created_unix_ms=0, expires_unix_ms=0, unique="", unique_until_unix_ms=0
-    )
-    return Schedule(
-        name,
-        plain,
-        rule,
-        **{"queue": new.queue, "priority": new.priority, "expires_ms": expires_ms, **settings},
-    )
-
-
-def _check_fields(name: str, settings: dict[str, Any]) -> None:
-    for each in settings:
-        if each not in Schedule.__struct_fields__:
-            known = ", ".join(Schedule.__struct_fields__)
-            detail = f"schedule {name}: no field {each!r}; there are {known}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
-
-
-# The first byte distinguishes them, as for jobs.
+# --- encoding -------------------------------------------------------------------------------------
 
 
 Kept = Schedule | Edit | State | Firing | Backfill

@@ -21,7 +21,7 @@ from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.errors import UnknownSchedule
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
-from coord.workers.schedules import editing as manual_runs
+from coord.workers.schedules import editing
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.editing import Desk, Signed, Version, read_history, there
 from coord.workers.schedules.firing import read_schedule, standing_job, started_id
@@ -201,7 +201,7 @@ class ScheduleStore:
             UnknownSchedule: there is no schedule of this name.
             NotEnded: its previous job, `job_id`, has not ended.
         """
-        return await manual_runs.run(self._desk, name, overlap=overlap)
+        return await editing.run(self._desk, name, overlap=overlap)
 
     async def backfill(
         self, name: str, after_unix_ms: int, until_unix_ms: int, *, by: str = ""
@@ -225,7 +225,7 @@ class ScheduleStore:
             StillFilling: the previous backfill has not ended.
             Misuse: the period is empty, has too many due times, or ends in the future.
         """
-        return await manual_runs.backfill(self._desk, name, after_unix_ms, until_unix_ms, by)
+        return await editing.backfill(self._desk, name, after_unix_ms, until_unix_ms, by)
 
     async def find(self, name: str) -> Listed:
         """Return a schedule.
@@ -293,7 +293,7 @@ class ScheduleStore:
         Raises:
             UnknownSchedule: there is no schedule of this name.
         """
-        known = await manual_runs.known_schedule(self._desk, name)
+        known = await editing.known_schedule(self._desk, name)
         assert known.state is not None
         after = max(known.state.settled_unix_ms, self._desk.timer.now_unix_ms())
         return tuple(islice(dues(known.schedule.rule, after, 2**63), count))

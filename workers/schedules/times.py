@@ -1,4 +1,16 @@
-"""Computes the due times of a rule in its time zone. Pure functions, without a clock."""
+"""Computes the due times of a rule in its zone. Pure functions: no clock, no random numbers.
+
+At changes to and from daylight saving time, cron lines behave as with Debian's cron:
+
+- A line with a fixed minute and hour names times of the day. If the clock is set forward past such
+  a time, it is due once, at the moment of the change. If the clock is set back and shows the time
+  twice, it is due the first time.
+- A line whose second, minute or hour begins with * names steps. These follow the clock as it is:
+  skipped times are not due, and times shown twice are due twice.
+
+`cronsim` parses the line and finds local times, which are naive datetimes. This module converts
+them to moments, which are Unix seconds.
+"""
 
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
@@ -12,11 +24,157 @@ from cronsim import CronSim, CronSimError
 from coord.errors import ErrorCode, error_from
 from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
 
-# Moments are Unix seconds. Local times are naive datetimes.
-
-
+LINE_CHARS_MAX = 200
+COUNT_MAX = 100  # due times of a cron line are counted one by one, up to this number
+REMEMBERED = 32_768
+_NAMED = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+_WANTED = (
+    "the fields are minute (0-59), hour (0-23), day-of-month (1-31, L, LW), month (1-12, JAN-DEC) "
+    "and day-of-week (0-7, SUN-SAT, 5L, MON#1), with second (0-59) before them if there are six; "
+    f"or use one of {' '.join(_NAMED)}"
+)
 _EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001  # a local time
 _STRIDE_S = 86_400  # no zone changes its clock twice within a day
+
+
+# --- due times ------------------------------------------------------------------------------------
+
+
+def next_due(rule: Rule, after_unix_ms: int) -> int | None:
+    """Return the first due time after a given time, in Unix milliseconds; None if there is none.
+
+    Args:
+        rule: a checked rule.
+        after_unix_ms: the due time is later than this.
+    """
+    match rule:
+        case Once():
+            return rule.at_unix_ms if rule.at_unix_ms > after_unix_ms else None
+        case Every():
+            steps = (after_unix_ms - rule.anchor_unix_ms) // rule.interval_ms + 1
+            return rule.anchor_unix_ms + max(0, steps) * rule.interval_ms
+        case Cron():
+            due_s = _next_shown(rule.line, rule.zone, after_unix_ms // 1000)
+            return None if due_s is None else due_s * 1000
+
+
+def dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> Iterator[int]:
+    """Yield the due times after one time, up to and including another, in order."""
+    if until_unix_ms <= after_unix_ms:
+        return
+    due = next_due(rule, after_unix_ms)
+    while due is not None and due <= until_unix_ms:
+        yield due
+        due = next_due(rule, due)
+
+
+def count_dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> int:
+    """Return the number of due times after one time, up to and including another.
+
+    For a cron line, it is at most `COUNT_MAX`, which then means "at least so many".
+    """
+    if isinstance(rule, Every):
+        first = next_due(rule, after_unix_ms)
+        assert first is not None
+        return max(0, (until_unix_ms - first) // rule.interval_ms + 1)
+    return sum(1 for _ in islice(dues(rule, after_unix_ms, until_unix_ms), COUNT_MAX))
+
+
+def fire_unix_ms(schedule: Schedule, due_unix_ms: int) -> int:
+    """Return when a due time fires, with its jitter.
+
+    The result is always the same for one due time, and before the next due time.
+    """
+    if not schedule.jitter_ms:
+        return due_unix_ms
+    following = next_due(schedule.rule, due_unix_ms)
+    most_ms = schedule.jitter_ms
+    if following is not None:
+        most_ms = min(most_ms, following - due_unix_ms - 1)
+    digest = blake2b(f"{schedule.name}/{due_unix_ms}".encode(), digest_size=8).digest()
+    return due_unix_ms + int.from_bytes(digest) % (most_ms + 1)
+
+
+# --- cron lines -----------------------------------------------------------------------------------
+
+
+def check_line(line: str) -> None:
+    """Check a cron line.
+
+    Raises:
+        Misuse: it is invalid; the message names the field.
+    """
+    why = f"more than {LINE_CHARS_MAX} characters" if len(line) > LINE_CHARS_MAX else _wrong(line)
+    if why:
+        detail = f"cron line {line[:LINE_CHARS_MAX]!r}: {why}; {_WANTED}"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
+def _wrong(line: str) -> str:
+    if line.startswith("@"):
+        return "" if line in _NAMED else "no such name"
+    try:
+        CronSim(line, wall_at(0, 0))
+    except CronSimError as error:
+        return str(error).lower()
+    except (AssertionError, ValueError, TypeError):  # raised for unexpected input
+        return "not understood"
+    return ""
+
+
+@lru_cache(maxsize=REMEMBERED)
+def _next_shown(line: str, zone: str, after_s: int) -> int | None:
+    """Return the first due second of a cron line after a given time."""
+    line = _NAMED.get(line, line)
+    find = _next_step if _names_steps(line) else _next_time
+    try:
+        return find(line, find_zone(zone), after_s)
+    except OverflowError:  # beyond the year 9999
+        return None
+
+
+def _names_steps(line: str) -> bool:
+    """Tell whether a line names steps rather than times of the day."""
+    fields = line.split()
+    return any(field.startswith("*") for field in fields[: len(fields) - 3])
+
+
+def _next_step(line: str, zone: ZoneInfo, after_s: int) -> int | None:
+    offset = offset_at(zone, after_s)
+    while True:
+        wall = _next_wall(line, wall_at(after_s, offset))
+        if wall is None:
+            return None
+        due = instant_of(wall, offset)
+        put = first_set(zone, after_s + 1, due, offset)
+        if put is None:
+            return due
+        # The clock is set before that time: continue from there with the new local time.
+        after_s, offset = put - 1, offset_at(zone, put)
+
+
+def _next_time(line: str, zone: ZoneInfo, after_s: int) -> int | None:
+    wall: datetime | None = wall_at(after_s, offset_at(zone, after_s))
+    while wall is not None:
+        wall = _next_wall(line, wall)
+        if wall is not None and (due := first_shown(zone, wall)) > after_s:
+            return due
+    return None
+
+
+def _next_wall(line: str, wall: datetime) -> datetime | None:
+    return next(CronSim(line, wall), None)
+
+
+# --- local times, and the moments when a zone changes its clock -----------------------------------
 
 
 @lru_cache(maxsize=1024)
@@ -122,154 +280,3 @@ def _bisect(zone: ZoneInfo, good: int, bad: int, offset_s: int) -> int:
         else:
             bad = middle
     return bad
-
-
-# At changes to and from daylight saving time, cron lines behave as with Debian's cron:
-# - A line with a fixed minute and hour names times of the day. If the clock is set forward past
-#   such a time, it is due once, at the moment of the change. If the clock is set back and shows the
-#   time twice, it is due the first time.
-# - A line whose second, minute or hour begins with * names steps. These follow the clock as it is:
-#   skipped times are not due, and times shown twice are due twice.
-# The library parses the line and finds local times. This module converts them to points in time.
-
-
-LINE_CHARS_MAX = 200
-COUNT_MAX = 100  # due times of a cron line are counted one by one, up to this number
-REMEMBERED = 32_768
-_NAMED = {
-    "@hourly": "0 * * * *",
-    "@daily": "0 0 * * *",
-    "@midnight": "0 0 * * *",
-    "@weekly": "0 0 * * 0",
-    "@monthly": "0 0 1 * *",
-    "@yearly": "0 0 1 1 *",
-    "@annually": "0 0 1 1 *",
-}
-_WANTED = (
-    "the fields are minute (0-59), hour (0-23), day-of-month (1-31, L, LW), month (1-12, JAN-DEC) "
-    "and day-of-week (0-7, SUN-SAT, 5L, MON#1), with second (0-59) before them if there are six; "
-    f"or use one of {' '.join(_NAMED)}"
-)
-
-
-def next_due(rule: Rule, after_unix_ms: int) -> int | None:
-    """Return the first due time after a given time, in Unix milliseconds; None if there is none.
-
-    Args:
-        rule: a checked rule.
-        after_unix_ms: the due time is later than this.
-    """
-    match rule:
-        case Once():
-            return rule.at_unix_ms if rule.at_unix_ms > after_unix_ms else None
-        case Every():
-            steps = (after_unix_ms - rule.anchor_unix_ms) // rule.interval_ms + 1
-            return rule.anchor_unix_ms + max(0, steps) * rule.interval_ms
-        case Cron():
-            due_s = _next_shown(rule.line, rule.zone, after_unix_ms // 1000)
-            return None if due_s is None else due_s * 1000
-
-
-def dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> Iterator[int]:
-    """Yield the due times after one time, up to and including another, in order."""
-    if until_unix_ms <= after_unix_ms:
-        return
-    due = next_due(rule, after_unix_ms)
-    while due is not None and due <= until_unix_ms:
-        yield due
-        due = next_due(rule, due)
-
-
-def count_dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> int:
-    """Return the number of due times after one time, up to and including another.
-
-    For a cron line, it is at most `COUNT_MAX`, which then means "at least so many".
-    """
-    if isinstance(rule, Every):
-        first = next_due(rule, after_unix_ms)
-        assert first is not None
-        return max(0, (until_unix_ms - first) // rule.interval_ms + 1)
-    return sum(1 for _ in islice(dues(rule, after_unix_ms, until_unix_ms), COUNT_MAX))
-
-
-def fire_unix_ms(schedule: Schedule, due_unix_ms: int) -> int:
-    """Return when a due time fires, with its jitter.
-
-    The result is always the same for one due time, and before the next due time.
-    """
-    if not schedule.jitter_ms:
-        return due_unix_ms
-    following = next_due(schedule.rule, due_unix_ms)
-    most_ms = schedule.jitter_ms
-    if following is not None:
-        most_ms = min(most_ms, following - due_unix_ms - 1)
-    digest = blake2b(f"{schedule.name}/{due_unix_ms}".encode(), digest_size=8).digest()
-    return due_unix_ms + int.from_bytes(digest) % (most_ms + 1)
-
-
-def check_line(line: str) -> None:
-    """Check a cron line.
-
-    Raises:
-        Misuse: it is invalid; the message names the field.
-    """
-    why = f"more than {LINE_CHARS_MAX} characters" if len(line) > LINE_CHARS_MAX else _wrong(line)
-    if why:
-        detail = f"cron line {line[:LINE_CHARS_MAX]!r}: {why}; {_WANTED}"
-        raise error_from(ErrorCode.INVALID_OPTION, detail)
-
-
-def _wrong(line: str) -> str:
-    if line.startswith("@"):
-        return "" if line in _NAMED else "no such name"
-    try:
-        CronSim(line, wall_at(0, 0))
-    except CronSimError as error:
-        return str(error).lower()
-    except (AssertionError, ValueError, TypeError):  # raised for unexpected input
-        return "not understood"
-    return ""
-
-
-@lru_cache(maxsize=REMEMBERED)
-def _next_shown(line: str, zone: str, after_s: int) -> int | None:
-    """Return the first due second of a cron line after a given time."""
-    line = _NAMED.get(line, line)
-    find = _next_step if _names_steps(line) else _next_time
-    try:
-        return find(line, find_zone(zone), after_s)
-    except OverflowError:  # beyond the year 9999
-        return None
-
-
-def _names_steps(line: str) -> bool:
-    """Tell whether a line names steps rather than times of the day."""
-    fields = line.split()
-    return any(field.startswith("*") for field in fields[: len(fields) - 3])
-
-
-def _next_step(line: str, zone: ZoneInfo, after_s: int) -> int | None:
-    offset = offset_at(zone, after_s)
-    while True:
-        wall = _next_wall(line, wall_at(after_s, offset))
-        if wall is None:
-            return None
-        due = instant_of(wall, offset)
-        put = first_set(zone, after_s + 1, due, offset)
-        if put is None:
-            return due
-        # The clock is set before that time: continue from there with the new local time.
-        after_s, offset = put - 1, offset_at(zone, put)
-
-
-def _next_time(line: str, zone: ZoneInfo, after_s: int) -> int | None:
-    wall: datetime | None = wall_at(after_s, offset_at(zone, after_s))
-    while wall is not None:
-        wall = _next_wall(line, wall)
-        if wall is not None and (due := first_shown(zone, wall)) > after_s:
-            return due
-    return None
-
-
-def _next_wall(line: str, wall: datetime) -> datetime | None:
-    return next(CronSim(line, wall), None)

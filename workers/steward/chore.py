@@ -1,4 +1,8 @@
-"""What the steward's chores are built from: interfaces, fenced steps, and the next due time."""
+"""What the steward's chores are built from: interfaces, fenced steps, and the next due time.
+
+Chores run while the steward is in office. Every transaction of a chore contains `Tenure.guard()`,
+so that a steward that was replaced without noticing changes nothing.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
@@ -16,8 +20,11 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import Move
 
-# Every transaction of a chore contains `Tenure.guard()`, so that a steward that was replaced
-# without noticing changes nothing.
+MOVES_MAX = 32  # per transaction, whose cost grows faster than their number
+MOVES_BYTES = 256 * 1024  # per transaction; one more step always fits
+ON_THEIR_WAY = 16
+_KEY_BYTES = 150  # assumed for each condition and operation
+LONG_AGO = 0
 
 
 class Office(Protocol):
@@ -70,19 +77,16 @@ class Chore(Protocol):
         ...
 
 
-# Each transaction contains several steps as nested transactions, and several transactions are sent
-# at once. A hundred thousand jobs that fall due at the same time thus take seconds. All conditions
-# of a transaction are checked before it changes anything, so no job may be in it twice.
-
-
-MOVES_MAX = 32  # per transaction, whose cost grows faster than their number
-MOVES_BYTES = 256 * 1024  # per transaction; one more step always fits
-ON_THEIR_WAY = 16
-_KEY_BYTES = 150  # assumed for each condition and operation
+# --- steps of many jobs ---------------------------------------------------------------------------
 
 
 async def make_moves(term: Tenure, moves: Sequence[Move], *beside: TxnOp) -> list[bool]:
-    """Carry out steps, each if its conditions hold.
+    """Carry out steps, each if its conditions hold, and all only while in office.
+
+    Each transaction contains several steps as nested transactions, and several transactions are
+    sent at once. A hundred thousand jobs that fall due at the same time thus take seconds. All
+    conditions of a transaction are checked before it changes anything, so no job may be in it
+    twice.
 
     Args:
         term: the current term.
@@ -148,15 +152,16 @@ def _parts(moves: Sequence[Move]) -> Iterator[Sequence[Move]]:
         yield moves[first:]
 
 
-# This stores a single number, however many entries there are. Entries from before the start of the
-# watch must be read; only later ones are reported here.
-
-
-LONG_AGO = 0
+# --- sleeping until the next entry is due ---------------------------------------------------------
 
 
 class SoonerNews:
-    """Run `follow` as a task; call `clear` before reading the entries, and `sleep` afterwards."""
+    """Watches entries with times for the earliest one, for chores that sleep until the next time.
+
+    Run `follow` as a task; call `clear` before reading the entries, and `sleep` afterwards. This
+    stores a single number, however many entries there are. Entries from before the start of the
+    watch must be read; only later ones are reported here.
+    """
 
     def __init__(self, client: KeyStore, prefix: bytes, when: Callable[[KeyValue], int]) -> None:
         """Prepare; nothing is sent.

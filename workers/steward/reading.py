@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import RangeReply
 from coord.recipes.parts.interfaces import KeyStore, only
 
 KEYS_MAX = 500  # per read
@@ -30,8 +29,4 @@ async def _read(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | None
             raise
         half = len(keys) // 2
         return [*await _read(client, keys[:half]), *await _read(client, keys[half:])]
-    found: list[KeyValue | None] = []
-    for answer in reply.replies:
-        assert isinstance(answer, RangeReply)
-        found.append(only(answer))
-    return found
+    return list(map(only, reply.replies))

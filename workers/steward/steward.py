@@ -1,7 +1,7 @@
 """The steward: the one worker that does the cluster-wide background work, as long as it lives.
 
-Its chores are work that must be done by exactly one process: due jobs, limits, schedules and
-pipelines. Any worker can become the steward. The store elects it, and when its session ends, the
+Its chores are work that must be done by exactly one process: due jobs, limits, schedules, pipelines
+and gates. Any worker can become the steward. The store elects it, and when its session ends, the
 next worker in line takes over and continues from the data in the store.
 
 The caller provides the session, and starts another steward when that is lost.
