@@ -97,7 +97,7 @@ bench-celery: $(VENV)/.stamp ## compare Celery on coord, Redis and RabbitMQ, als
 	$(BIN)/python -m tests.bench.celery_sizes
 
 test-celery: $(VENV)/.stamp ## run the integration tests of kombu and Celery on coord and Redis (one hour)
-	$(BIN)/python -m pip install --quiet --editable '.[bench,celery]' pytest-rerunfailures pytest-subtests pydantic django $(if $(CELERY),'celery==$(CELERY).*' 'kombu==$(CELERY).*')
+	$(BIN)/python -m pip install --quiet --editable '.[bench,celery]' pytest-subtests pydantic django $(if $(CELERY),'celery==$(CELERY).*' 'kombu==$(CELERY).*')
 	$(BIN)/python -m tests.bench.celery_suites
 
 bench-tls: $(VENV)/.stamp ## compare connections with and without TLS

@@ -139,6 +139,8 @@ def begun(
         "addopts=",
         "-o",
         "python_classes=test_*",
+        "-p",
+        "no:rerunfailures",  # if installed, it waits a minute for each of six tries
         "--timeout",
         "300",
         f"--junitxml={report}",
