@@ -27,6 +27,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     limit/NAME/waiting/ID      parked behind the limit, in this order
     limit/NAME/admitted/ID     counted by the limit: ready or held
     admission                  rewritten to make admissions fail whose outcome is unknown
+    permit/NAME                workers may pass the slots of this limit on    value: Permit
     group/GROUP/open/ID        a job of the group that has not ended
     group/GROUP/ended/ID       a job of the group that has ended          value: Ending
     group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job
@@ -186,6 +187,15 @@ class Places:
     def admission(self) -> bytes:
         """The key that fences the steward's admissions within one term."""
         return self.space + b"admission"
+
+    @property
+    def permits(self) -> bytes:
+        """The prefix of the permits to pass slots of limits on."""
+        return self.space + b"permit/"
+
+    def permit(self, limit: str) -> bytes:
+        """Return the key of the permit that is stored under the name of a limit."""
+        return self.permits + limit.encode()
 
     def rule(self, limit: str) -> bytes:
         """Return the key of a limit's rule."""

@@ -13,7 +13,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, DeleteRange, Put, TxnOp
+from coord.protocol.requests import Compare, CompareResult, CompareTarget, DeleteRange, Put, TxnOp
 from coord.workers.jobs.functions import Wanted, wanted_by
 from coord.workers.jobs.job import (
     Attempt,
@@ -348,11 +348,19 @@ def admit_if(
     places: Places, job_id: JobId, kv: KeyValue, job: Job, unchanged: Iterable[Compare]
 ) -> Move:
     """Return the step of `admit`, given the conditions on which the decision is based."""
-    at, name = places.queue(job_id.queue), str(job_id).encode()
-    steps: list[TxnOp] = [ops.delete(kv.key), ops.put(at.ready + job_id.item.encode(), kv.value)]
-    for limit in job.limits:
-        steps += [ops.delete(places.waiting(limit) + name), ops.put(places.admitted(limit) + name)]
-    return Move((ops.modified(kv.key, "==", kv.mod_revision), *unchanged), tuple(steps))
+    # Built without the checks of `ops`, which cost a tenth of an admission: the store has accepted
+    # the value, and keys with these names.
+    ready, name = places.queue(job_id.queue).ready, job_id.encode()
+    steps: list[TxnOp] = [DeleteRange(kv.key), Put(ready + job_id.item.encode(), kv.value)]
+    for waiting, admitted in _entry_prefixes(places, job.limits):
+        steps += (DeleteRange(waiting + name), Put(admitted + name))
+    is_unchanged = Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
+    return Move((is_unchanged, *unchanged), tuple(steps))
+
+
+@lru_cache(maxsize=1024)
+def _entry_prefixes(places: Places, limits: tuple[str, ...]) -> tuple[tuple[bytes, bytes], ...]:
+    return tuple((places.waiting(limit), places.admitted(limit)) for limit in limits)
 
 
 def park(places: Places, job_id: JobId, kv: KeyValue, job: Job) -> Move:

@@ -1,11 +1,12 @@
 """The chore for limits: admits parked jobs as soon as their limits allow it.
 
-It decides from its copy of the limits (`limit_mirror`), in the order of `limits.lanes`. A round
+It decides from its copy of the limits (`mirror`), in the order of `lanes`. A round
 chooses jobs, reads them, and admits each on the condition that it and its rules are unchanged. Only
-this chore admits jobs, so a limit is never exceeded at any revision.
+this chore fills free slots, so a limit is never exceeded at any revision. Where it is fair, it lets
+workers pass the slots of their jobs on (`permits`).
 
-Jobs that are ready when their queue comes under a limit are parked. Jobs that are running then are
-not counted.
+Jobs that are ready when their queue comes under a limit are parked, and parked ones come under it
+when their turn comes. Jobs that are running then are not counted.
 """
 
 import asyncio
@@ -20,19 +21,21 @@ import structlog
 from coord.client import ops
 from coord.client.racing import first_of
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare
+from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
 from coord.workers.jobs.debounce import is_debounced, release_key
 from coord.workers.jobs.job import Job, JobId, decode_job
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import Move
-from coord.workers.jobs.transitions import admit_if, park, queue_limit
-from coord.workers.limits.lanes import Ticket, job_of
+from coord.workers.jobs.transitions import admit_if, into_line, park, queue_limit
+from coord.workers.limits.lanes import LaneKey, Ticket, job_of
 from coord.workers.limits.mirror import LimitMirror
+from coord.workers.limits.permits import Permits
 from coord.workers.limits.rule import encode_bucket, queue_of
-from coord.workers.steward.chore import Tenure, make_moves, make_moves_after
-from coord.workers.steward.reading import read_keys
+from coord.workers.steward.chore import Tenure, make_likely_moves, make_moves
+from coord.workers.steward.reading import read_neighbours
 
 LIMITS_AT_ONCE = 1024  # refilled limits per round
 ROUND_JOBS = 500
@@ -88,20 +91,34 @@ class _Admission:
         self._timer = timer
         self._mirror = mirror
         self._fence = fence
+        self._permits = Permits(term.places, mirror.lanes, mirror.usage)
         self._limits = Attention(timer)
         self._queues = Attention(timer)
         self._changed = asyncio.Event()
 
     async def run(self) -> None:
+        await self._delete_old_permits()
         self._attend(await self._mirror.read_heads(WINDOW_MIN))
         await first_of(self._follow(), self._admit(), self._park())
+
+    async def _delete_old_permits(self) -> None:
+        """Delete those of an earlier term or start; their conditions no longer hold."""
+        permits = self._term.places.permits
+        if (await self._term.client.get(permits, prefix=True, count_only=True)).count:
+            await self._write([ops.delete(permits, prefix=True)])
+
+    async def _write(self, steps: list[TxnOp]) -> None:
+        if steps:
+            await make_moves(self._term, [Move((self._fence,), tuple(steps))])
 
     def _attend(self, names: list[str]) -> None:
         """Schedule a round if one is needed, and a look at limits with a new rule or bucket."""
         if names:
             self._limits.call(names)
             self._queues.call(queue for name in names if (queue := queue_of(name)))
-        if not (self._mirror.lanes.is_settled and self._mirror.is_complete):
+        self._permits.review(have_rules_changed=bool(names))
+        mirror = self._mirror
+        if not (mirror.lanes.is_settled and mirror.is_complete and self._permits.is_settled):
             self._limits.call([_LANES])
 
     async def _follow(self) -> None:
@@ -121,8 +138,14 @@ class _Admission:
         while True:
             names = await self._limits.next(LIMITS_AT_ONCE)
             self._changed.clear()
+            await self._write(self._permits.revocations())
             round_ = _Round(self._term, self._mirror, self._fence, self._timer.now_unix_ms())
-            if not await round_.run(names):
+            is_current = await round_.run(names)
+            for lane in round_.missed:
+                self._permits.note_race(lane)
+            if self._mirror.is_complete and self._permits.is_settled:
+                await self._write(self._permits.issue(round_.served, round_.delegated))
+            if not is_current:
                 until_unix_ms = self._timer.now_unix_ms() + STALE_PAUSE_MS
                 await until_told(self._changed, self._timer, until_unix_ms)
             self._limits.call_at(round_.refills())
@@ -143,6 +166,10 @@ class _Round:
         self._looked_at: dict[str, None] = {}
         self._rooms: dict[str, int | None] = {}
         self._used: Counter[str] = Counter()
+        self.served: dict[LaneKey, None] = {}
+        """The lanes from which jobs were chosen."""
+        self.missed: dict[LaneKey, None] = {}
+        """Those of them in which a chosen job had left or changed."""
 
     async def run(self, refilled: list[str]) -> bool:
         """Admit the next jobs; return False if the copy has turned out to be stale."""
@@ -150,17 +177,21 @@ class _Round:
             self._looked_at[name] = None
             self._lanes.wake(name)
         chosen = self._lanes.choose(self._room, ROUND_JOBS)
-        jobs, orphans = await self._read(chosen)
+        jobs, repairs = await self._read(chosen)
         self._rooms.clear()  # rules may have changed during the read
         places, unchanged = self._term.places, cache(self._unchanged)
-        moves = {
-            ticket: admit_if(places, job_id, kv, job, unchanged(job.limits))
-            for ticket, (job_id, kv, job) in jobs.items()
-            if self._occupy(ticket, chosen[ticket], job.limits)
-        }
+        is_limited = cache(lambda queue: self._usage.has_rule(queue_limit(queue)))
+        moves: dict[Ticket, Move] = {}
+        for ticket, (job_id, kv, job) in jobs.items():
+            queue = job_id.queue
+            if is_limited(queue) and queue_limit(queue) not in job.limits:
+                self._lanes.add(ticket, chosen[ticket])
+                repairs.append(_under_queue_limit(places, job_id, kv, job))
+            elif self._occupy(ticket, chosen[ticket], job.limits):
+                moves[ticket] = admit_if(places, job_id, kv, job, unchanged(job.limits, queue))
         # Tokens are stored first, so that no crash lets the next steward spend them again.
-        first = [*self._buckets(refilled), *orphans]
-        done = await make_moves_after(self._term, first, list(moves.values()))
+        first = [*self._buckets(refilled), *repairs]
+        done = await make_likely_moves(self._term, first, list(moves.values()))
         refused = [ticket for ticket, is_done in zip(moves, done, strict=True) if not is_done]
         released = []
         for ticket in refused:
@@ -169,10 +200,17 @@ class _Round:
             if is_debounced(job):  # calls that keep joining it must not keep it from starting
                 released.append(release_key(places, job_id, job))
         done = await make_moves(self._term, released)
+        self.served = {(ticket[0], limits): None for ticket, limits in chosen.items()}
+        gone = [ticket for ticket in chosen if ticket not in jobs]
+        self.missed = {(ticket[0], chosen[ticket]): None for ticket in (*gone, *refused)}
         planned = Counter(itertools.chain.from_iterable(chosen.values()))
         for name in planned - self._used:
             self._lanes.wake(name)
         return sum(done) == len(refused)
+
+    def delegated(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
+        """Return the conditions on which workers may admit jobs under these limits."""
+        return (self._term.guard(), *self._unchanged(limits))
 
     def refills(self) -> dict[str, int]:
         """Return when to look at the limits of this round again, in Unix milliseconds."""
@@ -194,8 +232,9 @@ class _Round:
     ) -> tuple[dict[Ticket, tuple[JobId, KeyValue, Job]], list[Move]]:
         """Return the jobs that are still parked, and moves that delete entries without a job."""
         places, ids = self._term.places, [job_of(ticket) for ticket in chosen]
-        keys = [places.queue(each.queue).parked + each.item.encode() for each in ids]
-        found = await read_keys(self._term.client, keys)
+        parked = cache(lambda queue: places.queue(queue).parked)
+        keys = [parked(each.queue) + each.item.encode() for each in ids]
+        found = await read_neighbours(self._term.client, keys)
         jobs: dict[Ticket, tuple[JobId, KeyValue, Job]] = {}
         orphans: list[Move] = []
         for ticket, job_id, key, kv in zip(chosen, ids, keys, found, strict=True):
@@ -219,19 +258,21 @@ class _Round:
                 self._lanes.add(ticket, limits)
                 return False
         for name in dict.fromkeys(limits):
-            self._usage.occupy(name, ticket)
+            self._usage.promise(name, ticket)
             self._used[name] += 1
         return True
 
     def _undo(self, ticket: Ticket, limits: tuple[str, ...]) -> None:
         self._lanes.add(ticket, limits)
         for name in limits:
-            self._usage.release(name, ticket)
+            self._usage.withdraw(name, ticket)
             self._usage.refund(name)
             self._lanes.wake(name)
 
-    def _unchanged(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
-        """Return the conditions that the copy has the rules and counts of these limits right."""
+    def _unchanged(self, limits: tuple[str, ...], queue: str = "") -> tuple[Compare, ...]:
+        """Return the conditions that the copy is right about these limits, and that of a queue."""
+        if queue and queue_limit(queue) not in limits:
+            limits = (*limits, queue_limit(queue))
         rules = (each for limit in limits for each in self._usage.revisions(limit).items())
         key = self._term.places.rule
         return (self._fence, *(ops.modified(key(name), "==", revision) for name, revision in rules))
@@ -245,6 +286,12 @@ class _Round:
                 moves.append(Move(self._unchanged((name,)), (put,)))
         full = [name for name in refilled if self._usage.drop_bucket(name, self._now_unix_ms)]
         return moves + [Move((self._fence,), (ops.delete(key(name)),)) for name in full]
+
+
+def _under_queue_limit(places: Places, job_id: JobId, kv: KeyValue, job: Job) -> Move:
+    """Return the step that lets a parked job wait for the new limit of its queue, too."""
+    steps = into_line(places, job_id, job, queue_limited=True)
+    return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))
 
 
 async def park_ready(term: Tenure, queue: str) -> None:

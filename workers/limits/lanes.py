@@ -43,10 +43,14 @@ def job_of(ticket: Ticket) -> JobId:
 
 
 STEPS_MAX = 4096  # per decision, so that the event loop is never held for long
+ALONE_JOBS_MAX = 32  # per turn of a lane that shares none of its limits
 _ENTRANCE = ""  # a limit that is never full, where lanes begin their turn
 
 Room = Callable[[str], int | None]
 """Returns how many more jobs a limit admits; None for any number."""
+
+LaneKey = tuple[int, tuple[str, ...]]
+"""The first byte of a lane's tickets, and its limits, sorted."""
 
 _Rank = tuple[int, int]  # priority, turn
 _rank = attrgetter("rank")
@@ -59,6 +63,7 @@ class _Lane:
     limits: list["_Limit"]  # the least shared first
     tickets: list[Ticket] = field(factory=list)  # a heap; may contain jobs that have left
     size: int = 0
+    streak: int = 0
     rank: _Rank = (0, 0)
     group: "_Group | None" = None  # None before its first turn
 
@@ -92,7 +97,7 @@ class Lanes:
 
     def __init__(self) -> None:
         self._lane_of: dict[Ticket, _Lane] = {}
-        self._lanes: dict[tuple[int, tuple[str, ...]], _Lane] = {}
+        self._lanes: dict[LaneKey, _Lane] = {}
         self._new: dict[_Lane, None] = {}
         self._groups: dict[frozenset[str], _Group] = {}
         self._limits = {_ENTRANCE: _Limit(_ENTRANCE)}
@@ -111,6 +116,19 @@ class Lanes:
     def limits(self, prefix: str) -> list[str]:
         """Return the limits that jobs are under, as far as their names begin with `prefix`."""
         return [name for name in self._limits if name.startswith(prefix)]
+
+    def is_alone(self, lane: LaneKey, limits: Iterable[str]) -> bool:
+        """Tell whether a lane has jobs, and no other lane is under these of its limits."""
+        return lane in self._lanes and all(self._limits[name].lanes == 1 for name in limits)
+
+    def streak(self, lane: LaneKey) -> int:
+        """Return how many jobs were chosen from a lane since it was last empty."""
+        return self._lanes[lane].streak if lane in self._lanes else 0
+
+    def set_streak(self, lane: LaneKey, streak: int) -> None:
+        """Change that number, unless the lane is empty."""
+        if lane in self._lanes:
+            self._lanes[lane].streak = streak
 
     def add(self, ticket: Ticket, limits: Iterable[str]) -> None:
         """Add a job, or more limits to one that was added before."""
@@ -169,20 +187,30 @@ class Lanes:
                 continue
             if full := next((each for each in lane.limits if is_full(each, lane)), None):
                 self._wait(group, full)
-            else:
-                chosen[self._take_first(lane)] = lane.names
-                for name in lane.names:
-                    used[name] += 1
+                continue
+            count = 1
+            if all(limit.lanes == 1 for limit in lane.limits):  # nobody else's turn is at stake
+                left = (free - used[n] for n in lane.names if (free := room(n)) is not None)
+                count = min(ALONE_JOBS_MAX, lane.size, count_max - len(chosen), *left)
+            chosen.update(dict.fromkeys(self._take_first(lane, count), lane.names))
+            for name in lane.names:
+                used[name] += count
         return chosen
 
-    def _take_first(self, lane: _Lane) -> Ticket:
-        ticket = heapq.heappop(lane.tickets)
-        while self._lane_of.get(ticket) is not lane:
+    def _take_first(self, lane: _Lane, count: int) -> list[Ticket]:
+        taken: list[Ticket] = []
+        while len(taken) < count:
             ticket = heapq.heappop(lane.tickets)
-        self.remove(ticket)
+            if self._lane_of.get(ticket) is lane:
+                del self._lane_of[ticket]
+                taken.append(ticket)
+        lane.size -= count
+        lane.streak += count
         if lane.size:
             self._begin_turn(lane)
-        return ticket
+        else:
+            self._close(lane)
+        return taken
 
     def _begin_turn(self, lane: _Lane) -> None:
         self._leave_group(lane)

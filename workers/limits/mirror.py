@@ -79,7 +79,9 @@ class LimitMirror:
                 else:
                     arrived.pop(ticket, None)
                     self.lanes.remove(ticket)
-            elif part == b"admitted" and not is_put:
+            elif part == b"admitted" and is_put:
+                self.usage.occupy(name, ticket_of(job) or job)
+            elif part == b"admitted":
                 self.usage.release(name, ticket_of(job) or job)
                 woken[name] = None
             elif part == b"rule":

@@ -1,7 +1,8 @@
 """How much of each limit is in use, as the steward counts it. No I/O.
 
-Only the steward admits jobs, and it counts each before it sends the step. It hears of ended jobs
-a little later. Its counts can thus be too high for a moment, but are never too low.
+Only the steward fills free slots, and it counts each job before it sends the step. It hears a
+little later of ended jobs, and of slots that workers have passed on. Its counts can thus be too
+high for a moment, but are never too low.
 """
 
 from coord.protocol.model import KeyValue
@@ -58,6 +59,8 @@ class Usage:
     def __init__(self) -> None:
         self._rules: dict[str, StoredRule] = {}
         self._admitted: dict[str, set[Ticket]] = {}
+        self._promised: set[tuple[str, Ticket]] = set()
+        """Those of the admitted jobs that the store has not shown yet."""
         self._buckets: dict[str, tuple[Bucket, int]] = {}
 
     def set_rule(self, name: str, kv: KeyValue | None) -> None:
@@ -82,14 +85,43 @@ class Usage:
         stored, bucket = self._rate(limit, now_unix_ms)
         return room_of(stored.rule, len(self._admitted.get(limit, ())), bucket)
 
+    def has_rule(self, limit: str) -> bool:
+        """Tell whether a rule applies to a limit."""
+        return rule_for(limit, self._rules).rule is not None
+
+    def is_just_full(self, limit: str) -> bool:
+        """Tell whether a limit counts exactly as many jobs as it allows at once."""
+        rule = rule_for(limit, self._rules).rule
+        return rule is not None and 0 < rule.concurrency == len(self._admitted.get(limit, ()))
+
+    def can_pass_on(self, limit: str) -> bool:
+        """Tell whether a job may take the slot of another: no token is needed, none is too many."""
+        rule = rule_for(limit, self._rules).rule
+        count = len(self._admitted.get(limit, ()))
+        return rule is None or (not rule.rate and count <= rule.concurrency)
+
     def occupy(self, limit: str, ticket: Ticket) -> None:
-        """Count a job."""
+        """Count a job that the store shows as admitted."""
         self._admitted.setdefault(limit, set()).add(ticket)
+        self._promised.discard((limit, ticket))
+
+    def promise(self, limit: str, ticket: Ticket) -> None:
+        """Count a job that is about to be admitted."""
+        admitted = self._admitted.setdefault(limit, set())
+        if ticket not in admitted:
+            admitted.add(ticket)
+            self._promised.add((limit, ticket))
+
+    def withdraw(self, limit: str, ticket: Ticket) -> None:
+        """Undo `promise`, unless a worker has admitted the job meanwhile."""
+        if (limit, ticket) in self._promised:
+            self.release(limit, ticket)
 
     def release(self, limit: str, ticket: Ticket) -> None:
         """No longer count a job."""
         admitted = self._admitted.get(limit, set())
         admitted.discard(ticket)
+        self._promised.discard((limit, ticket))
         if not admitted:
             self._admitted.pop(limit, None)
 

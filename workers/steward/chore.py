@@ -10,6 +10,7 @@ from typing import Protocol
 
 from attrs import field, frozen
 
+from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
@@ -21,6 +22,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import Move
 
 MOVES_MAX = 32  # per transaction, whose cost grows faster than their number
+MERGED_MAX = 48  # per merged step
 MOVES_BYTES = 256 * 1024  # per transaction; one more step always fits
 ON_THEIR_WAY = 16
 _KEY_BYTES = 150  # assumed for each condition and operation
@@ -128,6 +130,38 @@ async def make_moves_after(
     return (await make_moves(term, together))[len(first) :]
 
 
+async def make_likely_moves(
+    term: Tenure, first: Sequence[Move], moves: Sequence[Move]
+) -> list[bool]:
+    """Do what `make_moves_after` does, at less cost if all conditions hold.
+
+    Several steps are merged into one, and sent again one by one if that fails.
+    """
+    groups = list(_groups(moves))
+    merged = await make_moves_after(term, first, [_merged(group) for group in groups])
+    failed = [each for each, is_done in zip(groups, merged, strict=True) if not is_done]
+    again = iter(await make_moves(term, [m for each in failed if len(each) > 1 for m in each]))
+    return [
+        is_done or (len(group) > 1 and next(again))
+        for group, is_done in zip(groups, merged, strict=True)
+        for _ in group
+    ]
+
+
+def _groups(moves: Sequence[Move]) -> Iterator[Sequence[Move]]:
+    for part in _parts(moves, MERGED_MAX):
+        count = sum(len(move.compare) + len(move.ops) for move in part)
+        if count <= TXN_OPS_MAX and _size_bytes(part[-1]) <= MOVES_BYTES:
+            yield part
+        else:
+            yield from ([move] for move in part)
+
+
+def _merged(moves: Sequence[Move]) -> Move:
+    compare = dict.fromkeys(each for move in moves for each in move.compare)
+    return Move(tuple(compare), tuple(op for move in moves for op in move.ops))
+
+
 async def _send(term: Tenure, part: Sequence[Move], beside: tuple[TxnOp, ...]) -> list[bool]:
     nested = [move.nested() for move in part]
     reply = await term.client.txn([term.guard()], [*nested, *beside])
@@ -140,16 +174,20 @@ async def _send(term: Tenure, part: Sequence[Move], beside: tuple[TxnOp, ...]) -
     return taken
 
 
-def _parts(moves: Sequence[Move]) -> Iterator[Sequence[Move]]:
+def _parts(moves: Sequence[Move], count_max: int = MOVES_MAX) -> Iterator[Sequence[Move]]:
     first, size_bytes = 0, 0
     for at, move in enumerate(moves):
-        size_bytes += sum(len(op.value) for op in move.ops if type(op) is Put)
-        size_bytes += _KEY_BYTES * (len(move.compare) + len(move.ops))
-        if at + 1 - first >= MOVES_MAX or size_bytes > MOVES_BYTES:
+        size_bytes += _size_bytes(move)
+        if at + 1 - first >= count_max or size_bytes > MOVES_BYTES:
             yield moves[first : at + 1]
             first, size_bytes = at + 1, 0
     if first < len(moves):
         yield moves[first:]
+
+
+def _size_bytes(move: Move) -> int:
+    values = [len(op.value) for op in move.ops if type(op) is Put]
+    return sum(values) + _KEY_BYTES * (len(move.compare) + len(move.ops))
 
 
 # --- sleeping until the next entry is due ---------------------------------------------------------

@@ -5,9 +5,11 @@ from collections.abc import Sequence
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import KeyValue
+from coord.protocol.requests import RangeReply
 from coord.recipes.parts.interfaces import KeyStore, only
 
 KEYS_MAX = 500  # per read
+NEIGHBOURS_MIN = 8
 
 
 async def read_keys(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | None]:
@@ -19,6 +21,25 @@ async def read_keys(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | 
     for first in range(0, len(keys), KEYS_MAX):
         found += await _read(client, keys[first : first + KEYS_MAX])
     return found
+
+
+async def read_neighbours(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | None]:
+    """Do the same for keys that often follow each other; one range costs much less than each."""
+    if len(keys) < NEIGHBOURS_MIN:
+        return await read_keys(client, keys)
+    span = ops.get(min(keys), range_end=ops.key_after(max(keys)), limit=len(keys))
+    try:
+        (reply,) = (await client.txn(success=[span])).replies
+    except CoordError as error:
+        if error.code is not ErrorCode.REPLY_TOO_LARGE:
+            raise
+        return await read_keys(client, keys)
+    assert isinstance(reply, RangeReply)
+    found: dict[bytes, KeyValue | None] = {kv.key: kv for kv in reply.kvs}
+    if reply.more:
+        beyond = [key for key in keys if key > reply.kvs[-1].key]
+        found.update(zip(beyond, await read_keys(client, beyond), strict=True))
+    return [found.get(key) for key in keys]
 
 
 async def _read(client: KeyStore, keys: Sequence[bytes]) -> list[KeyValue | None]:

@@ -1,17 +1,25 @@
 """A worker controlled by a test: it claims and ends jobs when told to."""
 
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+
 import msgspec
 from attrs import frozen
 
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import ClaimReply, TxnOp
+from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import Attempt, Ending, Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.states import State
+from coord.workers.jobs.states import Move, State
 from coord.workers.jobs.transitions import end_held
+from coord.workers.limits.handover import Freed, Handover
+from coord.workers.worker.job_requests import Requests
 
+LEASE_MS = 60_000
 _NOTHING = msgspec.Raw(b"null")
 
 
@@ -28,8 +36,14 @@ class HandWorker:
     """Claims jobs under `lease`, and never runs them."""
 
     def __init__(
-        self, client: JobClient, lease: int, places: Places | None = None, name: str = "w"
+        self,
+        client: JobClient,
+        lease: int,
+        places: Places | None = None,
+        name: str = "w",
+        handover: Handover | None = None,
     ) -> None:
+        self._handover = handover
         self._client = client
         self._lease = lease
         self._places = places or Places()
@@ -56,6 +70,15 @@ class HandWorker:
         raw = msgspec.Raw(msgspec.json.encode(result))
         return await self.end(held, State.DONE, result=raw, more=more)
 
+    async def complete_all(self, jobs: Sequence[Held]) -> bool:
+        """End jobs in one transaction; return whether that has passed slots of limits on."""
+        assert self._handover is not None, "see `passing_slots`"
+        moves = [self._ending(held, State.DONE) for held in jobs]
+        freed = [Freed(h.id, h.job, move.compare) for h, move in zip(jobs, moves, strict=True)]
+        passing = await self._handover.passing(freed, {held.id for held in jobs})
+        reply = await self._client.txn(success=[*(move.nested() for move in moves), *passing.steps])
+        return passing.answered(reply.replies)
+
     async def bury(self, held: Held, cause: str = "broken") -> bool:
         """End a job as dead; return False if the claim has ended."""
         return await self.end(held, State.DEAD, cause=cause)
@@ -70,6 +93,12 @@ class HandWorker:
         more: tuple[TxnOp, ...] = (),
     ) -> bool:
         """End a job in any state; return False if the claim has ended."""
+        move = self._ending(held, state, result, cause)
+        return (await self._client.txn(move.compare, (*move.ops, *more))).succeeded
+
+    def _ending(
+        self, held: Held, state: State, result: msgspec.Raw = _NOTHING, cause: str = ""
+    ) -> Move:
         attempt = held.job.tries + held.kv.claims
         job = held.job
         if state is State.DEAD:
@@ -77,9 +106,25 @@ class HandWorker:
         ending = Ending(
             state, job.name, held.kv.create_revision, attempt, self._name, result, cause=cause
         )
-        move = end_held(self._places, held.id, job, self._name, ending)
-        return (await self._client.txn(move.compare, (*move.ops, *more))).succeeded
+        return end_held(self._places, held.id, job, self._name, ending)
 
     async def is_asked_to_end(self, held: Held) -> bool:
         """Tell whether the cancellation of a job was requested."""
         return bool((await self._client.get(self._places.cancel(held.id))).kvs)
+
+
+@asynccontextmanager
+async def passing_slots(
+    client: JobClient, timer: Timer, name: str = "w"
+) -> AsyncIterator[HandWorker]:
+    """Yield a worker that follows the steward's permits, as `complete_all` requires."""
+    places = Places()
+    lease = (await client.grant(LEASE_MS)).lease
+    async with Requests(client, places.permits) as permits:
+        following = asyncio.create_task(permits.keep())
+        try:
+            handover = Handover(client, places, timer, permits.requests)
+            yield HandWorker(client, lease, places, name, handover)
+        finally:
+            following.cancel()
+            await asyncio.wait([following])

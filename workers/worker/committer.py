@@ -40,6 +40,7 @@ from coord.workers.jobs.transitions import (
     snooze,
     tell,
 )
+from coord.workers.limits.handover import Freed, Handover, Passing
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.spawning import adding
 from coord.workers.worker.fetcher import Fetched, QueueFetcher
@@ -118,7 +119,9 @@ class Committer:
         worker: str,
         timer: Timer,
         owner: CommitterOwner,
+        handover: Handover | None = None,
     ) -> None:
+        self._handover = handover
         self._client = client
         self._session = session
         self._places = places
@@ -248,20 +251,33 @@ class Committer:
                 if ahead:
                     await self._client.txn(step.compare, ahead)
             steps.append(step)
+        passing = await self._passing(batch.entries, steps, size)
         # The order matters: the replies are read below in this order. Those to the later operations
         # are not needed.
         steps += [source.claiming(limit) for source, limit in batch.claims]
         for entry in batch.entries:
             steps += self._owner.freed(entry.held)
         steps += tell(self._places, _left(batch.entries))
-        reply = await self._client.txn(success=steps)
+        reply = await self._client.txn(success=[*steps, *passing.steps])
         self._refusals = 0
+        has_admitted = passing.answered(reply.replies)
         replies = iter(reply.replies)
         for entry in batch.entries:
             self._owner.settled(entry.held, entry.verdict, settled(next(replies), entry.held))
-        hides = any(_puts_into_line(entry.verdict) for entry in batch.entries)
+        hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in batch.entries)
         for source, limit in batch.claims:
             self._owner.fetched(source, source.claimed(next(replies), limit, hides=hides))
+
+    async def _passing(self, entries: list[_Entry], steps: list[TxnOp], size: int) -> Passing:
+        """Return the steps that pass on the slots of limits which these verdicts free."""
+        if self._handover is None or not self._handover.is_permitted or size > BATCH_BYTES_MAX:
+            return Passing()
+        freed = [
+            Freed(entry.held.id, entry.held.job, step.compare)
+            for entry, step in zip(entries, steps, strict=True)
+            if isinstance(step, Txn) and not (entry.alone or isinstance(entry.verdict, PutBack))
+        ]
+        return await self._handover.passing(freed, {entry.held.id for entry in entries})
 
     async def _step(self, entry: _Entry, now_unix_ms: int) -> Txn:
         held, lease = entry.held, 0

@@ -37,6 +37,11 @@ class Requests:
     async def __aexit__(self, *error: object) -> None:
         await self.requests.__aexit__(None, None, None)
 
+    async def keep(self) -> None:
+        """Keep the copy up to date, until cancelled."""
+        while True:
+            await self._changes()
+
     async def _changes(self) -> tuple[Event, ...]:
         """Wait for new and ended requests; continues after outages of the cluster."""
         while True:

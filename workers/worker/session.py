@@ -28,6 +28,7 @@ from coord.workers.gates.chore import GateChore
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.limits.chore import AdmissionChore
+from coord.workers.limits.handover import Handover
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.schedules.chore import ScheduleChore
 from coord.workers.steward.chore import Chore
@@ -50,7 +51,7 @@ from coord.workers.worker.held_job import (
     interrupted,
     judge,
 )
-from coord.workers.worker.job_requests import Cancels, LogFeeds
+from coord.workers.worker.job_requests import Cancels, LogFeeds, Requests
 from coord.workers.worker.joining import join
 from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
@@ -98,7 +99,9 @@ class WorkerSession:
         """How many held jobs were left by other workers."""
         self._backlog: deque[HeldJob] = deque()
         self._reported: set[str] = set()
-        self._committer = Committer(client, session, places, settings.name, timer, self)
+        self._permits = Requests(client, places.permits)
+        handover = Handover(client, places, timer, self._permits.requests)
+        self._committer = Committer(client, session, places, settings.name, timer, self, handover)
         self._reporter = Reporter(client, session, places.progress, by=settings.name)
         self._cancels = Cancels(client, places)
         self._stops = PipelineStops(client, places, self._held.values(), self._checked, self._end)
@@ -135,7 +138,7 @@ class WorkerSession:
             SessionLost: the session ended; all jobs it held are back in the queue.
         """
         try:
-            async with self._reporter, self._cancels, self._stops, self._log_feeds:
+            async with self._reporter, self._cancels, self._stops, self._log_feeds, self._permits:
                 await self._run(shutdown, registration)
         finally:
             self._committer.close()
@@ -153,6 +156,7 @@ class WorkerSession:
                 following = group.create_task(self._cancels.follow(self._cancel))
                 stops = group.create_task(self._stops.follow())
                 feeding = group.create_task(self._log_feeds.follow())
+                permits = group.create_task(self._permits.keep())
                 lost = group.create_task(self._fail_when_lost())
                 steward = group.create_task(self._stand_for_steward())
                 orders = group.create_task(registration.follow_orders())
@@ -161,7 +165,7 @@ class WorkerSession:
                 self._committer.open(group)
                 await shutdown.at_least(Urgency.DRAIN)
                 await self._wind_up(shutdown)
-                for task in (following, stops, feeding, lost, steward, orders, saying):
+                for task in (following, stops, feeding, permits, lost, steward, orders, saying):
                     task.cancel()
         except BaseExceptionGroup as failures:
             if failures.subgroup(SessionLost) is not None:

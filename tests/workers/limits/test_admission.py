@@ -213,6 +213,19 @@ async def test_a_queue_comes_under_a_limit_with_the_jobs_that_are_ready_in_it() 
 
 
 @in_loop
+async def test_a_queue_comes_under_a_limit_with_the_jobs_that_wait_for_another_one() -> None:
+    async with at_work(JobWorld(), AdmissionChore) as world:
+        await _limits(world).set("disk", Rule(concurrency=1))
+        jobs = [await world.enqueue(Job("f", limits=("disk",))) for _ in range(5)]
+        await _limits(world).set("queue.q", Rule(concurrency=2))
+        await _limits(world).set("disk", Rule(concurrency=10))
+        await settle(300)
+        assert await world.items(world.q.ready) == [job.item for job in jobs[:2]]
+        await _run_one(world)
+        assert await world.items(world.q.ready) == [job.item for job in jobs[1:3]]
+
+
+@in_loop
 async def test_attempts_lost_before_a_job_was_parked_stay_counted() -> None:
     async with at_work(JobWorld(), AdmissionChore) as world:
         await world.enqueue(Job("f"))

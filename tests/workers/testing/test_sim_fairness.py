@@ -6,9 +6,11 @@ import pytest
 from click.testing import CliRunner
 
 from coord.testing.violation import Violation
+from coord.workers.limits import usage
 from coord.workers.limits.chore import Attention
 from coord.workers.limits.lanes import Lanes
-from coord.workers.limits.usage import Usage
+from coord.workers.limits.permits import Permits
+from coord.workers.limits.usage import Usage, room_of
 from coord.workers.testing.sim.fairness import main, run_seed
 
 _wait, _begin_turn = Lanes._wait, Lanes._begin_turn
@@ -18,9 +20,10 @@ def test_random_limits_waste_no_slot_and_starve_no_job() -> None:
     told = CliRunner().invoke(main, ["--first", "4", "--seeds", "4"])
     assert told.exit_code == 0, told.output
     assert "waited for a reserved slot" in told.output
+    assert "slots passed on by the worker" in told.output
 
 
-def _nothing(*args: object) -> None:
+def _nothing(*args: object, **options: object) -> None:
     """Leave it undone."""
 
 
@@ -37,13 +40,18 @@ def _stay_in_front(self: Lanes, lane: Any) -> None:
         self.wake(lane.group.at.name)
 
 
+def _room_of_empty(rule: Any, admitted: int, bucket: Any) -> int | None:
+    return room_of(rule, 0, bucket)
+
+
 PLANTED = {
     "whoever waits reserves slots": ((Lanes, "_wait", _reserve_at_once), "slots are idle"),
     "nobody reserves a slot": ((Lanes, "_reserve", _nothing), "starves"),
     "a lane keeps its turn": ((Lanes, "_begin_turn", _stay_in_front), "out of turn"),
     "new tokens wake nobody": ((Attention, "call_at", _nothing), "slots are idle"),
     "ended jobs stay counted": ((Usage, "release", _nothing), "slots are idle"),
-    "admitted jobs are not counted": ((Usage, "occupy", _nothing), "one too many"),
+    "admitted jobs are not counted": ((usage, "room_of", _room_of_empty), "one too many"),
+    "a permit outlives a rival": ((Permits, "review", _nothing), "out of turn"),
 }
 
 

@@ -4,7 +4,8 @@ The steward's real chore runs against a local store. Jobs arrive, end and are ca
 and stewards change. There are no faults, so the chore comes to rest after each event, and whatever
 it has left undone then is a mistake. `fairness_rules` has what is checked.
 
-Even seeds have tenants that share one limit; odd seeds have limits that overlap in any way.
+Even seeds have tenants that share one limit; odd seeds have limits that overlap in any way. In
+every fifth seed, one tenant is alone most of the time, so that the worker may pass its slots on.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore, read_limits
-from coord.workers.testing.hand_worker import HandWorker, Held
+from coord.workers.testing.hand_worker import Held, passing_slots
 from coord.workers.testing.job_world import JobWorld, at_work
 from coord.workers.testing.sim.fairness_rules import FairnessRules, Lane
 from coord.workers.testing.sim.play import QUEUES
@@ -40,7 +41,8 @@ class _Run:
         self._limits = LimitStore(world.client, world.places, world.timer)
         self._running: list[tuple[int, Held]] = []
         self._kinds: list[tuple[str, ...]]
-        has_tenants = seed % 2 == 0
+        self._is_lonely = seed % 5 == 0
+        has_tenants = self._is_lonely or seed % 2 == 0
         if has_tenants:
             self._ruled = ["all", "tenant.*", "tenant.0"]
             self._kinds = [("all", f"tenant.{number}") for number in range(luck.randint(2, 6))]
@@ -49,11 +51,16 @@ class _Run:
             self._kinds = [(name,) for name in names if luck.random() < 0.8]
             self._kinds += [tuple(luck.sample(names, luck.randint(2, len(names)))) for _ in "123"]
         self._noisy = [kind for kind in self._kinds if luck.random() < 0.7]
+        self._queues: tuple[str, ...] = QUEUES
+        if self._is_lonely:
+            self._ruled, self._noisy, self._queues = ["all"], self._kinds[:1], QUEUES[:1]
         self.rules = FairnessRules(HOLD_TICKS_MAX * TICK_MS, may_reserve=not has_tenants)
 
     async def run(self) -> None:
-        client = self._world.client
-        self._worker = HandWorker(client, (await client.grant(TICK_MS)).lease)
+        async with passing_slots(self._world.client, self._world.timer) as self._worker:
+            await self._run_terms()
+
+    async def _run_terms(self) -> None:
         for name in self._ruled:
             await self._set_rule(name)
         # Changes of rules and urgent jobs void the bound, so the long term has none.
@@ -70,11 +77,15 @@ class _Run:
         await self._check()
         for entry in [each for each in self._running if each[0] <= timer.now_unix_ms()]:
             self._running.remove(entry)
-            await self._worker.complete(entry[1])
+            if luck.random() < 0.2:
+                await self._worker.complete(entry[1])
+            elif await self._worker.complete_all([entry[1]]):
+                self.rules.counts["slots passed on by the worker"] += 1
             await self._check()
+        chance = 0.02 if self._is_lonely else 0.2
         for kind in self._kinds:
             lane = Lane(frozenset(kind), 4)
-            wanted = _BACKLOG if kind in self._noisy else int(luck.random() < 0.2)
+            wanted = _BACKLOG if kind in self._noisy else int(luck.random() < chance)
             for _ in range(wanted - len(self.rules.waiting.get(lane, ()))):
                 await self._enqueue(kind, lane.priority)
         await self._check()
@@ -98,6 +109,7 @@ class _Run:
     async def _set_rule(self, name: str) -> None:
         luck = self._luck
         concurrency, rate = luck.choice(((1, 0), (1, 0), (2, 0), (4, 0), (0, 1), (2, 1), (0, 0)))
+        rate = 0 if self._is_lonely else rate
         if concurrency or rate:
             period_ms = TICK_MS * luck.randint(1, HOLD_TICKS_MAX)
             await self._limits.set(name, Limit(concurrency, rate, period_ms, luck.randint(1, 3)))
@@ -106,7 +118,7 @@ class _Run:
 
     async def _enqueue(self, limits: tuple[str, ...], priority: int) -> None:
         job = Job("f", limits=limits, result_ttl_ms=0)
-        job_id = await self._world.enqueue(job, self._luck.choice(QUEUES), priority)
+        job_id = await self._world.enqueue(job, self._luck.choice(self._queues), priority)
         self.rules.enqueue(job_id, Lane(frozenset(limits), priority))
 
     async def _check(self) -> None:

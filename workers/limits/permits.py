@@ -1,0 +1,108 @@
+"""Permits: the steward lets workers pass the slots of ended jobs on within a lane. No I/O.
+
+This leaves all counts as they are, so it cannot exceed a limit. It is fair as long as no other lane
+waits for one of the lane's limits, and it needs no token if none of them has a rate. The steward
+writes a permit while both hold, and workers use it in `handover`.
+"""
+
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from coord.client import ops
+from coord.protocol.requests import Compare, TxnOp
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.keys import Places
+from coord.workers.limits.lanes import LaneKey, Lanes
+from coord.workers.limits.usage import Usage
+
+PERMITS_MAX = 64  # every worker watches all of them
+STREAK_MIN = 16  # admissions of a lane before it gets one; for fewer, the writes do not pay
+STREAK_AFTER_RACE = 256
+
+
+class Permit(msgspec.Struct, frozen=True):
+    """The permit of a lane, stored under the name of a limit for which only this lane waits.
+
+    Attributes:
+        limits: all limits of the lane, sorted.
+        conditions: that the steward and the rules are still those that allowed it.
+    """
+
+    limits: tuple[str, ...]
+    conditions: tuple[Compare, ...]
+
+
+def decode_permit(value: bytes) -> Permit | None:
+    """Return a decoded permit; None if the value is not one."""
+    try:
+        return msgspec.msgpack.decode(value, type=Permit)
+    except UNREADABLE:
+        return None
+
+
+class Permits:
+    """Decides which lanes have a permit."""
+
+    def __init__(self, places: Places, lanes: Lanes, usage: Usage) -> None:
+        self._places = places
+        self._lanes = lanes
+        self._usage = usage
+        self._issued: dict[LaneKey, list[str]] = {}
+        """The lanes that have one, each with those of its limits that have a rule."""
+        self._revoked: list[TxnOp] = []
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether `revocations` has nothing to return."""
+        return not self._revoked
+
+    def review(self, *, have_rules_changed: bool) -> None:
+        """Revoke the permits of lanes that have ended or got a rival; all after a new rule."""
+        for lane, ruled in list(self._issued.items()):
+            if have_rules_changed or not self._lanes.is_alone(lane, ruled):
+                self._revoke(lane)
+
+    def note_race(self, lane: LaneKey) -> None:
+        """Revoke the permit of a lane, for a while, because the steward's choice was gone.
+
+        Workers that keep taking the first job could otherwise keep it from filling a free slot.
+        """
+        if lane in self._issued:
+            self._revoke(lane)
+            self._lanes.set_streak(lane, STREAK_MIN - STREAK_AFTER_RACE)
+
+    def revocations(self) -> list[TxnOp]:
+        """Return the operations that delete the permits revoked since the last call."""
+        revoked, self._revoked = self._revoked, []
+        return revoked
+
+    def issue(
+        self, lanes: Iterable[LaneKey], conditions: Callable[[tuple[str, ...]], tuple[Compare, ...]]
+    ) -> list[TxnOp]:
+        """Return the operations that store permits for those of these lanes that may have one.
+
+        Args:
+            lanes: lanes that have just been served.
+            conditions: returns those of a permit, given its limits.
+        """
+        puts: list[TxnOp] = []
+        for lane in lanes:
+            if len(self._issued) == PERMITS_MAX:
+                break
+            if lane in self._issued or self._lanes.streak(lane) < STREAK_MIN:
+                continue
+            _, limits = lane
+            ruled = [name for name in limits if self._usage.has_rule(name)]
+            is_bound = any(map(self._usage.is_just_full, ruled))
+            if is_bound and self._lanes.is_alone(lane, ruled) and self._can_pass_on(ruled):
+                self._issued[lane] = ruled
+                permit = msgspec.msgpack.encode(Permit(limits, conditions(limits)))
+                puts.append(ops.put(self._places.permit(ruled[0]), permit))
+        return puts
+
+    def _can_pass_on(self, limits: list[str]) -> bool:
+        return all(map(self._usage.can_pass_on, limits))
+
+    def _revoke(self, lane: LaneKey) -> None:
+        self._revoked.append(ops.delete(self._places.permit(self._issued.pop(lane)[0])))
