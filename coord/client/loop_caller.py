@@ -5,9 +5,13 @@
 
 import asyncio
 from _thread import RLock
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from typing import Any, TypeVar
 
 from coord.process import forks as process
+
+R = TypeVar("R")
 
 
 class LoopCaller:
@@ -34,6 +38,18 @@ class LoopCaller:
                 return False
             self._loop.call_soon_threadsafe(callback, *args)
             return True
+
+    def submit(self, work: Coroutine[Any, Any, R]) -> "Future[R] | None":
+        """Start a coroutine on the loop; close it and return None instead if this is not open.
+
+        Cancelling the future wakes the loop, too, so pass that to `call_soon`.
+        """
+        if self.is_open:
+            with self._calling:
+                if not self._is_closed:
+                    return asyncio.run_coroutine_threadsafe(work, self._loop)
+        work.close()
+        return None
 
     def close(self) -> None:
         """Take no more calls. When this returns, no thread is making one."""

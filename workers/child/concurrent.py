@@ -53,8 +53,8 @@ _ASYNC = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 class LoopProbe:
     """Probes the event loop in which it is created."""
 
-    def __init__(self) -> None:
-        self._loop = asyncio.get_running_loop()
+    def __init__(self, caller: LoopCaller) -> None:
+        self._caller = caller
         self._thread = threading.get_ident()
         self._answered = threading.Event()
         self._answered.set()
@@ -65,7 +65,8 @@ class LoopProbe:
         if self._answered.is_set():
             self._answered.clear()
             self._asked_s = time.monotonic()
-            self._loop.call_soon_threadsafe(self._answered.set)
+            if not self._caller.call_soon(self._answered.set):
+                self._answered.set()
             return []
         if time.monotonic() - self._asked_s < BLOCKED_S:
             return []
@@ -125,8 +126,9 @@ class ConcurrentRunner:
 
     async def serve(self) -> None:
         """Run jobs until the channel is closed and all jobs have ended."""
-        loop, probe = asyncio.get_running_loop(), LoopProbe()
+        loop = asyncio.get_running_loop()
         caller = LoopCaller(loop)
+        probe = LoopProbe(caller)
 
         def take(messages: list[ToChild] | None) -> None:
             for message in messages or ():  # these must not wait for the loop

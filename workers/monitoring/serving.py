@@ -13,7 +13,8 @@ from typing import Any, TypeVar
 
 from prometheus_client.core import Metric as Family
 
-from coord.errors import CoordError
+from coord.client.loop_caller import LoopCaller
+from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.monitoring.health import Check, check_pages, health_page
 from coord.monitoring.metrics import metrics_page, read_metrics
 from coord.monitoring.server import HttpServer, Page, version_page
@@ -37,7 +38,8 @@ def listen_for_http(address: str, worker: Worker, store: JobStore) -> HttpServer
     Raises:
         OSError: the address is in use.
     """
-    loop = _Loop(asyncio.get_running_loop())
+    caller = LoopCaller(asyncio.get_running_loop())
+    loop = _Loop(caller)
     numbers = _Numbers(loop, store.client)
 
     def find() -> Iterator[Family]:
@@ -46,7 +48,19 @@ def listen_for_http(address: str, worker: Worker, store: JobStore) -> HttpServer
             yield from read_metrics(OF_ALL_JOBS, found)
 
     pages = {**_health_pages(loop, worker, store), "/metrics": metrics_page(find)}
-    return HttpServer(address, pages)
+    return _Server(address, pages, caller)
+
+
+class _Server(HttpServer):
+    """A server whose threads leave the event loop alone once it is closed."""
+
+    def __init__(self, address: str, pages: Mapping[str, Page], caller: LoopCaller) -> None:
+        super().__init__(address, pages)
+        self._caller = caller
+
+    def close(self) -> None:
+        self._caller.close()
+        super().close()
 
 
 def _health_pages(loop: "_Loop", worker: Worker, store: JobStore) -> dict[str, Page]:
@@ -79,21 +93,23 @@ def _health_pages(loop: "_Loop", worker: Worker, store: JobStore) -> dict[str, P
 class _Loop:
     """The worker's event loop, for use by other threads."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
+    def __init__(self, caller: LoopCaller) -> None:
+        self._caller = caller
 
     def ask(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the loop and return its result.
 
         Raises:
             TimeoutError: there was no result in time; the coroutine is cancelled.
-            CoordError: raised by the coroutine.
+            CoordError: raised by the coroutine, or the server is closed.
         """
-        asked = asyncio.run_coroutine_threadsafe(work, self._loop)
+        asked = self._caller.submit(work)
+        if asked is None:
+            raise Unavailable("the worker is ending", ErrorCode.STOPPING)
         try:
             return asked.result(ANSWER_S)
         except TimeoutError:
-            asked.cancel()
+            self._caller.call_soon(asked.cancel)
             raise
 
     def fault_of(self, work: Coroutine[Any, Any, None]) -> str:

@@ -1,5 +1,6 @@
 """No thread wakes an event loop that may be closed."""
 
+import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 from unittest.mock import Mock
@@ -24,3 +25,15 @@ def test_closing_waits_for_a_call_in_progress_and_refuses_later_ones() -> None:
         may_end.set()
     assert called.result()
     assert not caller.call_soon(print)
+
+
+def test_a_coroutine_runs_on_the_loop_only_until_the_caller_is_closed() -> None:
+    async def main() -> None:
+        caller = LoopCaller(asyncio.get_running_loop())
+        submitted = caller.submit(asyncio.sleep(0, "ran"))
+        assert submitted is not None
+        assert await asyncio.wrap_future(submitted) == "ran"
+        caller.close()
+        assert caller.submit(asyncio.sleep(0)) is None
+
+    asyncio.run(main())
