@@ -65,7 +65,7 @@ def until_done(app: App, count: int, timeout_s: float) -> int:
     """Return the number of ended jobs, as soon as it is `count` or the time is up."""
     end_s = time.monotonic() + timeout_s
     while (done := app.jobs.counts("default")[State.DONE]) < count and time.monotonic() < end_s:
-        pause(0.05)
+        pause(0.2)
     return done
 
 
@@ -151,8 +151,9 @@ def tenants(port: int, jobs: int, seconds: float) -> None:
 
 @main.command()
 @click.option("--jobs", default=30_000, show_default=True)
+@click.option("--seconds", default=60.0, show_default=True, help="Longest time for each case.")
 @click.pass_obj
-def cost(port: int, jobs: int) -> None:
+def cost(port: int, jobs: int, seconds: float) -> None:
     """Empty jobs without a limit, under a wide one and under a narrow one."""
     for at_once in (0, 1000, 20):
         with one_node(port) as (cluster, app):
@@ -164,7 +165,7 @@ def cost(port: int, jobs: int) -> None:
             with one_worker(cluster, app, 4) as pid:
                 pids = (pid, cluster.nodes[0]["pid"])
                 before, began_s, cpu_s = until_done(app, 0, 0), time.monotonic(), cpu_seconds(pids)
-                done = until_done(app, jobs, 15) - before
+                done = until_done(app, jobs, seconds) - before
                 taken_s, cpu_s = time.monotonic() - began_s, cpu_seconds(pids) - cpu_s
         click.echo(
             f"{Limit(at_once)!s:>14}: {done / taken_s:7,.0f} jobs/s, "

@@ -108,7 +108,8 @@ async def test_no_job_is_overtaken_that_the_steward_has_not_seen(queue: str, pri
 @in_loop
 async def test_a_job_that_worker_and_steward_both_choose_is_counted() -> None:
     async with _scene() as scene:
-        await scene.worker.complete(*await scene.worker.take("q", 1))
+        (held,) = await scene.worker.take("q", 1)
+        await scene.worker.complete(held)
         assert await scene.end()
         await settle()
         await scene.go_on()
