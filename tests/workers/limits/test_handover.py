@@ -7,7 +7,9 @@ from random import Random
 
 import pytest
 
+from coord.recipes.parts.timer import WallTimer
 from coord.testing.local import in_loop, settle
+from coord.workers import App, CrewSettings, Worker, WorkerSettings
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import ENDED
@@ -18,9 +20,11 @@ from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
 from coord.workers.testing.faulty_client import FaultyClient
 from coord.workers.testing.hand_worker import HandWorker, passing_slots
+from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.job_rules import JobRules
 from coord.workers.testing.job_world import JobWorld, at_work
 from coord.workers.testing.slow_client import SlowClient
+from coord.workers.worker.shutdown import Urgency
 
 JOB = Job("f", limits=("disk",))
 
@@ -166,6 +170,28 @@ async def test_a_permit_ends_with_its_steward() -> None:
     async with _scene() as scene:
         await scene.world.client.delete(scene.world.places.steward, prefix=True)
         assert not await scene.end()
+
+
+@in_loop
+async def test_a_worker_ends_a_job_and_admits_the_next_in_one_revision() -> None:
+    world, app = JobWorld(), App()
+    jobs, crew = JobStore(world.client), CrewSettings("app", 2)
+
+    @app.job(name="f")
+    async def nothing() -> None: ...
+
+    await LimitStore(world.client).set("disk", Limit(1))
+    ids = await jobs.enqueue_many([NewJob("q", JOB)] * 30)
+    pool = InlineChildPool(crew, WallTimer(), app, None)
+    worker = Worker(world.cluster.client(), WorkerSettings("w", crew, queues=("q",)), crew=pool)
+    working = asyncio.create_task(worker.run())
+    await jobs.wait(ids[-1])
+    worker.shutdown.request(Urgency.NOW)
+    await working
+    endings = [kv.mod_revision for kv in (await world.client.get(world.q.done, prefix=True)).kvs]
+    assert endings == sorted(endings)
+    ready = [await world.client.get(world.q.ready, prefix=True, revision=at) for at in endings]
+    assert sum(reply.count for reply in ready) > len(ids) // 2
 
 
 class _Race:
