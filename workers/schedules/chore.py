@@ -215,9 +215,10 @@ class _Desk:
             self._look_at(schedule.name, wake)
 
     def _look_at(self, name: str, unix_ms: int) -> None:
-        """Check a schedule at a time, unless it was removed or is on the agenda already."""
-        if self._cache.queue_of(name) is not None and not self._agenda.has(name):
-            self._agenda.put(name, unix_ms)
+        """Check a schedule at a time, unless it was removed or is on the agenda for earlier."""
+        if self._cache.queue_of(name) is not None:
+            # A time on the agenda may come from a rule that was replaced while it was being read.
+            self._agenda.put_by(name, unix_ms)
 
 
 async def cancel_standing(
@@ -267,6 +268,8 @@ class ScheduleCache:
         self._places = places
         self._look = look
         self._queues: dict[str, str] = {}
+        self._spec_revisions: dict[str, int] = {}
+        self._backfill_revisions: dict[str, int] = {}
         self._waiting: set[str] = set()
         self._known: dict[str, Known] = {}
         self._standing: dict[str, str] = {}
@@ -305,9 +308,17 @@ class ScheduleCache:
         return None if known is None else evolve(known, standing=self._standing.get(name))
 
     def remember(self, known: Known) -> None:
-        """Store the data of a schedule until it changes or `forget` is called."""
+        """Store the data of a schedule until it changes or `forget` is called.
+
+        Data that is older than what the watches have reported is ignored. If it called for no step,
+        no refusal would show that it is outdated, and the change would never take effect.
+        """
         name = known.schedule.name
-        if name in self._queues:
+        if (
+            name in self._queues
+            and known.revision >= self._spec_revisions[name]
+            and known.backfill_revision >= self._backfill_revisions.get(name, 0)
+        ):
             self._queues[name] = known.schedule.queue
             self._known[name] = known
 
@@ -329,19 +340,25 @@ class ScheduleCache:
             log.error("invalid schedule in the store", key=kv.key)
             return
         self._queues[name] = schedule.queue
+        self._spec_revisions[name] = kv.mod_revision
         if schedule.overlap in (Overlap.QUEUE, Overlap.CANCEL_OLD):
             self._waiting.add(name)
         self._look(name)
 
     def _drop(self, name: str) -> None:
         self._queues.pop(name, None)
+        self._spec_revisions.pop(name, None)
         self._known.pop(name, None)
         self._waiting.discard(name)
 
     def _take_backfill(self, event: Event) -> None:
         name = self._name(event.kv, self._places.backfills)
         self.forget(name)
-        if event.kind is EventKind.PUT and name in self._queues:
+        if event.kind is not EventKind.PUT:
+            self._backfill_revisions.pop(name, None)
+            return
+        self._backfill_revisions[name] = event.kv.mod_revision
+        if name in self._queues:
             self._look(name)
 
     def _take_standing(self, event: Event) -> None:
@@ -385,13 +402,17 @@ class Agenda:
         return len(self._times)
 
     def put(self, name: str, unix_ms: int) -> None:
-        """Check `name` at a time, which replaces an earlier entry."""
+        """Check `name` at a time, which replaces its entry."""
         if self._times.get(name) != unix_ms:
             self._times[name] = unix_ms
             heapq.heappush(self._heap, (unix_ms, name))
             if len(self._heap) > 2 * len(self._times) + 64:
                 self._heap = [(when, who) for who, when in self._times.items()]
                 heapq.heapify(self._heap)
+
+    def put_by(self, name: str, unix_ms: int) -> None:
+        """Check `name` at a time at the latest; an entry for a sooner time stays."""
+        self.put(name, min(unix_ms, self._times.get(name, unix_ms)))
 
     def has(self, name: str) -> bool:
         """Tell whether `name` is on the agenda."""
