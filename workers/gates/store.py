@@ -26,12 +26,13 @@ from coord.workers.jobs.waiting import time_limit
 
 @frozen
 class Standing:
-    """A gate with the keys as read."""
+    """A gate with its keys, as read at `revision`."""
 
     gate: Gate
     state: GateState
     spec_kv: KeyValue
     state_kv: KeyValue
+    revision: int = 0
 
     def guards(self) -> list[Compare]:
         """Return the conditions that the gate is unchanged."""
@@ -99,7 +100,7 @@ class GateStore:
         found = []
         for name in dict.fromkeys(names):
             standing = self._standing(
-                kvs.get(self._places.spec(name)), kvs.get(self._places.state(name))
+                kvs.get(self._places.spec(name)), kvs.get(self._places.state(name)), reply.revision
             )
             if standing is not None:
                 found.append((standing.gate, standing.state))
@@ -216,7 +217,8 @@ class GateStore:
             if found.state.is_open:
                 return found.state
             with UntilCompacted():
-                opened = await self._opened_after(key, found.state_kv.mod_revision)
+                # From the read on: the last change of the state may have been compacted long ago.
+                opened = await self._opened_after(key, found.revision)
                 if opened is not None:
                     return opened
 
@@ -260,13 +262,15 @@ class GateStore:
             ]
         )
         spec, state = map(only, reply.replies)
-        return self._standing(spec, state)
+        return self._standing(spec, state, reply.revision)
 
-    def _standing(self, spec: KeyValue | None, state: KeyValue | None) -> Standing | None:
+    def _standing(
+        self, spec: KeyValue | None, state: KeyValue | None, revision: int
+    ) -> Standing | None:
         if spec is None or state is None:
             return None
         gate, at = decode(spec.value, Gate), decode(state.value, GateState)
-        return None if gate is None or at is None else Standing(gate, at, spec, state)
+        return None if gate is None or at is None else Standing(gate, at, spec, state, revision)
 
 
 def _who(by: str) -> tuple[str, ...]:

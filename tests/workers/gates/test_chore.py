@@ -3,12 +3,14 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Literal
+from typing import Any, Literal
 
 import pytest
 
+from coord.client.ops import Text
 from coord.errors import Misuse
-from coord.testing.local import LocalCluster, in_loop, settle
+from coord.protocol.requests import Compact
+from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
 from coord.workers.errors import UnknownGate
 from coord.workers.gates.chore import GateChore
 from coord.workers.gates.conditions import (
@@ -290,3 +292,25 @@ async def test_a_gate_that_can_never_open_or_says_nothing_is_refused(gate: Gate,
     with pytest.raises(Misuse, match=said):
         await world.gates.set(gate)
     assert await world.gates.list() == []
+
+
+class _WatchesOnce(LocalClient):
+    has_watched = False
+
+    def watch(self, key: Text, **options: Any) -> LocalWatch:
+        assert not self.has_watched, "the first watch was refused"
+        self.has_watched = True
+        return super().watch(key, **options)
+
+
+@in_loop
+async def test_a_wait_at_a_gate_that_was_shut_before_a_compaction_needs_one_watch() -> None:
+    world = _World()
+    await world.gates.set(Gate("g", Signal("go")))
+    await world.put("q", 3)
+    world.cluster.write(Compact(world.cluster.store.revision))
+    gates = GateStore(_WatchesOnce(world.cluster), Places(), world.timer)
+    waiting = asyncio.create_task(gates.wait("g"))
+    await settle()
+    await world.gates.open("g")
+    assert (await waiting).by_hand
