@@ -126,6 +126,7 @@ class TlsStream:
         """
         if not self._is_open:
             return self._send_early(data)
+        # With encrypted data left, the caller is repeating its plaintext: do not encrypt it twice.
         if not self._cipher:
             if len(data) > _WRITE_BYTES:
                 data = memoryview(data)[:_WRITE_BYTES]

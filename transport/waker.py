@@ -80,6 +80,7 @@ class Waker:
 
     def close(self) -> None:
         """End all waits, and release the descriptor as soon as no thread uses it any more."""
+        # First, because a closed waker no longer rings, and its waiters would sleep on.
         self.ring()
         self._open = None
 

@@ -81,6 +81,7 @@ class ZmtpChannel:
         """
         if len(payload) > self._settings.send_bytes_max:
             raise FramingError(size_fault(len(payload), self._settings.send_bytes_max))
+        # Until the caller has seen the changes, it would take a new connection for the old one.
         return not self._changes and self._outgoing.send(CLIENT_HEADER, payload)
 
     def receive(self, max_messages: int) -> list[bytes]:
@@ -127,6 +128,7 @@ class ZmtpChannel:
     def _note(self, is_up: bool) -> None:
         self._changes.append(LinkEvent.UP if is_up else LinkEvent.DOWN)
         if not is_up:
+            # The caller handles events first, and could take these for the next connection's.
             self._inbox.clear()
 
 

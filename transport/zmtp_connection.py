@@ -198,6 +198,7 @@ class Connection:
         try:
             size_bytes = self._stream.recv_into(self._scratch)
         except Incomplete:
+            # Part of a TLS record is a sign of life, too.
             self.heard_ms = now_ms
             return [], False
         except (BlockingIOError, InterruptedError):
@@ -247,6 +248,7 @@ class Connection:
         while sent:
             first = outgoing[0]
             if sent < len(first):
+                # A view: copying the rest after each partial send would take quadratic time.
                 outgoing[0] = memoryview(first)[sent:]
                 return
             sent -= len(first)

@@ -102,6 +102,7 @@ class Listener:
         """With so many, new connections wait."""
         self.routes: dict[bytes, Connection] = {}
         """Connections that have completed the ZMTP handshake, by route."""
+        # Random, so that no route of this process is one from before a restart.
         self._route_prefix = os.urandom(_ROUTE_RANDOM_BYTES)
         self._route_count = 0
         self.inbox: deque[tuple[bytes, bytes]] = deque()
@@ -220,6 +221,7 @@ class Listener:
         )  # fmt: skip
         connection.remote = _remote_of(stream, peer_name)
         self._route_count += 1
+        # Never reused, unlike descriptors: a late answer must not reach another client.
         connection.route = self._route_prefix + self._route_count.to_bytes(6, "big")
         on_ready = self._on_ready if self._tls is None else self._on_tls_ready
         try:

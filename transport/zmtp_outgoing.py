@@ -114,6 +114,7 @@ class Outgoing:
             return False
         connection.queue(header, payload)
         self._flush(connection)
+        # The flush may have ended the connection, and dropped the message with it.
         return self._connection is connection
 
     @property
@@ -163,6 +164,7 @@ class Outgoing:
             self.due_ms = now_ms + settings.heartbeat_ms
             taken_bytes, before_bytes = connection.taken_bytes, connection.queued_bytes
             connection.queue_command(ping(self._ttl_ms))
+            # The oldest unanswered heartbeat counts, or each new one would extend the limit.
             if connection.heard_ms >= self._asked_ms:
                 self._asked_ms = now_ms
                 self._asked_bytes = connection.queued_bytes

@@ -219,6 +219,7 @@ class Decoder:
                     return b""
                 continue
             if end > size_bytes:
+                # Lets `feed` join the pieces of a long message once, instead of after every read.
                 self._needed_bytes = end - position
                 break
             found.append(data[start:end])

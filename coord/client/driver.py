@@ -82,6 +82,7 @@ class Driver:
         self._check_process()
         starting = self._starting
         try:
+            # The start is shared by all first requests, and must go on if one of them is cancelled.
             await outlasting(starting)
         except Exception:
             if self._starting is starting:
@@ -156,6 +157,7 @@ class Driver:
         if self._starting is not None and self._is_forked():
             self._closed = True
             return
+        # Before anything is stopped, because this is a write like any other.
         if self.is_running and self._core.writes.may_close_writer:
             await self._close_writer()
         self._closed = True
@@ -316,6 +318,7 @@ class Driver:
 
     def keep(self, lease: int, ttl_ms: float, sent_ms: float, lose: Callable[[], None]) -> None:
         """Renew a lease regularly; `lose` is called on the event loop if it is lost."""
+        # Called later, so that the program's code cannot enter the core in the middle of a step.
         self._core.keep(lease, ttl_ms, sent_ms, lambda: self._call_soon(lose))
         self._arm(self.now_ms())
         if self._clock_s is boot_s and sent_ms + ttl_ms < self._alarm_at_ms:
@@ -424,6 +427,7 @@ class Driver:
         payloads = channel.receive(MESSAGES_PER_TURN)
         for payload in payloads:
             self._core.received(address, payload, now_ms)
+        # More may wait in the channel's own inbox, for which no descriptor becomes readable.
         if len(payloads) == MESSAGES_PER_TURN:
             self._loop.call_soon(self._drain, address)
         tending = self._tending.get(address)

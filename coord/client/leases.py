@@ -123,6 +123,7 @@ class LeaseKeeper:
             self._lose(kept)
             return
         kept.ttl_ms = ttl_ms
+        # Renewals overlap, so an older one may be answered after a newer one.
         kept.ends_ms = max(kept.ends_ms, sent_ms + ttl_ms)
         kept.due_ms = max(kept.due_ms, sent_ms + ttl_ms / RENEW_FRACTION)
         self.wake_ms = min(self.wake_ms, kept.due_ms)

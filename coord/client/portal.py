@@ -130,6 +130,7 @@ class Portal:
             why = "belongs to the parent process" if self.is_inherited else "is closed"
             raise Misuse(f"this client {why}; create a new one", ErrorCode.INVALID_OPTION)
         running = asyncio._get_running_loop()
+        # The loop's thread would wait for work that only it can do.
         if running is self._loop:
             work.close()
             raise Misuse(

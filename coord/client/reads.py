@@ -130,6 +130,7 @@ class ReadLane:
             return
         if packet.attempts == 1:
             self._pacing.answered(now_ms - packet.sent_ms)
+            # A node that is cut off still answers serializable reads, so these prove nothing.
             if not packet.serializable:
                 self._routes.answered_read(packet.last_address)
         self._remove(packet)

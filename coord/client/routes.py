@@ -135,6 +135,7 @@ class Routes:
         if endpoint is not None:
             endpoint.linked = True
             endpoint.untold_bytes = 0
+            # Another node, even of another cluster, may listen at this address now.
             endpoint.ready = False
             endpoint.refusal = None
             endpoint.owing_since_ms = None
@@ -197,6 +198,7 @@ class Routes:
             self._unreachable_since_ms = None
             self._term = 0
         self._learn_members(reply)
+        # A node that is cut off may still name the leader of an earlier term.
         if reply.term >= self._term and reply.leader:
             self._term = reply.term
             self.believe(reply.leader)
@@ -542,7 +544,7 @@ class Routes:
             if known is not None:
                 known.node = node
             elif not self._is_reached(node):
-                # The node is already connected under another address.
+                # A node that is connected under another address needs no second connection.
                 self._endpoints[address] = Endpoint(address, given=False, node=node)
         for endpoint in list(self._endpoints.values()):
             if not endpoint.given and endpoint.address not in members:

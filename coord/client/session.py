@@ -109,6 +109,7 @@ class Session:
     async def _start(self) -> Session:
         if self._open or self.lost.is_set():
             return self
+        # Before the request: the cluster starts counting later, so the lease ends here first.
         sent_ms = self._client._now_ms()
         granted = await self._granted()
         self.lease = granted.lease

@@ -208,6 +208,7 @@ class WatchTable:
             self._unconfirmed.pop(frame.watch, None)
             held.attempts = 0
             held.last_address = ""
+            # Fix what "from now on" means, so that a reconnect skips nothing.
             if held.next_revision == 0:
                 held.next_revision = frame.revision + 1
             held.sink.stands(frame.revision)
@@ -246,6 +247,7 @@ class WatchTable:
         """Handle a progress report; deliver it to watches that requested it."""
         for number in frame.watches:
             held = self._at(address, number)
+            # Advancing in the middle of a revision would lose its events at the next reconnect.
             if held is None or held.pieces or not 0 < held.next_revision <= frame.revision + 1:
                 continue
             is_due = held.wish.progress and frame.revision >= held.next_revision
@@ -421,6 +423,7 @@ class WatchTable:
         self._unplaced.append(held)
 
     def _drop_pieces(self, held: HeldWatch) -> None:
+        # Nothing is lost: `next_revision` has not advanced, so the next node sends all parts again.
         receipts, held.pieces, held.receipts = held.receipts, [], []
         for receipt in receipts:
             self.consumed(receipt)

@@ -118,6 +118,8 @@ class WriteLane:
         """Whether new writes may be numbered: the writer is registered."""
         if self._opening is not None:
             return False
+        # An idle writer is replaced well before the store deletes it: a repeated write of a deleted
+        # writer can only end as "maybe done".
         idle = not self._packets and now_ms - self._writer_proven_ms > WRITER_RENEW_MS
         if self._writer == 0 or idle:
             self._open_writer(now_ms)
@@ -134,6 +136,7 @@ class WriteLane:
         """Send a frame from a queue, unless it is empty or `numbers_max` numbers are in use."""
         if not queue:
             return False
+        # The store keeps every answer from the oldest open write on, so all of these count.
         unanswered_from = next(iter(self._packets), self._next_seq)
         room = numbers_max - (self._next_seq - unanswered_from)
         if room <= 0:
@@ -169,6 +172,7 @@ class WriteLane:
         if packet is None or len(packet.ops) != len(frame.replies):
             self._replied_in_part(frame, now_ms)
             return
+        # After a repetition, it is unknown which attempt was answered.
         if packet.attempts == 1:
             self._pacing.answered(now_ms - packet.sent_ms)
         if packet is self._opening:
@@ -178,6 +182,7 @@ class WriteLane:
         if has_error(frame.replies):
             self._sort_out(packet, frame.replies, now_ms)
         else:
+            # The time of sending, because the store has seen the writer no earlier than that.
             self._writer_proven_ms = max(self._writer_proven_ms, packet.sent_ms)
             deliver(packet.waiters, frame.replies)
 
@@ -220,6 +225,8 @@ class WriteLane:
         """Handle a writer that the store has deleted: writes sent only once are sent again."""
         if packet.writer == self._writer and self._opening is None:
             self._writer = 0
+        # With another attempt, the write may have been applied before the writer was deleted, and a
+        # new number would apply it again.
         sent_once = packet.attempts == 1 and not packet.unsure
         for place in reversed(places):
             waiter = packet.waiters[place]
@@ -252,6 +259,7 @@ class WriteLane:
             self._send(packet, now_ms)
 
     def _refuse(self, packet: WritePacket, refusal: tuple[int, str]) -> None:
+        # This attempt was refused, but an earlier one may have taken effect.
         error = late_error(True, refusal) if packet.maybe_done else error_of(*refusal)
         if packet is self._opening:
             self._opening, self._writer = None, 0
@@ -350,6 +358,8 @@ class WriteLane:
     def _insert(self, parts: list[WritePacket], now_ms: float) -> None:
         for part in parts:
             self._packets[part.first_seq] = part
+        # The first key becomes `ack_below`, so it must be the oldest: the store deletes the answers
+        # below it, and no longer applies those writes.
         self._packets = dict(sorted(self._packets.items()))
         unanswered_from = next(iter(self._packets))
         for part in parts:

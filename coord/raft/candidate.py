@@ -91,6 +91,7 @@ class Candidate(Behaviour):
         self._count(message.sender, message.granted)
 
     def _count(self, node: int, granted: bool) -> None:
+        # Winning needs no check that term and vote are durable: no request leaves before that.
         self._votes.setdefault(node, granted)
         outcome = election_outcome(self._state.members.current, self._votes)
         if outcome is Outcome.WON:

@@ -216,6 +216,7 @@ class RaftCore:
 
     def _on_compacted(self, event: Compacted) -> None:
         state = self._state
+        # Entries that were not returned as committed yet must stay, or they would never be applied.
         index = min(int(event.index), state.handed)
         if isinstance(self._role, Leader):
             index = self._role.compact_limit(index)
@@ -266,6 +267,7 @@ class RaftCore:
         """Enter the newer term of a message if required; False: ignore the message."""
         if isinstance(message, (PreVote, Vote)) and votes.ignores_newer(self._state, message):
             return False
+        # Its term is not entered: a node that cannot win must not make the others change theirs.
         if isinstance(message, PreVote):
             return True
         if isinstance(message, PreVoteReply) and message.granted:

@@ -100,6 +100,7 @@ class Follower(Behaviour):
     # --- entries ---------------------------------------------------------------------------
 
     def _on_append(self, message: Append) -> None:
+        # Entries taken during an installation would be dropped with the log that it replaces.
         if not self._hear(message.sender) or self._state.is_installing:
             return
         log = self._state.log
@@ -116,6 +117,7 @@ class Follower(Behaviour):
         verified = prev + len(message.entries)
         # What is committed is in the log of every leader, so it counts as verified.
         match = max(verified, log.commit)
+        # Only up to `verified`: entries beyond it may be those of an old leader (figure 2).
         if message.commit > log.commit and verified > log.commit:
             log.commit_to(min(message.commit, verified))
         reply = AppendReply(*self._head(message.sender), prev, match)
@@ -134,6 +136,7 @@ class Follower(Behaviour):
         while skip < len(entries):
             entry = entries[skip]
             term = log.term_at(entry.index)
+            # A late or repeated append must not cut off later entries, which may be acknowledged.
             if term == entry.term:
                 skip += 1
                 continue
@@ -165,6 +168,7 @@ class Follower(Behaviour):
             return
         if not self._hear(message.sender):
             return
+        # Safe without comparing terms: the leader sends at most what we have acknowledged to it.
         if message.commit > log.commit:
             log.commit_to(message.commit)
         self._state.send(HeartbeatReply(*self._head(message.sender), message.round))

@@ -64,6 +64,7 @@ class Leader(Behaviour):
         if log.commit < log.last_index:
             self._uncommitted_bytes = log.payload_bytes(log.commit + 1, log.last_index)
         self._follow_members()
+        # Not the last index: entries that are still being written must not count for a quorum.
         self._matches[state.node] = log.durable
         self._first_own_index = log.last_index + 1
         self._append(EntryKind.NOOP, (b"",))
@@ -133,6 +134,8 @@ class Leader(Behaviour):
         state = self._state
         members = event.membership
         commit = state.log.commit
+        # Until this term has committed an entry, a list of an earlier leader may still win. Two
+        # changes of the same list can have quorums that do not overlap.
         if (
             self.transferee
             or commit < self._first_own_index
@@ -212,6 +215,7 @@ class Leader(Behaviour):
             if not self._maybe_commit():
                 return
         self._replication.send(progress)
+        # Only with the whole log: a target that lacks entries could be refused the votes.
         if progress.node == self.transferee and progress.match == self._state.log.last_index:
             self._send_timeout_now(self.transferee)
 
@@ -250,6 +254,7 @@ class Leader(Behaviour):
         state = self._state
         log = state.log
         index = quorum.commit_index(state.members.current, self._matches)
+        # An entry of an earlier term can still be overwritten, even if a quorum has it.
         if index <= log.commit or log.term_at(index) != state.term:
             return True
         self._uncommitted_bytes -= log.payload_bytes(log.commit + 1, index)

@@ -52,6 +52,7 @@ class ReadRounds:
 
     def ack(self, node: int, round_number: int) -> None:
         """Note that `node` has confirmed this round."""
+        # An answer to an earlier round may have been sent before these reads arrived.
         if round_number == self.round:
             self._acked.add(node)
 

@@ -87,6 +87,7 @@ class Replication:
         cluster = state.settings.cluster
         commit = state.log.commit
         for progress in self.followers.values():
+            # A heartbeat has no term to compare, and beyond `match` the follower's log may differ.
             known = min(progress.match, commit)
             state.send(
                 Heartbeat(cluster, progress.node, state.node, state.term, known, round_number)

@@ -177,6 +177,7 @@ class SnapshotReceiver:
         if self._is_held(meta):
             self._incoming = None
             reply = self._reply(message.sender, meta.index, message.total_bytes, done=True)
+            # The leader counts this as an acknowledgement, and the entries may be only in memory.
             state.send_when_durable(reply, meta.index)
             return
         if self._is_storing:
@@ -223,6 +224,7 @@ class SnapshotReceiver:
         if event.accepted:
             state.log.restart_at(meta.index, meta.term)
             state.members.restart_at(meta.index, meta.membership)
+            # The store is loaded from the snapshot, so none of its entries is to be applied.
             state.handed = meta.index
         if incoming is not None:
             size = incoming.total_bytes if event.accepted else 0

@@ -147,6 +147,7 @@ class State:
         self.log.commit_to(max(base.index, min(hard.commit, self.log.last_index)))
         self.handed = base.index  #: last index returned as committed
         self.term = max(hard.term, self.log.last_term)
+        # A vote belongs to its term; the log or a snapshot may show a later one.
         self.vote = hard.vote if hard.term == self.term else 0
         self.role = Role.FOLLOWER
         self.leader = 0
@@ -165,6 +166,7 @@ class State:
         self._members_told = self.members.current
         self._standing_told = (Role.FOLLOWER, 0, self.term)
         self._unwritten_from = 0
+        # Random, so that an answer to a request from before a restart is not taken for a new one.
         self._context = draw(1, _CONTEXT_DRAW_MAX)
         self._acks: list[tuple[Message, int]] = []
         self.messages: list[Message] = []
@@ -231,6 +233,7 @@ class State:
 
     def collect(self) -> Effects:
         """Return the effects of this step."""
+        # First: the messages of this step must wait for the ticket of this step's write.
         write = self._collect_write()
         if self._acks:
             self._release_acks()
@@ -299,6 +302,7 @@ class State:
     def _release_acks(self) -> None:
         promises = self.promises
         for message, index in self._acks:
+            # A repeated append writes nothing, but its entries may not be durable yet.
             if index > self.log.durable:
                 promises.hold(message, max(promises.log_ticket, promises.hard_ticket))
             else:

@@ -35,6 +35,7 @@ def answer(state: State, message: PreVote | Vote) -> None:
         return
     if granted:
         state.vote = message.sender
+        # Only for a granted vote, or a candidate that cannot win would keep others from standing.
         state.restart_timer()
     state.send(VoteReply(*to_whom, state.term, granted))
 
