@@ -135,6 +135,7 @@ class Consumer:
         done = self._queue.done + id_bytes(item.id)
 
         def ours(kv: KeyValue) -> bool:
+            # By token: a later holder of the item writes the same key.
             return msgspec.json.decode(kv.value, type=Done).token == item.token
 
         self._check_own(item)
@@ -229,6 +230,7 @@ class Consumer:
                 reply = await self._client.txn(compare=[item.guard()], success=steps)
             except MaybeDone:
                 revision = await self._settled_at(marker)
+                # It may still take effect. Repeating is safe, as only one can pass the guard.
                 if not revision:
                     continue
             else:
@@ -286,6 +288,7 @@ class Consumer:
                     with contextlib.suppress(StaleClaim):
                         await self.bury(item, "claimed too often without an outcome")
         except BaseException:
+            # The caller gets none of them; without this, they stay held until the session ends.
             self._claimer.undo(found)
             raise
         return fit

@@ -51,6 +51,7 @@ class Leadership:
 
     def guard(self) -> Compare:
         """Return the condition that makes a transaction fail once this leadership has ended."""
+        # The create revision: it survives `proclaim`, and differs if the session campaigns anew.
         return ops.created(self.key, "==", self.token)
 
     async def proclaim(self, value: Text) -> int:

@@ -227,6 +227,7 @@ class Queue:
         if not found.kvs:
             return False
         reply = await self.client.txn(
+            # Of two concurrent calls, only one may return the item, or it would be delivered twice.
             compare=[ops.created(key, "==", found.kvs[0].create_revision)],
             success=[
                 ops.put(self.ready + id_bytes(item), found.kvs[0].value),

@@ -126,6 +126,7 @@ class RWLock:
             place, (first,) = entered.place, entered.answers
             assert isinstance(first, RangeReply)
             found = only(first)
+            # Equal: a writer has found its own place. Greater: only writers that came later.
             if found is None or found.create_revision >= place.token:
                 return True
             if not patient:
@@ -138,6 +139,7 @@ class RWLock:
 
     async def _check_not_reading(self, session: KeptLease) -> None:
         key = self._folder + READ + lease_name(session.lease)
+        # The place of a cancelled read may still be there, and would be taken for a hold.
         await self._holds.settled(session, key)
         reading = await self._client.get(key)
         if reading.kvs:

@@ -135,6 +135,7 @@ class Semaphore:
             if len(ahead) == self.limit:
                 await while_kept(session, self._moved({kv.key for kv in ahead}, seen))
             else:
+                # A write counts too: the place ahead stays when it gets a permit, and says so.
                 await while_kept(session, self._moved({ahead[-1].key}, seen, advanced=True))
         if own.value != HOLDS:
             await self._say_that_it_holds(session, place)

@@ -113,4 +113,5 @@ class BatchGate(Gate):
         self._counted = epoch
 
     def _unopened(self, latch: KeyValue | None) -> Compare:
+        # The latch stays between batches. Of all who saw the same opening, one writes the next.
         return ops.modified(self._latch, "==", latch.mod_revision if latch else 0)

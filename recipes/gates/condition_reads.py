@@ -101,6 +101,7 @@ async def _count_on(
     async with client.watch(items, prefix=True, start_revision=revision + 1) as watch:
         while True:
             events = (await next_batch(watch)).events
+            # By whole revisions: a count that exists only inside a transaction was never there.
             for at, change, last in _net_changes(events, low):
                 value += change
                 if value >= leaf.target:

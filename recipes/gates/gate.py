@@ -259,6 +259,7 @@ class Gate:
             at += len(replies)
             now = self._timer.now_unix_ms()
             values[number], one = judge(leaf, found, replies, reply.revision, now)
+            # A record wins: a part stays met, even if its count has fallen since.
             if one := noted.get(number) or one:
                 judged[number] = one
         return GateReading(reply.revision, latch, declared, found, judged, values)
@@ -318,6 +319,7 @@ class Gate:
             key = self._met + f"{number:04}".encode()
             with suppress(MaybeDone):
                 await self._client.txn(
+                    # After an opening, a late record would count for the next batch.
                     compare=[*self._guards(), ops.missing(key), self._unopened(reading.latch)],
                     success=[ops.put(key, msgspec.json.encode(met))],
                 )
@@ -340,11 +342,13 @@ class Gate:
                     failure=[ops.get(self._latch)],
                 )
             except MaybeDone:
+                # The next attempt finds the latch if this one wrote it, so `also` runs once.
                 continue
             if reply.succeeded:
                 return opening, reply.revision
             latch = only(reply.replies[0])
             there = decoded(latch, Opening)
+            # If nobody else has opened it, one of the guards has failed.
             if latch is None or there is None or latch.mod_revision == reading.latch_revision:
                 raise NotLeader
             return there, latch.mod_revision

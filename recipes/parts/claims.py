@@ -117,6 +117,7 @@ class Claimer:
 
     def taken(self, reply: ClaimReply) -> list[KeyValue]:
         """Note the claims of your own transaction, and return the keys that were not yet known."""
+        # Not by name alone: a key that returned and was claimed again is a new claim.
         fresh = [kv for kv in reply.kvs if self._holding.get(kv.key) != kv]
         self._holding.update((kv.key, kv) for kv in fresh)
         self.revision = reply.revision
@@ -250,6 +251,7 @@ class Claimer:
         ours = [
             kv
             for kv in held.kvs
+            # An earlier session of the same name may still hold keys here.
             if kv.lease == self.session.lease
             and kv.key.removeprefix(self._target) not in told
             and kv.key not in self._expected

@@ -59,6 +59,7 @@ class ExpiryLeases:
         kept_ms = ttl_class(min(max(ttl_ms, 1), _KEPT_MS_MAX))
         async with self._turn:
             used = self._used.get(kept_ms)
+            # Before the grant, so that a slow answer cannot shorten the life of the last keys.
             now_unix_ms = self._timer.now_unix_ms()
             if used is None or now_unix_ms >= used.until_unix_ms or used.keys >= KEYS_MAX:
                 use_ms = kept_ms // 10

@@ -158,6 +158,7 @@ class Holds:
             The hold, or None if `turn_come` did not want to wait.
         """
         share = self._shares(session).setdefault(key, _Share())
+        # Before the first await, so that a task that leaves meanwhile does not delete the place.
         share.users += 1
         # Not cancelled with this task: a place can only be deleted reliably once it is known
         # whether it was created.
@@ -165,6 +166,7 @@ class Holds:
         try:
             entered = await outlasting(entering)
             if await turn_come(entered):
+                # The turn may have come long ago, if this process was paused since.
                 if session.lost.is_set():
                     raise SessionLost
                 return Hold(self, session, entered.place)
@@ -255,6 +257,7 @@ class Holds:
                     return False
                 in_doubt = True
                 continue
+            # After a lost answer, the place may be gone because the first attempt deleted it.
             return reply.succeeded or in_doubt
 
     async def _enter(
@@ -312,6 +315,7 @@ class Holds:
         async with share.turn:
             # Keeps a place of another session with this key, and one that `keep` left to its owner.
             ours = [ops.leased(key, "==", session.lease), ops.created(key, "!=", share.kept)]
+            # Checked before each attempt: another task of the session may want the place by now.
             while not share.users and not session.lost.is_set():
                 try:
                     await self.client.txn(compare=ours, success=[ops.delete(key)])

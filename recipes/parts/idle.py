@@ -231,6 +231,7 @@ class _Turn:
         ]
         claim = self._claimer.claiming(self._line._fitting(self._limit))
         steps = (*self._before, claim, *self._after, ops.delete(self._key))
+        # One transaction: the place stays if there is nothing to claim, so somebody keeps watching.
         leaving = Txn((empty,), (), steps)
         reply = await self._line._client.txn(
             compare=self._claimer.guards(), success=[leaving, *looks], failure=looks

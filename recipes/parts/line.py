@@ -199,6 +199,7 @@ async def wait_in_line(
     Raises:
         SessionLost: the session ended, or the place was deleted.
     """
+    # Look again after each deletion: it may have been only a waiter that gave up.
     while (found := await nearest_ahead(client, place, folder, blocks)) is not None:
         blocker, seen = found
         gone = until_gone(client, blocker.key, blocker.create_revision, seen)

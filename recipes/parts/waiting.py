@@ -75,6 +75,7 @@ async def until_gone(
                     batch = await next_batch(watch)
                     if any(event.kind is EventKind.DELETE for event in batch.events):
                         return
+        # The deletion may be in the compacted history; only the create revision can tell.
         reply = await client.get(key)
         found = only(reply)
         if found is None or found.create_revision != create_revision:

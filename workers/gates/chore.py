@@ -171,6 +171,7 @@ class Keeper:
 
     async def _keep(self) -> None:
         while True:
+            # Before the read, so that a change during it causes another one.
             self.news.clear()
             kv = self.gates.keys.get(self._places.state(self.gate.name))
             state = None if kv is None else decode(kv.value, GateState)
@@ -210,6 +211,7 @@ class Keeper:
         if not after.is_open and gate.rearm == "empty":
             steps.append(ops.delete(places.signals(gate.name), prefix=True))
         steps += await forgetting(self.term.client, places, gate.name)
+        # A refusal needs no handling: either a watch reports the change, or the term is over.
         await self.term.client.txn(
             [self.term.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)], steps
         )

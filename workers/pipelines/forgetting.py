@@ -38,6 +38,7 @@ async def forget_for_ever(term: Tenure, timer: Timer) -> None:
     """
     places = PipelinePlaces(term.places)
     news = SoonerNews(term.client, places.forget, lambda kv: forget_unix_ms(places, kv.key))
+    # Before the first read of the entries, so that each is either read or reported.
     revision = (await term.client.get(places.forget)).revision
     await first_of(news.follow(revision), _forget(term, places, news, timer))
 
@@ -59,6 +60,7 @@ async def _forget_one(term: Tenure, places: PipelinePlaces, entry: KeyValue) -> 
     pipeline = entry.key.rpartition(b"/")[2].decode(errors="replace")
     ended = only(await term.client.get(places.end(pipeline)))
     run = None if ended is None else decode_run(ended.value)
+    # A retry deletes the entry, so a pipeline that runs again is not deleted under its jobs.
     guards = [term.guard(), ops.modified(entry.key, "==", entry.mod_revision)]
     steps = removal(places, pipeline, "" if run is None else run.once)
     done = (await term.client.txn(guards, steps)).succeeded

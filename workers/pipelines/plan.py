@@ -161,6 +161,7 @@ class FollowedTallies(Tallies):
         """Add one change, in the order of revisions; changes already known are skipped."""
         if not self.revision:
             self._early.append(event)
+        # Including the same revision, because one revision has many events.
         elif event.kv.mod_revision >= self.revision:
             self.revision = event.kv.mod_revision
             super().take(event)
@@ -444,6 +445,7 @@ def _run_stage(stage: Stage, at: StageRun, facts: Facts) -> StageRun:
         return at if facts.to_revive(stage.name) else msgspec.structs.replace(at, reviving=False)
     if tally.failed and _is_final(stage, at):
         return at  # for `_fail`
+    # The counts may be older than the run: no open job may also mean that none was seen yet.
     if at.state is StageState.OPEN or tally.open or len(tally.ended) < at.released:
         return at
     if tally.failed and stage.on_failure == "retry":

@@ -223,6 +223,7 @@ class _Filling:
         )
         move = enqueue(self.places, call.queue, call.priority, job, self.now_unix_ms)
         size_bytes = sum(len(op.value) for op in move.ops if type(op) is Put)
+        # The first job is always taken, or a large one would stop its stage for ever.
         if self.jobs and (
             len(self.steps) + len(move.ops) > OPS_MAX
             or self.values_bytes + size_bytes > VALUES_BYTES_MAX

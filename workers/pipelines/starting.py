@@ -115,6 +115,7 @@ async def _start_large(
     if run.once:
         steps.append(ops.put(places.once(run.once) + made.encode()))
     untaken = _untaken(places, run)
+    # The draft proves that the lease, and with it every page, still exists.
     standing = [ops.created(draft.key, "==", draft.revision), *untaken]
     reply = await site.client.txn(standing, steps, _taken(places, run))
     if reply.succeeded:

@@ -242,6 +242,7 @@ class Stepper:
         match next_work(after, facts):
             case Release(stage):
                 await self._release(at, spec, after, stage)
+            # Stored first: the steps below act on jobs, and rely on the run as it is in the store.
             case _ if after != at.run:
                 await self._commit(at, after)
             case Revive(stage):
@@ -327,6 +328,7 @@ class Stepper:
         Returns:
             The replies to `otherwise` if it has changed; none if all was done.
         """
+        # The counts may lack a job that has just become open, so the store checks them again.
         ended = [open_jobs(self._places, at.id, name) for name in newly_ended(at.run, after)]
         known = failed_stages(at.id, at.run)
         stops = [] if after.state in RUN_ENDED else failed_stages(at.id, after)
@@ -441,6 +443,7 @@ class StageJobs:
         at, item = places.queue(JobId.parse(name).queue), JobId.parse(name).item.encode()
         return Move(
             (
+                # If the job has ended properly meanwhile, its real ending must not be overwritten.
                 ops.exists(places.group_open(group) + key),
                 *(ops.missing(place + item) for place in (at.ready, at.later, at.parked)),
             ),

@@ -251,6 +251,7 @@ class PipelineStore:
                 [ops.modified(ended.key, "==", ended.mod_revision)],
                 [
                     ops.delete(ended.key),
+                    # In the same transaction, or the steward would delete it while it runs.
                     ops.delete(self.places.forget_at(run.ended_unix_ms + run.keep_ms, pipeline)),
                     ops.put(self.places.run(pipeline), encode_run(after)),
                 ],
@@ -277,6 +278,7 @@ class PipelineStore:
         if not reply.succeeded:
             raise PipelineRuns
         await clear(client, self.places, pipeline)
+        # Last: if this program dies earlier, the steward deletes the rest at the entry's time.
         await client.txn(success=[ops.delete(entry)])
 
     def results(self, pipeline: str, stage: str) -> AsyncIterator[object]:
@@ -289,6 +291,7 @@ class PipelineStore:
 
     async def _tell(self, pipeline: str, *steps: Put) -> None:
         run_key = self.places.run(_checked(pipeline))
+        # Keys written after its end would stay, and would affect a retry.
         reply = await self.site.client.txn(
             [ops.exists(run_key)], steps, [ops.get(self.places.end(pipeline))]
         )

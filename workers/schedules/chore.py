@@ -89,6 +89,7 @@ class _Desk:
         under_way: set[asyncio.Future[None]] = set()
         try:
             while True:
+                # Before the agenda is read, so that news from now on ends the wait below.
                 self._told.clear()
                 names = self._agenda.take(self._timer.now_unix_ms(), PART)
                 if names:
@@ -179,6 +180,7 @@ class _Desk:
             move, state = take(self._places, known, made, now)
         except Misuse as error:
             log.error("cannot be enqueued", schedule=known.schedule.name, error=str(error))
+            # Settled as missed, or the schedule would fail at the same due time for ever.
             missed = made.state.missed + len(made.fires)
             made = Plan(msgspec.structs.replace(made.state, missed=missed))
             move, state = take(self._places, known, made, now)
@@ -201,6 +203,7 @@ class _Desk:
         name, state = known.schedule.name, known.state
         assert state is not None
         if not done:
+            # Cached data may just be outdated. After a fresh read, pause to avoid a busy loop.
             wait_ms = 0 if self._cache.forget(name) else AGAIN_MS
             self._look_at(name, self._timer.now_unix_ms() + wait_ms)
         elif known.backfill is not None:
@@ -367,6 +370,7 @@ class ScheduleCache:
             return
         name = self._standing_name(event.kv)
         gone = standing_job(self._places, name, event.kv)
+        # The schedule's next job may be known already.
         if self._standing.get(name) == gone:
             self._standing.pop(name, None)
         if name in self._waiting:

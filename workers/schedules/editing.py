@@ -123,6 +123,7 @@ class Desk:
             raise NothingToUndo(f"schedule {name!r} was never edited")
         number = version_before(history) if to is None else to
         was = None if number == 0 else find_version(history, number).edit.schedule
+        # Required below, so that an edit made since the history was read is not overwritten.
         stands_at = 0 if history[-1].edit.schedule is None else history[-1].revision
         return await self.edit(name, Signed("undo", by, why, number), lambda old: was, stands_at)
 
@@ -168,6 +169,7 @@ class Desk:
         return Move(
             (
                 ops.modified(places.spec(name), "==", spec.mod_revision if spec else 0),
+                # Otherwise the edit could overwrite a concurrent firing, which would repeat.
                 ops.modified(places.state(name), "==", kept.mod_revision if kept else 0),
             ),
             tuple(steps),
@@ -298,6 +300,7 @@ async def backfill(desk: Desk, name: str, after_unix_ms: int, until_unix_ms: int
         count = count_to_fill(known.schedule.rule, after_unix_ms, until_unix_ms)
         if not count:
             return 0
+        # The count holds only for this rule, and a removed schedule must not get a backfill.
         unchanged = ops.modified(desk.places.spec(name), "==", known.revision)
         request = ops.put(key, encode(Backfill(after_unix_ms, until_unix_ms, by, user)))
         if (await desk.client.txn([unchanged, ops.missing(key)], [request])).succeeded:

@@ -176,6 +176,7 @@ def take(places: SchedulePlaces, known: Known, plan: Plan, now_unix_ms: int) -> 
     compare = list(unchanged(places, known))
     if known.backfill is not None:
         key = places.backfill(schedule.name)
+        # The backfill has its own progress, which must advance together with its jobs.
         compare.append(ops.modified(key, "==", known.backfill_revision))
         left = plan.backfill
         done: TxnOp = ops.delete(key) if left is None else ops.put(key, encode(left))
@@ -183,6 +184,7 @@ def take(places: SchedulePlaces, known: Known, plan: Plan, now_unix_ms: int) -> 
     else:
         steps = []
         if known.standing is not None and schedule.overlap is not Overlap.ALLOW:
+            # The cache may be behind, and a due time must not give way to a job that has ended.
             compare.append(_stands(places, schedule, known.standing))
     state = plan.state
     for fire in plan.fires:

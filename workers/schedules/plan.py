@@ -119,6 +119,7 @@ def after_edit(
     missed = state.missed
     if old is not None and was:
         missed += count_dues(old.rule, state.settled_unix_ms, now_unix_ms)
+    # Never back: if the editor's clock is behind the steward's, due times would fire twice.
     settled_unix_ms = max(state.settled_unix_ms, now_unix_ms)
     return msgspec.structs.replace(state, settled_unix_ms=settled_unix_ms, missed=missed)
 
@@ -173,6 +174,7 @@ def _give_way(schedule: Schedule, state: State, due_unix_ms: int) -> State:
 
 def _miss_what_is_long_past(schedule: Schedule, state: State, now_unix_ms: int) -> State:
     """Settle due times that are too old to be made up for, however many there are."""
+    # With the largest jitter, so that no due time is given up that may still fire in time.
     horizon = now_unix_ms - schedule.catch_up_ms - schedule.jitter_ms - 1
     missed = count_dues(schedule.rule, state.settled_unix_ms, horizon)
     if not missed:

@@ -99,6 +99,7 @@ def fire_unix_ms(schedule: Schedule, due_unix_ms: int) -> int:
     most_ms = schedule.jitter_ms
     if following is not None:
         most_ms = min(most_ms, following - due_unix_ms - 1)
+    # Not `hash` or a random number: every steward must find the same time.
     digest = blake2b(f"{schedule.name}/{due_unix_ms}".encode(), digest_size=8).digest()
     return due_unix_ms + int.from_bytes(digest) % (most_ms + 1)
 

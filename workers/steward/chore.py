@@ -110,6 +110,7 @@ async def make_moves(term: Tenure, moves: Sequence[Move], *beside: TxnOp) -> lis
             return await _send(term, part, more)
 
     sending = [send(part, beside if number == 0 else ()) for number, part in enumerate(parts)]
+    # All are awaited, so that none is still being sent when the caller hears of an error.
     answers = await asyncio.gather(*sending, return_exceptions=True)
     taken: list[bool] = []
     for answer in answers:
@@ -124,6 +125,7 @@ async def make_moves_after(
 ) -> list[bool]:
     """Carry out `moves` like `make_moves`, but none of them before all of `first`."""
     together = [*first, *moves]
+    # Their order is certain only within one transaction; several may overtake each other.
     if first and len(next(_parts(together))) < len(together):
         await make_moves(term, first)
         return await make_moves(term, moves)

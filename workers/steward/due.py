@@ -93,6 +93,7 @@ class DueSteps:
         if is_debounced(job) and wanted_unix_ms != due.unix_ms:  # moved since the entry was read
             return drop_due(places, due, stale=True)
         if due.kind is DueKind.EXPIRE:
+            # Expiry limits the wait for the first start, not for a retry.
             if kv.claims or job.was_started:
                 return drop_due(places, due, stale=True)
             return await self._expire(due, kv, job)
@@ -131,6 +132,7 @@ class DueChore:
         news = SoonerNews(
             term.client, prefix, lambda kv: _when(term.places, kv, self._timer.now_unix_ms())
         )
+        # Before the first sweep, so that each entry is either read or reported.
         revision = (await term.client.get(prefix)).revision
         await first_of(news.follow(revision), self._work(term, news))
 

@@ -95,6 +95,7 @@ class Steward:
             working.cancel()
             await asyncio.gather(working, return_exceptions=True)
             log.info("is no longer steward", worker=self._name, token=office.token)
+            # After the chores have stopped, so that they do not run beside the successor's.
             with contextlib.suppress(CoordError, TimeoutError):
                 async with asyncio.timeout(RESIGN_TIMEOUT_S):
                     await office.resign()
@@ -138,6 +139,7 @@ class Steward:
             try:
                 return await chore.run(term)
             except NotLeader:
+                # No restart: the guard of this term can never hold again.
                 await term.lost.wait()
             except CoordError as error:
                 log.warning(
