@@ -194,9 +194,18 @@ class Gate:
         return Explanation(self._text_name, told, since, reading.opening, self._shuts_again)
 
     async def force(self, by: str) -> Opening:
-        """Open the gate regardless of its condition. `by` says who did so."""
+        """Open the gate regardless of its condition. `by` says who did so.
+
+        Returns:
+            The opening; the earlier one if the gate is already open for good.
+
+        Raises:
+            NotLeader: the `guards` do not hold; nothing was written.
+        """
         now = self._timer.now_unix_ms()
         reading = await self._read()
+        if reading.opening is not None and not self._shuts_again:
+            return reading.opening
         opening, _ = await self._open(Met(reading.revision, 0, by, now), reading)
         return opening
 

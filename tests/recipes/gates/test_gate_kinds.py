@@ -175,6 +175,13 @@ async def test_opened_by_hand_everybody_who_waits_passes_and_is_told_by_whom() -
     assert forced.by == "ann"
 
 
+@in_loop
+async def test_forcing_an_open_gate_returns_its_opening() -> None:
+    gate = Gate(LocalCluster().client(), "g", Signal("go"))
+    first = await gate.force("ann")
+    assert await gate.force("bob") == first
+
+
 class LosesTheOpening(LocalClient):
     """Loses the answer to the transaction that latches a gate."""
 
