@@ -52,7 +52,8 @@ def named(reply: Reply, name_of: Callable[[int], str]) -> Reply:
     if type(reply) is not ErrorReply or not reply.detail.startswith(ALARM_OF):
         return reply
     numbers, separator, rest = reply.detail.removeprefix(ALARM_OF).partition(";")
-    names = ", ".join(sorted(name_of(int(number)) for number in numbers.split(",")))
+    found = (name_of(int(number)) for number in numbers.split(","))
+    names = ", ".join(sorted(found, key=lambda name: (len(name), name)))  # n3 before n12
     return ErrorReply(reply.code, f"no disk space on {names}{separator}{rest}")
 
 
