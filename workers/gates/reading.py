@@ -81,8 +81,12 @@ def watched(places: GatePlaces, gate: Gate) -> dict[bytes, bool]:
         match leaf:
             case QueueSize(queue, _, place):
                 found[queue_place(space, queue, place)] = True
-            case JobThere(job):
-                found.update(dict.fromkeys(_job_keys(space, JobId.parse(job)), False))
+            case JobThere(job, ended):
+                job_id = JobId.parse(job)
+                found.update(dict.fromkeys(_job_keys(space, job_id), False))
+                if gate.rearm == "unmet" and not ended:
+                    # A job whose ending is not stored leaves no trace but the end of its claim.
+                    found[space.queue(job_id.queue).held] = True
             case _:
                 pass
     if gate.rearm == "empty":

@@ -130,6 +130,19 @@ async def test_a_gate_may_shut_as_soon_as_its_condition_fails() -> None:
 
 
 @in_loop
+async def test_a_gate_for_a_job_shuts_also_when_no_ending_of_it_is_stored() -> None:
+    world = _World()
+    async with world.steward():
+        made = await world.jobs.enqueue("q", Job("f", result_ttl_ms=0))
+        await world.gates.set(Gate("g", JobThere(str(made)), rearm="unmet"))
+        worker = await world.worker()
+        (held,) = await worker.take("q")
+        assert await world.is_open("g")
+        await worker.complete(held)
+        assert not await world.is_open("g")
+
+
+@in_loop
 async def test_it_opens_by_the_end_of_a_job_and_by_time() -> None:
     world = _World()
     async with world.steward():
