@@ -49,6 +49,10 @@ WATCH_PROGRESS_MS = 1_000  # interval at which an idle watch is told the current
 HISTORY_REVISIONS = 100_000  # kept behind the newest by automatic compaction; 0 keeps all
 HISTORY_BYTES = 256 * MIB  # maximum size of the history; 0 for no limit
 
+# --- packed keys ------------------------------------------------------------------------------
+UNPACKED_KEYS = 200_000  # about 120 MB of jobs, loaded in half a second; 0 never packs
+PACK_IDLE_MS = 30_000  # a key that was written since then is not packed
+
 # --- the loop ---------------------------------------------------------------------------------
 CLIENTS_MAX = 100_000  # connections with active requests or watches on one node
 CLIENT_QUEUE_MESSAGES = 10_000  # queued messages after which a client counts as slow
@@ -77,6 +81,7 @@ LEARNERS_MAX = 4
 # --- disk -------------------------------------------------------------------------------------
 SEGMENT_BYTES = 64 * MIB
 SNAPSHOT_LOG_BYTES = 128 * MIB  # size of the log after which the next snapshot is taken
+SNAPSHOT_REPLAY_MS = 1_000  # or the time that a restart would need to apply the log
 DISK_RESERVE_BYTES = 64 * MIB  # with less free space, a member stores nothing more
 SLOW_SYNC_MS = 100.0  # a disk on which half of the log writes take longer is slow
 ALARM_SILENCE_MS = 60_000  # after this silence, the space alarm of a member is ignored

@@ -3,11 +3,15 @@
     magic (9 bytes, the last is the format version)
     block: length, crc32 of the payload (4 bytes each, little endian), payload
     payload: msgpack of one struct below, in this order: Head, LeaseRows*, WriterRows*,
-             OriginRows*, KeyRows*, UndoRows*, End
+             OriginRows*, PackedRows*, PackedLeases*, KeyRows*, UndoRows*, End
 
 Rows are in ascending order of their id or key. History is written as undo steps, newest first:
 loading goes back from the current state, so every version of a key is written exactly once. The
 division into blocks depends only on the content, so equal stores give equal bytes.
+
+That is format 1, the plain one. Format 2 also has PackedRows and PackedLeases: the packed keys as
+the member happens to hold them, which are then missing from KeyRows. It exists only inside the
+snapshot files of members, which have a hash of their own; its end block hashes only block headers.
 """
 
 from struct import Struct
@@ -17,9 +21,11 @@ import msgspec
 from coord.protocol.model import KeyValue
 from coord.store.leases import LeaseState
 from coord.store.once import WriterState
+from coord.store.packed.block import PackedBlock
 
 VERSION = 1
 MAGIC = b"coordsnp" + bytes((VERSION,))
+PACKED_MAGIC = MAGIC[:-1] + b"\x02"
 BLOCK_HEADER = Struct("<II")
 BLOCK_BYTES_MAX = 256 * 1024 * 1024  # a longer length means that the file is damaged
 
@@ -85,4 +91,27 @@ class End(msgspec.Struct, frozen=True, array_like=True, tag=7):
     digest: bytes
 
 
-Block = Head | LeaseRows | WriterRows | OriginRows | KeyRows | UndoRows | End
+class PackedRows(msgspec.Struct, frozen=True, array_like=True, tag=8):
+    """Packed keys."""
+
+    rows: list[PackedBlock]
+
+
+class PackedLeases(msgspec.Struct, frozen=True, array_like=True, tag=9):
+    """Leases with their numbers of packed keys, in any order."""
+
+    rows: list[tuple[int, int]]
+
+
+Block = (
+    Head
+    | LeaseRows
+    | WriterRows
+    | OriginRows
+    | PackedRows
+    | PackedLeases
+    | KeyRows
+    | UndoRows
+    | End
+)
+"""In the order of a snapshot."""

@@ -6,14 +6,26 @@ inspecting a file and rewriting one all use this stream.
 
 from collections.abc import Iterator
 from hashlib import blake2b
+from typing import get_args
 from zlib import crc32
 
 import msgspec
 
 from coord.errors import ErrorCode, ProtocolError
-from coord.store.blocks import BLOCK_BYTES_MAX, BLOCK_HEADER, MAGIC, Block, End, Head
+from coord.store.blocks import (
+    BLOCK_BYTES_MAX,
+    BLOCK_HEADER,
+    MAGIC,
+    PACKED_MAGIC,
+    Block,
+    End,
+    Head,
+    PackedLeases,
+    PackedRows,
+)
 
 _decoder = msgspec.msgpack.Decoder(Block)
+_ORDER = get_args(Block)
 
 
 class _SavedEnd(msgspec.Struct, frozen=True, array_like=True, tag=7):
@@ -57,17 +69,18 @@ def damaged(what: str) -> ProtocolError:
 class BlockWriter:
     """Encodes the blocks of a snapshot, in order."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_packed: bool = False) -> None:
+        self._is_packed = is_packed
         self._count = 0
         self._hasher = blake2b(digest_size=32)
 
     def encode(self, block: Block) -> bytes:
         """Return the bytes of the next block; the first one includes the magic number."""
         chunk = _framed(msgspec.msgpack.encode(block))
-        if not self._count:
-            chunk = MAGIC + chunk
+        magic = b"" if self._count else PACKED_MAGIC if self._is_packed else MAGIC
         self._count += 1
-        self._hasher.update(chunk)
+        self._hasher.update(magic + (chunk[: BLOCK_HEADER.size] if self._is_packed else chunk))
+        chunk = magic + chunk
         return chunk
 
     def end(self) -> End:
@@ -78,12 +91,15 @@ class BlockWriter:
 class BlockReader:
     """Receives the bytes of a snapshot in pieces of any size, and returns its blocks."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, allows_packed: bool = False) -> None:
+        self.is_packed = False
+        """Whether the snapshot has format 2."""
+        self._magics = (MAGIC, PACKED_MAGIC) if allows_packed else (MAGIC,)
         self._left = bytearray()
         self._hasher = blake2b(digest_size=32)
         self._count = 0
         self._started = False
-        self._order = 0  # tag of the last block; tags never decrease
+        self._order = 0  # of the last block; it never decreases
         self.end: End | None = None
         """The end block, once it was read and verified."""
         self._source = _SavedEnd(0, b"")
@@ -111,7 +127,8 @@ class BlockReader:
             if crc32(payload) != checksum:
                 raise damaged(f"checksum of block {self._count}")
             yield self._take(payload)
-            self._hasher.update(memoryview(view)[at:stop])
+            hashed = at + BLOCK_HEADER.size if self.is_packed else stop
+            self._hasher.update(memoryview(view)[at:hashed])
             self._count += 1
             at = stop
         self._left = bytearray(view[at:])
@@ -134,13 +151,14 @@ class BlockReader:
 
     def _start(self) -> None:
         magic = bytes(self._left[: len(MAGIC)])
-        if magic != MAGIC:
+        if magic not in self._magics:
             if magic[:-1] == MAGIC[:-1]:
-                found, read = magic[-1], MAGIC[-1]
+                found, read = magic[-1], self._magics[-1][-1]
                 raise ProtocolError(
                     f"snapshot format {found}; this build reads {read}", ErrorCode.WRONG_VERSION
                 )
             raise damaged("it has no snapshot header")
+        self.is_packed = magic == PACKED_MAGIC
         self._hasher.update(magic)
         del self._left[: len(MAGIC)]
         self._started = True
@@ -150,8 +168,9 @@ class BlockReader:
             block: Block = _decoder.decode(payload)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise damaged(f"block {self._count}: {error}") from error
-        order = type(block).__struct_config__.tag
-        assert isinstance(order, int)
+        if isinstance(block, PackedRows | PackedLeases) and not self.is_packed:
+            raise damaged(f"block {self._count} does not belong to its format")
+        order = _ORDER.index(type(block))
         is_first = self._count == 0
         if self.end is not None or order < self._order or is_first is not (type(block) is Head):
             raise damaged(f"block {self._count} is out of order")

@@ -5,6 +5,8 @@ by going back through history, if they are recent. For other requests, the range
 index. So do the keys whose values have a common beginning: their number is 1, that of others 0. An
 index is built in parts, is kept up to date from history, and is dropped when it has not been
 used for long. Small ranges have no index: their keys are sorted each time.
+
+All this is about unpacked keys only; packed/search.py finds the others.
 """
 
 from collections.abc import Callable
@@ -148,12 +150,32 @@ class KeyOrder:
             new = number_of(kv) if kv.version else 0
             if old == new:
                 continue
-            if old:
-                entries.remove(_NUMBER.pack(old) + key)
-                self._size -= 1
+            if old:  # missing if it was removed while it was packed
+                self._size -= entries.discard(_NUMBER.pack(old) + key)
             if new:
                 entries.add(_NUMBER.pack(new) + key)
                 self._size += 1
+
+    def moved(self, history: History, kvs: list[KeyValue], is_unpacked: bool) -> None:
+        """Note that keys were packed or unpacked.
+
+        Their versions are older than the history, so it does not matter how far it was followed.
+        """
+        if self._seen < history.compact_revision:
+            return  # it will start again
+        low, high = self._low, self._high if self._next is None else self._next
+        for kv in kvs:
+            if (
+                kv.key >= low
+                and (high is None or kv.key < high)
+                and (number := self._number_of(kv))
+            ):
+                entry = _NUMBER.pack(number) + kv.key
+                if is_unpacked:
+                    self._entries.add(entry)
+                else:
+                    self._entries.remove(entry)
+                self._size += 1 if is_unpacked else -1
 
     def has_all_of(self, op: Range) -> bool:
         """Whether its range includes that of a read for the same beginning of values."""
@@ -246,6 +268,11 @@ class KeyOrders:
                 if order.has_all_of(op):
                     return name
         return op.key, op.range_end, op.value_prefix or op.sort_target
+
+    def moved(self, space: Present, kvs: list[KeyValue], *, is_unpacked: bool) -> None:
+        """Note that keys were packed or unpacked."""
+        for order in self._orders.values():
+            order.moved(space.history, kvs, is_unpacked)
 
     def tidy(self, space: Present) -> None:
         """Drop unused indexes, and continue to build one."""

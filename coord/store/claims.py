@@ -11,6 +11,7 @@ that name.
 """
 
 from bisect import bisect_left
+from collections.abc import Iterator
 
 from coord.errors import ErrorCode
 from coord.protocol import limits
@@ -24,6 +25,7 @@ from coord.store.spans import high_of, prefix_end
 
 _SAFE_KEYS = 16  # so few claimed keys always fit into one answer
 _PAUSE_KEYS = 4096  # claimed keys of an ending lease returned between two pauses
+_BISECTED_SHARE = 4  # with fewer claims than this share of a lease's keys, look from the claims
 _BLOCK_KEYS = 256  # number of keys to check at a time, if the first ones were not all free
 
 
@@ -41,53 +43,48 @@ def claim(space: Keyspace, op: Claim) -> ClaimReply:
     """
     if op.lease not in space.leases.table:
         raise Rejection(ErrorCode.LEASE_NOT_FOUND, f"lease {op.lease}")
-    revision = space.making
-    taken: list[KeyValue] = []
-    for source in _free_keys(space, op):
-        before = space.remove(source, Cause.CLAIMED)
-        target = op.target + source[len(op.source) :]
-        made = KeyValue(
-            target, before.value, revision, revision, 1, op.lease, before.claims + 1
-        )  # fmt: skip
-        space.write(made, Cause.CLAIMED, origin=source)
-        taken.append(made)
+    free = _free_keys(space, op)
+    if not free:
+        return ClaimReply(space.shown_revision, ())
+    sources, cut = [kv.key for kv in free], len(op.source)
+    taken = space.move(sources, [op.target + key[cut:] for key in sources], op.lease, Cause.CLAIMED)
     return ClaimReply(space.shown_revision, tuple(taken))
 
 
-def _free_keys(space: Keyspace, op: Claim) -> list[bytes]:
+def _free_keys(space: Keyspace, op: Claim) -> list[KeyValue]:
     """Return the first keys of the source prefix that can be claimed, in order.
 
     There are fewer than requested if all of them would not fit into one answer.
     """
-    free: list[bytes] = []
+    free: list[KeyValue] = []
     low, high, want = op.source, high_of(prefix_end(op.source)), op.limit
+    current, origins, making = space.current, space.origins, space.making
+    target, cut = op.target, len(op.source)
+    key_bytes_max = limits.KEY_BYTES_MAX - len(target) + cut
     while True:
-        keys = space.live.slice(low, high, want)
-        free += [key for key in keys if _is_free(space, op, key)]
-        if len(keys) < want or len(free) >= op.limit:
-            return _fitting(space, free[: op.limit])
-        low, want = next_bytes(keys[-1]), max(op.limit, _BLOCK_KEYS)
+        kvs = space.first(low, high, want)
+        free += [
+            kv
+            for kv in kvs
+            if current(target + kv.key[cut:]) is None
+            and kv.key not in origins
+            and kv.mod_revision != making
+            and len(kv.key) <= key_bytes_max
+        ]
+        if len(kvs) < want or len(free) >= op.limit:
+            return _fitting(free[: op.limit])
+        low, want = next_bytes(kvs[-1].key), max(op.limit, _BLOCK_KEYS)
 
 
-def _fitting(space: Keyspace, keys: list[bytes]) -> list[bytes]:
-    if len(keys) <= _SAFE_KEYS:
-        return keys
+def _fitting(kvs: list[KeyValue]) -> list[KeyValue]:
+    if len(kvs) <= _SAFE_KEYS:
+        return kvs
     left_bytes = limits.REPLY_BYTES_MAX
-    for at, key in enumerate(keys):
-        left_bytes -= limits.KEY_BYTES_MAX + len(space.latest[key].value)
+    for at, kv in enumerate(kvs):
+        left_bytes -= limits.KEY_BYTES_MAX + len(kv.value)
         if left_bytes < 0:
-            return keys[:at]
-    return keys
-
-
-def _is_free(space: Keyspace, op: Claim, key: bytes) -> bool:
-    target = op.target + key[len(op.source) :]
-    return (
-        space.current(target) is None
-        and key not in space.origins
-        and space.latest[key].mod_revision != space.making
-        and len(target) <= limits.KEY_BYTES_MAX
-    )
+            return kvs[:at]
+    return kvs
 
 
 def give_back(space: Keyspace, op: GiveBack) -> GiveBackReply:
@@ -104,26 +101,59 @@ def end_lease(space: Keyspace, lease_id: int, cause: Cause) -> None:
 
     This happens in the pending revision, in key order, and removes the lease.
     """
+    if _has_claims(space, lease_id):
+        _end_with_claims(space, lease_id, cause)
+    else:
+        space.remove_unclaimed(lease_id, cause)
+    space.leases.drop(lease_id)
+
+
+def _has_claims(space: Keyspace, lease_id: int) -> bool:
+    keys, origins = space.unpacked_keys_of(lease_id), space.origins
+    if len(keys) <= len(origins):
+        return not origins.keys().isdisjoint(keys)
+    return any(space.latest[key].lease == lease_id for key in origins)
+
+
+def _end_with_claims(space: Keyspace, lease_id: int, cause: Cause) -> None:
+    space.unpack_lease(lease_id)
     keys = in_order(space.keys_of(lease_id))
     begin = 0
-    for number, at in enumerate(_claimed_among(space, lease_id, keys), 1):
-        if number % _PAUSE_KEYS == 0:
+    for start, stop in _stretches(_claimed_among(space, lease_id, keys)):
+        space.remove_all(keys[begin:start], cause)
+        _return_all(space, keys[start:stop])
+        if start // _PAUSE_KEYS < stop // _PAUSE_KEYS:
             space.pause()
-        if begin < at:
-            space.remove_all(keys[begin:at], cause)
-        _return(space, keys[at])
-        begin = at + 1
-    space.remove_all(keys[begin:] if begin else keys, cause)
-    space.leases.drop(lease_id)
+        begin = stop
+    space.remove_all(keys[begin:], cause)
 
 
 def _claimed_among(space: Keyspace, lease_id: int, keys: list[bytes]) -> list[int]:
     """Return the positions of the claimed ones among the sorted keys of a lease."""
     origins = space.origins
-    if len(keys) <= len(origins):
+    if len(keys) <= _BISECTED_SHARE * len(origins):
         return [at for at, key in enumerate(keys) if key in origins]
     claimed = [key for key in origins if space.latest[key].lease == lease_id]
     return sorted([bisect_left(keys, key) for key in claimed])
+
+
+def _stretches(places: list[int]) -> Iterator[tuple[int, int]]:
+    """Yield consecutive positions as [start, stop), at most _PAUSE_KEYS together."""
+    start = 0
+    for at in range(1, len(places) + 1):
+        if at == len(places) or places[at] != places[at - 1] + 1 or at - start == _PAUSE_KEYS:
+            yield places[start], places[at - 1] + 1
+            start = at
+
+
+def _return_all(space: Keyspace, keys: list[bytes]) -> None:
+    """Return claimed keys in ascending order: together, unless some need another name."""
+    origins = [space.origins[key] for key in keys]
+    if len(set(origins)) == len(keys) and not any(map(space.current, origins)):
+        space.move(keys, origins, 0, Cause.GIVEN_BACK)
+    else:
+        for key in keys:
+            _return(space, key)
 
 
 def _return(space: Keyspace, key: bytes) -> None:

@@ -11,7 +11,7 @@ from itertools import islice
 import msgspec
 
 from coord.protocol.model import KeyValue
-from coord.store.keyspace import KeyScan, Keyspace
+from coord.store.keyspace import Keyspace
 from coord.store.ranges import check_revision
 
 _SLICE_KEYS = 500
@@ -32,7 +32,7 @@ def content_at(space: Keyspace, revision: int) -> Iterator[bytes]:
 
 
 def _parts(space: Keyspace, revision: int) -> Iterator[bytes]:
-    scan, pinned = space.scan_keys(), space.history.pin()
+    scan, packed, pinned = space.scan_keys(), space.packed.frozen(), space.history.pin()
     try:
         yield b""
         then: dict[bytes, KeyValue | None] = {}  # the keys that have changed since
@@ -41,18 +41,14 @@ def _parts(space: Keyspace, revision: int) -> Iterator[bytes]:
             if count % _SLICE_CHANGES == 0:
                 yield b""
         changed = sorted((kv for kv in then.values() if kv is not None and kv.version), key=_key)
-        same = (kv for kv in _scanned(scan) if kv.key not in then)
+        same = (kv for kvs in packed.beside(scan.slices(_SLICE_KEYS)) for kv in kvs)
+        same = (kv for kv in same if kv.key not in then)
         rows = merge(same, changed, key=_key) if changed else same
         while part := b"".join(map(_encode, islice(rows, _SLICE_KEYS))):
             yield part
     finally:
         space.key_scans.remove(scan)
         space.history.unpin(pinned)
-
-
-def _scanned(scan: KeyScan) -> Iterator[KeyValue]:
-    while not scan.done:
-        yield from scan.take(_SLICE_KEYS)
 
 
 def _key(kv: KeyValue) -> bytes:

@@ -14,6 +14,7 @@ from coord.store.spans import high_of
 
 SEQUENCE_BYTES = 20  # what a sequenced put appends: 16 hex digits of revision, 4 of place
 _PLACES_MAX = 0xFFFF
+_WRITTEN, _DELETED = Cause.WRITTEN, Cause.DELETED  # the members of an enum are slow to look up
 
 
 def put(space: Keyspace, op: Put) -> PutReply:
@@ -30,7 +31,7 @@ def put(space: Keyspace, op: Put) -> PutReply:
     if op.lease and op.lease not in space.leases.table:
         raise Rejection(ErrorCode.LEASE_NOT_FOUND, f"lease {op.lease}")
     before = space.current(key)
-    revision = space.making
+    revision = space.history.revision + 1
     if before is None:
         if op.ignore_value or op.ignore_lease:
             option = "ignore_value" if op.ignore_value else "ignore_lease"
@@ -49,8 +50,9 @@ def put(space: Keyspace, op: Put) -> PutReply:
     if op.claimed_from:
         _write_claimed(space, op, kv)
     else:
-        space.write(kv, Cause.WRITTEN)
-    return PutReply(revision, before if op.prev_kv else None, _made(op, key))
+        space.write(kv, _WRITTEN)
+    made = key if op.sequence or op.same_sequence else b""
+    return PutReply(revision, before if op.prev_kv else None, made)
 
 
 def _sequence(space: Keyspace) -> bytes:
@@ -58,7 +60,7 @@ def _sequence(space: Keyspace) -> bytes:
     if place > _PLACES_MAX:
         detail = f"a sequenced put after {place} changes; at most {_PLACES_MAX}"
         raise Rejection(ErrorCode.TOO_MANY_OPS, detail)
-    space.sequenced = b"%016x%04x" % (space.making, place)
+    space.sequenced = b"%016x%04x" % (space.history.revision + 1, place)
     return space.sequenced
 
 
@@ -80,27 +82,22 @@ def _write_claimed(space: Keyspace, op: Put, kv: KeyValue) -> None:
     space.write(claimed, Cause.CLAIMED, origin=op.claimed_from + space.sequenced)
 
 
-def _made(op: Put, key: bytes) -> bytes:
-    """Return the key that the store created, if any."""
-    return key if op.sequence or op.same_sequence else b""
-
-
 def delete(space: Keyspace, op: DeleteRange) -> DeleteReply:
     """Delete a key or a range.
 
     Raises:
         Rejection: the deleted keys were requested and do not fit into one answer.
     """
-    gone: list[KeyValue] = []
     if not op.range_end:
-        if space.current(op.key) is not None:
-            gone = [space.remove(op.key, Cause.DELETED)]
-        count = len(gone)
-    else:
-        high = high_of(op.range_end)
-        if op.prev_kv:
-            check_count(space.live.count(op.key, high))
-            gone = [space.latest[key] for key in space.live.slice(op.key, high)]
-            check_bytes(kvs_bytes(gone))
-        count = space.remove_range(op.key, high)
-    return DeleteReply(space.shown_revision, count, tuple(gone) if op.prev_kv else ())
+        if space.current(op.key) is None:
+            return DeleteReply(space.shown_revision, 0, ())
+        before = space.remove(op.key, _DELETED)
+        return DeleteReply(space.history.revision + 1, 1, (before,) if op.prev_kv else ())
+    high = high_of(op.range_end)
+    gone: list[KeyValue] = []
+    if op.prev_kv:
+        check_count(count := space.count(op.key, high))
+        gone = space.first(op.key, high, count)
+        check_bytes(kvs_bytes(gone))
+    count = space.remove_range(op.key, high)
+    return DeleteReply(space.shown_revision, count, tuple(gone))

@@ -18,6 +18,9 @@ _STEP_BYTES = limits.MIB
 _STRETCH_REVISIONS = 256  # changes processed together
 _PLAIN = {KeyValue}
 _VERSION_BYTES = 200  # overhead of an old version: two objects, its numbers, references
+_KEY_BYTES = 300  # overhead of an unpacked key
+_ENCODED_BYTES_MS = 150_000  # of objects in memory, written to a snapshot in a millisecond
+_COPIED_BYTES_MS = 500_000  # the same for packed blocks
 _ROW_BYTES = 50  # overhead of a key in a snapshot
 _MEMORY_PER_ROW = 4  # ratio of a change's size in memory to that in a snapshot
 _PORTION_CHANGES = 2048  # changes counted by one call of follow(): a few milliseconds
@@ -55,9 +58,31 @@ class Footprint:
 
     @property
     def snapshot_bytes(self) -> int:
-        """Estimated size of a snapshot, rounded up."""
+        """Estimated size of a plain snapshot, rounded up."""
         live_bytes = self.live_bytes + _ROW_BYTES * self._space.key_count
         return live_bytes + self._replaced_bytes + self._own_bytes // _MEMORY_PER_ROW
+
+    @property
+    def packed_snapshot_bytes(self) -> int:
+        """Estimated size of a snapshot that copies the packed keys."""
+        packed = self._space.packed
+        saved_bytes = packed.plain_bytes + _ROW_BYTES * packed.count
+        return max(self.snapshot_bytes - saved_bytes, 0) + packed.stored_bytes
+
+    def snapshot_ms(self, is_packed: bool) -> float:
+        """Return the estimated processor time for a snapshot."""
+        packed = self._space.packed
+        opened_bytes = 0 if is_packed else packed.plain_bytes + _KEY_BYTES * packed.count
+        objects_bytes = self.memory_bytes - packed.stored_bytes + opened_bytes
+        return objects_bytes / _ENCODED_BYTES_MS + packed.stored_bytes / _COPIED_BYTES_MS
+
+    @property
+    def memory_bytes(self) -> int:
+        """Estimated size of the keys and the history in memory."""
+        packed = self._space.packed
+        unpacked_bytes = _KEY_BYTES * (self._space.key_count - packed.count)
+        unpacked_bytes += max(self.live_bytes - packed.plain_bytes, 0)
+        return unpacked_bytes + packed.stored_bytes + self.past_bytes
 
     @property
     def past_bytes(self) -> int:
@@ -90,6 +115,7 @@ class Footprint:
             self._space.removals.finish()
             self._live_revision = history.revision
             self._live_bytes = sum(map(_live_bytes, self._space.latest.values()))
+            self._live_bytes += self._space.packed.plain_bytes
         while self._next_revision <= history.revision:
             if history.change_count(self._next_revision) > _PORTION_CHANGES:
                 if not self._count_portion():
@@ -188,11 +214,18 @@ class Footprint:
     def _count_all(self, changes: Sequence[Changed], revision: int) -> int:
         """Count the changes of one revision, of which there can be a million."""
         self.changes += len(changes)
-        befores = [each.before if isinstance(each, Change) else before_of(each) for each in changes]
-        replaced_bytes = sum([len(kv.key) + len(kv.value) for kv in befores if kv and kv.version])
+        replaced_bytes = made_bytes = 0
+        for each in changes:
+            if type(each) is Change:
+                kv, before = each.kv, each.before
+                if kv.version:
+                    made_bytes += len(kv.key) + len(kv.value)
+            else:
+                before = before_of(each)
+            if before is not None and before.version:
+                replaced_bytes += len(before.key) + len(before.value)
         if revision > self._live_revision:
-            made = [each.kv for each in changes if isinstance(each, Change) and each.kv.version]
-            self._live_bytes += sum(map(_live_bytes, made)) - replaced_bytes
+            self._live_bytes += made_bytes - replaced_bytes
         return replaced_bytes
 
     def _add(self, revision: int, replaced_bytes: int, own_bytes: int) -> None:

@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.store.packed.table import PackedKeys
 
 CHUNK_REVISIONS = 1024
 TALLIES_MAX = 1024
@@ -44,8 +45,8 @@ class Change(msgspec.Struct, frozen=True, gc=False):
 Changed = Change | KeyValue | bytes
 """A change in a record.
 
-A KeyValue was removed by a `Run`. Bytes are only its key: the rest was compacted, or has not
-arrived yet (removals.py).
+A KeyValue was removed by a `Run`. Bytes are only its key: the rest was compacted, is still packed,
+or has not arrived yet (removals.py).
 """
 
 
@@ -59,6 +60,8 @@ class Run(msgspec.Struct, frozen=True, gc=False):
     greatest: bytes
     cause: Cause = Cause.DELETED
     """The same for all runs of a record."""
+    packed: PackedKeys | None = None
+    """The last versions of the keys that were packed, which stay there."""
 
     def place_of(self, key: bytes, changes: list[Changed]) -> int | None:
         """Return the position at which `key` was removed in a record; None if it was not."""
@@ -103,8 +106,8 @@ class Record(msgspec.Struct, gc=False):
 
     changes: list[Changed]
     runs: tuple[Run, ...] = ()
-    fill: Callable[[list[Changed], int, int], None] | None = None
     first: dict[bytes, int] | None = None
+    fill: Callable[[list[Changed], int, int], None] | None = None
 
     def change(self, place: int) -> Changed:
         """Return the change at a position."""
@@ -115,7 +118,13 @@ class Record(msgspec.Struct, gc=False):
         """Return the changes at the positions [start, stop)."""
         if self.fill is not None:
             self.fill(self.changes, start, stop)
-        return self.changes[start:stop]
+        part = self.changes[start:stop]
+        for run in self.runs:
+            if run.packed is not None:
+                for at in range(max(run.start - start, 0), min(run.stop - start, len(part))):
+                    if type(key := part[at]) is bytes:
+                        part[at] = run.packed.get(key) or key
+        return part
 
     def each(self) -> Iterator[Changed]:
         """Return all changes, one by one."""
@@ -365,6 +374,11 @@ class History:
         """Keep the current history in memory until `unpin` is called with the returned revision."""
         self._pinned.append(self.compact_revision)
         return self.compact_revision
+
+    @property
+    def is_pinned(self) -> bool:
+        """Whether a snapshot or a long read is running."""
+        return bool(self._pinned)
 
     def unpin(self, revision: int) -> None:
         """Release the history kept by a call of `pin`."""

@@ -1,14 +1,19 @@
 """The current keys, and the pending revision.
 
-All changes of keys go through `write` and `remove`, except simple puts, for which plain.py has an
-inlined copy of `write`. They take effect at once and are recorded in `pending`. `commit` turns them
-into one revision, and `rollback` undoes them, so a failed operation leaves no trace.
+All changes of keys go through `write`, `remove` and `move`, except simple puts, for which plain.py
+has an inlined copy of `write`. They take effect at once and are recorded in `pending`. `commit`
+turns them into one revision, and `rollback` undoes them, so a failed operation leaves no trace.
 
 Live and deleted keys are sorted separately, so that scanning a queue does not pass its deleted
 items.
+
+A current key is either unpacked, in `latest` and `live`, or in `packed`. `current`, `first`,
+`count` and `keys_of` look at both. A change first unpacks its key; only the keys of runs are
+removed while packed.
 """
 
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from itertools import repeat
@@ -28,8 +33,10 @@ from coord.store.history import (
     plain_cause,
     tombstone,
 )
+from coord.store.lease_keys import in_order
 from coord.store.leases import Leases
 from coord.store.order import OrderedKeys
+from coord.store.packed.table import PackedKeys, merged
 from coord.store.removals import Removals
 from coord.store.scan import FrozenScan, next_bytes
 
@@ -38,6 +45,7 @@ OriginScan = FrozenScan[bytes, bytes, tuple[bytes, bytes]]
 
 
 PORTION_KEYS = 4096  # keys deleted or restored between two pauses: a few milliseconds
+_PORTION_BLOCKS = 32  # blocks unpacked between two pauses
 _TIDY_MOST = 65_536  # maximum number of changes freed per call
 RUN_KEYS = 1024  # above this number, deleted keys get tombstones only on demand,
 # Plus this number for each earlier large delete, since a lookup checks all of them.
@@ -55,22 +63,32 @@ class Keyspace:
     """The current keys, their indexes, and the history."""
 
     __slots__ = (
-        "claimed", "current", "deleted", "history", "key_scans", "latest", "leases", "live",
-        "orders", "origin_order", "origin_scans", "origins", "pause", "pending", "removals",
-        "replaced", "replaced_by", "runs", "sequenced", "tombstones", "undone_origins",
+        "changing", "claimed", "current", "deleted", "history", "key_scans", "latest", "leases",
+        "live", "orders", "origin_order", "origin_scans", "origins", "packed", "pause", "pending",
+        "removals", "replaced", "replaced_by", "runs", "sequenced", "tombstones", "undone_origins",
     )  # fmt: skip
 
     def __init__(
-        self, history: History, leases: Leases, latest: dict[bytes, KeyValue] | None = None
+        self,
+        history: History,
+        leases: Leases,
+        latest: dict[bytes, KeyValue] | None = None,
+        packed: PackedKeys | None = None,
     ) -> None:
         self.history = history
         self.leases = leases
         self.latest = {} if latest is None else latest
-        """Only for keys that are known to exist: it also has those of unfinished removals."""
+        """Only for keys that are in `live`: it also has those of unfinished removals."""
+        self.packed = packed or PackedKeys()
+        leases.packed_counts = self.packed.lease_counts
         self.removals = Removals(self.latest, leases)
-        self.current: Callable[[bytes], KeyValue | None] = self.removals.current
+        self.current: Callable[[bytes], KeyValue | None]
         """Returns the current version of any key; None if it does not exist."""
+        self.changing: Callable[[bytes], KeyValue | None]
+        """Like `current`, and unpacks the key."""
+        self._choose_lookups()
         self.live: OrderedKeys[bytes] = OrderedKeys()
+        """The unpacked keys."""
         self.tombstones: dict[bytes, KeyValue] = {}
         """Deleted keys that are still in the history, with their newest tombstones."""
         self.runs: list[Run] = []
@@ -115,10 +133,34 @@ class Keyspace:
     @property
     def key_count(self) -> int:
         """Number of current keys."""
-        return len(self.latest) - self.removals.left
+        return len(self.latest) - self.removals.left + self.packed.count
+
+    def count(self, low: bytes, high: bytes | None) -> int:
+        """Return the number of current keys in [low, high)."""
+        return self.live.count(low, high) + self.packed.count_of(low, high)
+
+    def first(self, low: bytes, high: bytes | None, limit: int) -> list[KeyValue]:
+        """Return the first `limit` current keys of [low, high)."""
+        found = list(map(self.latest.__getitem__, self.live.slice(low, high, limit)))
+        if not self.packed.count or not limit:
+            return found
+        if len(found) == limit:
+            high = found[-1].key
+        return merged(found, self.packed.first(low, high, limit))[:limit]
 
     def keys_of(self, lease_id: int) -> Collection[bytes]:
         """Return the keys of a lease, for immediate use; none if it does not exist."""
+        keys = self.unpacked_keys_of(lease_id)
+        if lease_id in self.packed.lease_counts:
+            return [*keys, *self.packed.keys_of(lease_id)]
+        return keys
+
+    def count_keys_of(self, lease_id: int) -> int:
+        """Return the number of keys of a lease."""
+        return len(self.unpacked_keys_of(lease_id)) + self.packed.lease_counts.get(lease_id, 0)
+
+    def unpacked_keys_of(self, lease_id: int) -> Collection[bytes]:
+        """Like `keys_of`, without packed keys."""
         if self.removals.left:
             self._detach_removed(lease_id)
         lease = self.leases.table.get(lease_id)
@@ -142,65 +184,150 @@ class Keyspace:
         Raises:
             Rejection: the lease has too many keys; `rollback` must follow.
         """
-        key = kv.key
-        before = self.current(key)
-        old_lease = 0
+        key, lease_id = kv.key, kv.lease
+        before = self.changing(key)
+        old_lease, old_origin = 0, None
         if before is None:
             before = self.tombstones.pop(key, None)
             if before is not None:
                 self.deleted.remove(key)
             elif self.runs:
                 before = self.tombstone_in_run(key)
-            self.live.add(key)
+            self.live.fresh.add(key)
         else:
-            old_lease = before.lease
-        old_origin = self.origins.get(key)
+            old_lease, old_origin = before.lease, self.origins.get(key)
         self.latest[key] = kv
         self.pending.append(Change(kv, before, cause))
         self.undone_origins.append(old_origin)
-        if old_lease != kv.lease:
+        if old_lease != lease_id:
             if old_lease:
                 self.leases.detach(old_lease, key)
             if origin is None and old_origin is not None:
                 self._set_origin(key, None)
-            if kv.lease:
-                if self.removals.left and self.leases.is_about_to_sort(kv.lease):
-                    self._detach_removed(kv.lease)
-                self.leases.attach(kv.lease, key)
+            if lease_id:
+                if self.removals.left and self.leases.needs_exact_keys(lease_id):
+                    self._detach_removed(lease_id)
+                self.leases.attach(lease_id, key)
         if origin is not None:
             self._set_origin(key, origin)
 
     def remove(self, key: bytes, cause: Cause) -> KeyValue:
         """Delete an existing key; return its last version."""
+        if key not in self.latest:
+            self.changing(key)
         before = self.latest.pop(key)
         self.live.remove(key)
-        made = self.tombstones[key] = tombstone(key, self.making)
-        self.deleted.add(key)
-        old_origin = self.origins.get(key)
+        made = self.tombstones[key] = KeyValue(key, b"", 0, self.history.revision + 1, 0)
+        self.deleted.fresh.add(key)
         self.pending.append(Change(made, before, cause))
+        old_origin = self.origins.get(key)
         self.undone_origins.append(old_origin)
         if before.lease:
             self.leases.detach(before.lease, key)
             if old_origin is not None:
-                self._set_origin(key, None)
+                self._forget_origin(key, old_origin)
+                self.origin_order.remove(key)
         return before
+
+    def move(
+        self, sources: list[bytes], targets: list[bytes], lease_id: int, cause: Cause
+    ) -> list[KeyValue]:
+        """Rename keys, as with `remove` and `write` for one after the other, but faster.
+
+        Args:
+            sources: existing keys, in ascending order; at least one.
+            targets: their new names, which are all different and free.
+            lease_id: the lease that claims them; 0 for none.
+            cause: the reason of the changes.
+
+        Returns:
+            The new keys.
+
+        Raises:
+            Rejection: the lease has too many keys; `rollback` must follow.
+        """
+        latest, tombstones, origins = self.latest, self.tombstones, self.origins
+        revision, claims = self.making, int(lease_id > 0)
+        befores: list[KeyValue] = list(map(self.changing, sources))  # type: ignore[arg-type]
+        made: list[KeyValue] = []
+        revived: list[bytes] = []
+        unclaimed: list[bytes] = []
+        for before, target in zip(befores, targets, strict=True):
+            key = before.key
+            del latest[key]
+            gone = tombstones[key] = KeyValue(key, b"", 0, revision, 0)
+            if (old := tombstones.pop(target, None)) is not None:
+                revived.append(target)
+            elif self.runs:
+                old = self.tombstone_in_run(target)
+            latest[target] = kv = KeyValue(
+                target, before.value, revision, revision, 1, lease_id, before.claims + claims
+            )
+            made.append(kv)
+            self.pending += (Change(gone, before, cause), Change(kv, old, cause))
+            self.undone_origins += (origin := origins.get(key), None)
+            if origin is not None:
+                self._forget_origin(key, origin)
+                unclaimed.append(key)
+        self.live.remove_sorted(sources)
+        self.live.fresh.update(targets)
+        self.deleted.remove_sorted(sorted(revived))
+        self.deleted.fresh.update(sources)
+        self.origin_order.remove_sorted(unclaimed)
+        self._detach(befores)
+        if lease_id:
+            self._claim(sources, targets, lease_id)
+        return made
+
+    def _detach(self, kvs: list[KeyValue]) -> None:
+        """Detach keys in ascending order from their leases."""
+        by_lease: defaultdict[int, list[bytes]] = defaultdict(list)
+        for kv in kvs:
+            if kv.lease:
+                by_lease[kv.lease].append(kv.key)
+        for lease_id, keys in by_lease.items():
+            self.leases.detach_all(lease_id, keys)
+
+    def _claim(self, sources: list[bytes], targets: list[bytes], lease_id: int) -> None:
+        """Make new keys claimed ones."""
+        leases, origins, claimed = self.leases, self.origins, self.claimed
+        for source, key in zip(sources, targets, strict=True):
+            if self.removals.left and leases.needs_exact_keys(lease_id):
+                self._detach_removed(lease_id)
+            leases.attach(lease_id, key)
+            for scan in self.origin_scans:
+                scan.before_change(key, None)
+            origins[key] = source
+            claimed[source] = (*claimed[source], key) if source in claimed else (key,)
+            self.origin_order.fresh.add(key)
 
     def remove_range(self, low: bytes, high: bytes | None) -> int:
         """Delete all keys of [low, high), as with `remove`; return their number."""
-        keys = self.live.slice(low, high)
-        if self._is_run(len(keys)):
+        if self._is_run(self.count(low, high)):
             start = len(self.pending)
-            self._remove_run(keys, Cause.DELETED)
+            cut = self.packed.cut(low, high, 0, self.pause)
+            keys = self._remove_run(self.live.slice(low, high), Cause.DELETED, *cut)
             self.leases.detach_range(low, high)
             for key in self.origin_order.slice(low, high):
                 self.undone_origins[start + bisect_left(keys, key)] = self.origins[key]
                 self._set_origin(key, None)
         else:
+            self.unpack(low, high)
+            keys = self.live.slice(low, high)
             self._remove_each(keys, Cause.DELETED)
         return len(keys)
 
+    def remove_unclaimed(self, lease_id: int, cause: Cause) -> None:
+        """Delete all keys of an ending lease without claims, in order, as with `remove`."""
+        if lease_id in self.packed.lease_counts and self._is_run(self.count_keys_of(lease_id)):
+            cut = self.packed.cut(b"", None, lease_id, self.pause)
+            self._remove_run(in_order(self.unpacked_keys_of(lease_id)), cause, *cut)
+        else:
+            self.unpack_lease(lease_id)
+            self.remove_all(in_order(self.unpacked_keys_of(lease_id)), cause)
+
     def remove_all(self, keys: list[bytes], cause: Cause) -> None:
-        """Delete unclaimed keys of an ending lease, given in ascending order, as with `remove`.
+        """Delete unpacked, unclaimed keys of an ending lease, given in order, as with `remove`.
 
         All calls for one revision must have the same cause.
         """
@@ -212,14 +339,34 @@ class Keyspace:
     def _is_run(self, count: int) -> bool:
         return count >= RUN_KEYS + RUN_STEP_KEYS * len(self.runs)
 
-    def _remove_run(self, keys: list[bytes], cause: Cause) -> None:
-        """Delete keys, given in ascending order, without looking at their versions."""
+    def _remove_run(
+        self,
+        keys: list[bytes],
+        cause: Cause,
+        cut_keys: Collection[bytes] = (),
+        cut_from: PackedKeys | None = None,
+    ) -> list[bytes]:
+        """Delete keys without looking at their versions.
+
+        Args:
+            keys: unpacked ones, in ascending order.
+            cause: the reason of the changes.
+            cut_keys: others, from `PackedKeys.cut`.
+            cut_from: their versions, from there too.
+
+        Returns:
+            All of them in ascending order.
+        """
         for portion in self._portions(keys):
             self.live.remove_sorted(portion)
-        start = len(self.pending)
-        self.removals.begin(keys, self.pending)
-        self.undone_origins += repeat(None, len(keys))
-        self.runs.append(Run(self.making, start, len(self.pending), keys[0], keys[-1], cause))
+        listed = sorted([*cut_keys, *keys]) if cut_keys else keys
+        start, packed = len(self.pending), cut_from if cut_keys else None
+        self.removals.begin(keys, listed, self.pending)
+        self._choose_lookups()
+        self.undone_origins += repeat(None, len(listed))
+        stop = len(self.pending)
+        self.runs.append(Run(self.making, start, stop, listed[0], listed[-1], cause, packed))
+        return listed
 
     def _remove_each(self, keys: list[bytes], cause: Cause) -> None:
         for portion in self._portions(keys):
@@ -234,10 +381,11 @@ class Keyspace:
 
     def _fill_pending(self, start: int) -> None:
         """Get the versions that the pending changes from `start` on have removed."""
+        record = Record(self.pending, self._own_runs(), fill=self.removals.fill)
         for at in range(start, len(self.pending), PORTION_KEYS):
             if at > start:
                 self.pause()
-            self.removals.fill(self.pending, at, at + PORTION_KEYS)
+            self.pending[at : at + PORTION_KEYS] = record.part(at, at + PORTION_KEYS)
 
     def tombstone_of(self, key: bytes) -> KeyValue | None:
         """Return the tombstone of a key that does not exist, None if it is not in the history."""
@@ -291,7 +439,7 @@ class Keyspace:
             history.push(only.kv, only.before)
         else:
             runs = self._own_runs()
-            history.push(Record(pending, runs, self.removals.fill if runs else None), None)
+            history.push(Record(pending, runs, fill=self.removals.fill if runs else None), None)
         history.revision += 1
         if len(pending) > BULKY_CHANGES:
             history.bulky_revision = history.revision
@@ -322,8 +470,8 @@ class Keyspace:
 
     def _undo_run(self, run: Run) -> None:
         """Restore the keys of a large delete."""
-        del self.runs[-1]
         self._fill_pending(run.start)
+        del self.runs[-1]
         back: list[KeyValue] = self.pending[run.start :]  # type: ignore[assignment]
         origins = self.undone_origins[run.start :]
         del self.pending[run.start :], self.undone_origins[run.start :]
@@ -336,6 +484,8 @@ class Keyspace:
                 self.leases.reattach(back[place].lease, back[place].key)
                 self._set_origin(back[place].key, origins[place])
         self.live.add_sorted(list(map(_key, back)))
+        if run.packed is not None:
+            self.orders.moved(self, [kv for kv in back if run.packed.get(kv.key)], is_unpacked=True)
 
     def _undo(self, change: Change) -> None:
         kv, before = change.kv, change.before
@@ -364,20 +514,95 @@ class Keyspace:
         old = self.origins.get(key)
         if old == origin:
             return
-        for scan in self.origin_scans:
-            scan.before_change(key, old)
         if old is not None:
-            others = tuple(each for each in self.claimed.pop(old) if each != key)
-            if others:
-                self.claimed[old] = others
-        if origin is None:
-            del self.origins[key]
+            self._forget_origin(key, old)
             self.origin_order.remove(key)
-            return
-        self.claimed[origin] = (*self.claimed.get(origin, ()), key)
-        if old is None:
+        if origin is not None:
+            for scan in self.origin_scans:
+                scan.before_change(key, None)
+            self.origins[key] = origin
+            self.claimed[origin] = (*self.claimed.get(origin, ()), key)
             self.origin_order.add(key)
-        self.origins[key] = origin
+
+    def _forget_origin(self, key: bytes, origin: bytes) -> None:
+        """End a claim, except in `origin_order`."""
+        for scan in self.origin_scans:
+            scan.before_change(key, origin)
+        del self.origins[key]
+        keys = self.claimed.pop(origin)
+        if len(keys) > 1:
+            self.claimed[origin] = tuple([each for each in keys if each != key])
+
+    def settle(self) -> None:
+        """Sort the new keys if there are many; called after each entry."""
+        self.live.settle()
+        self.deleted.settle()
+        self.origin_order.settle()
+
+    # --- packing ----------------------------------------------------------------------------
+
+    @property
+    def can_pack(self) -> bool:
+        """Whether keys may be packed now.
+
+        Snapshots and long reads have a copy of the packed keys and follow the others. They would
+        miss a key that is packed meanwhile.
+        """
+        return not (self.history.is_pinned or self.pending or self.removals.left)
+
+    def pack(self, rows: list[KeyValue], block_keys: int) -> int:
+        """Pack the first of some unpacked keys in ascending order; return how many.
+
+        They must be older than the history, and not claimed.
+        """
+        assert self.can_pack
+        rows = rows[: self.packed.add(rows, block_keys)]
+        keys = list(map(_key, rows))
+        for key in keys:
+            del self.latest[key]
+        self.live.remove_sorted(keys)
+        self._detach(rows)
+        self.orders.moved(self, rows, is_unpacked=False)
+        self._choose_lookups()
+        return len(rows)
+
+    def unpack(self, low: bytes, high: bytes | None, lease_id: int = 0) -> None:
+        """Unpack all keys of a range, or those of a lease within it."""
+        while rows := self.packed.take_some(low, high, lease_id, _PORTION_BLOCKS):
+            self.unpacked(rows)
+            low = next_bytes(rows[-1].key)
+            self.pause()
+
+    def unpack_lease(self, lease_id: int) -> None:
+        """Unpack all keys of a lease."""
+        if lease_id in self.packed.lease_counts:
+            self.unpack(b"", None, lease_id)
+
+    def unpacked(self, rows: list[KeyValue]) -> None:
+        """Take in keys that have just left the packed ones."""
+        for kv in rows:
+            self.latest[kv.key] = kv
+            self.live.add(kv.key)
+            if kv.lease:
+                self.leases.reattach(kv.lease, kv.key)
+        self.orders.moved(self, rows, is_unpacked=True)
+
+    def _choose_lookups(self) -> None:
+        """Let a lookup be that of the dict alone, which is the fastest, while that is enough."""
+        if self.packed.count or self.removals.left:
+            self.current, self.changing = self._current, self._changing
+        else:
+            self.current = self.changing = self.latest.get
+
+    def _current(self, key: bytes) -> KeyValue | None:
+        kv = self.removals.current(key) if self.removals.left else self.latest.get(key)
+        return kv or self.packed.get(key)
+
+    def _changing(self, key: bytes) -> KeyValue | None:
+        kv = self.removals.current(key) if self.removals.left else self.latest.get(key)
+        if kv is None and (kv := self.packed.take(key)) is not None:
+            self.unpacked([kv])
+        return kv
 
     # --- past -------------------------------------------------------------------------------
 
@@ -413,12 +638,16 @@ class Keyspace:
                 del self.tombstones[old.key]
                 self.deleted.remove(old.key)
         self.orders.tidy(self)
+        self._choose_lookups()
         return self.history.has_waste
 
     # --- scans ------------------------------------------------------------------------------
 
     def scan_keys(self) -> KeyScan:
-        """Start a scan over all current keys; the caller must remove it from `key_scans`."""
+        """Start a scan over the unpacked keys; the caller must remove it from `key_scans`.
+
+        The caller must also pin the history. Keys that are packed now may be included as well.
+        """
         made: KeyScan = FrozenScan(self.live, self.latest, _same, b"", next_bytes)
         self.key_scans.append(made)
         return made

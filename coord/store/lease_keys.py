@@ -33,6 +33,11 @@ class SortedKeys:
         self.order.remove(key)
         self._count -= 1
 
+    def difference_update(self, keys: list[bytes]) -> None:
+        """Remove existing keys, given in ascending order."""
+        self.order.remove_sorted(keys)
+        self._count -= len(keys)
+
     def remove_range(self, low: bytes, high: bytes | None) -> None:
         """Remove all keys of [low, high)."""
         self._count -= len(self.order.take(low, high))

@@ -5,6 +5,7 @@ heap entry is corrected when it reaches the top, so renewals are cheap. claims.p
 of a lease that ends.
 """
 
+from collections.abc import Mapping
 from heapq import heapify, heappop, heappush, heapreplace
 
 import msgspec
@@ -23,7 +24,8 @@ SORTED_KEYS = 16_384  # a lease that has had more keys keeps them in order
 class Lease(msgspec.Struct, gc=False):
     """A lease; `keys` is None until the first key is attached.
 
-    A set may still have keys of an unfinished removal; see `Keyspace.keys_of`.
+    Packed keys are not among them, and a set may still have keys of an unfinished removal; see
+    `Keyspace.keys_of`.
     """
 
     ttl_ms: int
@@ -50,7 +52,7 @@ LeaseScan = FrozenScan[int, Lease, LeaseState]
 class Leases:
     """All living leases."""
 
-    __slots__ = ("_heap", "_order", "_sorted", "scans", "table")
+    __slots__ = ("_heap", "_order", "_sorted", "packed_counts", "scans", "table")
 
     def __init__(self) -> None:
         self.table: dict[int, Lease] = {}
@@ -58,6 +60,8 @@ class Leases:
         self._heap: list[tuple[int, int]] = []
         self._sorted: dict[int, SortedKeys] = {}
         self.scans: list[LeaseScan] = []
+        self.packed_counts: Mapping[int, int] = {}
+        """The number of packed keys of each lease that has any."""
 
     @classmethod
     def restored(cls, states: list[LeaseState]) -> "Leases":
@@ -132,14 +136,14 @@ class Leases:
         """
         lease = self.table[lease_id]
         if lease.keys is None:
-            lease.keys = {key}
-            return
-        if len(lease.keys) >= limits.LEASE_KEYS_MAX:
+            lease.keys = set()
+        count = len(lease.keys)
+        if count + self.packed_counts.get(lease_id, 0) >= limits.LEASE_KEYS_MAX:
             raise Rejection(
                 ErrorCode.TOO_MANY_LEASES,
                 f"lease {lease_id} already has {limits.LEASE_KEYS_MAX} keys; use another lease",
             )
-        if len(lease.keys) >= SORTED_KEYS and type(lease.keys) is set:
+        if count >= SORTED_KEYS and type(lease.keys) is set:
             lease.keys = self._sorted[lease_id] = SortedKeys(lease.keys)
         lease.keys.add(key)
 
@@ -148,6 +152,12 @@ class Leases:
         keys = self.table[lease_id].keys
         assert keys is not None, "an attached key is known to its lease"
         keys.remove(key)
+
+    def detach_all(self, lease_id: int, keys: list[bytes]) -> None:
+        """Detach keys of a lease, given in ascending order."""
+        attached = self.table[lease_id].keys
+        assert attached is not None, "an attached key is known to its lease"
+        attached.difference_update(keys)  # unlike `remove`, this lets a set shrink
 
     def detach_range(self, low: bytes, high: bytes | None) -> None:
         """Detach the keys of [low, high) from the leases that keep theirs in order."""
@@ -164,15 +174,18 @@ class Leases:
         lease = self.table.get(lease_id)
         return lease.keys if lease is not None and type(lease.keys) is set else set()
 
-    def is_about_to_sort(self, lease_id: int) -> bool:
-        """Whether the next `attach` puts the keys of a lease in order."""
-        return len(self.unsorted_keys(lease_id)) >= SORTED_KEYS
+    def needs_exact_keys(self, lease_id: int) -> bool:
+        """Whether the next `attach` puts the keys of a lease in order, or may refuse."""
+        count = len(self.unsorted_keys(lease_id))
+        packed = self.packed_counts.get(lease_id, 0)
+        return count >= SORTED_KEYS or count + packed >= limits.LEASE_KEYS_MAX
 
     def reattach(self, lease_id: int, key: bytes) -> None:
-        """Attach a key to its lease again, to undo `detach`."""
-        keys = self.table[lease_id].keys
-        assert keys is not None, "it hung there before"
-        keys.add(key)
+        """Attach a key to its lease again, to undo `detach` or after unpacking it."""
+        lease = self.table[lease_id]
+        if lease.keys is None:
+            lease.keys = set()
+        lease.keys.add(key)
 
     def next_deadline_ms(self) -> int | None:
         """Return the time of the next expiry, None without leases."""

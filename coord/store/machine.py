@@ -55,6 +55,7 @@ from coord.store.edits import delete, put
 from coord.store.footprint import Footprint
 from coord.store.keyspace import no_pause
 from coord.store.once import INTERNAL_WRITER, Writer
+from coord.store.packing import Packer, Packing
 from coord.store.plain import put_plainly
 from coord.store.reads import answer_get, answer_read, begin_long_read
 from coord.store.rejection import Rejection
@@ -100,6 +101,7 @@ class Store:
         self._grants = 0  # lease ids chosen in the current entry
         space = self._space
         self._by_key = ChangesByKey(space.history)
+        self._packer = Packer(space)
         self.footprint = Footprint(space)
         """Estimated memory use; answers do not depend on it."""
         self._handlers: dict[type[WriteOp], Callable[[Any], Reply]] = {
@@ -151,6 +153,11 @@ class Store:
         return self._space.key_count
 
     @property
+    def packed_count(self) -> int:
+        """Those of the live keys that this member has packed."""
+        return self._space.packed.count
+
+    @property
     def lease_count(self) -> int:
         """Living leases."""
         return len(self._space.leases.table)
@@ -198,7 +205,7 @@ class Store:
         self._end_leases()
         self._writers.expire(state.time_ms)
         replies = tuple([self._apply_frame(frame) for frame in batch.frames])
-        space.live.settle()
+        space.settle()
         space.tell_scans(first)
         return Applied(replies, Revision(first), Revision(space.revision))
 
@@ -402,16 +409,18 @@ class Store:
         """Return a change of a kept revision by its position, as an event."""
         return self._space.history.event(revision, place)
 
-    def snapshot(self, chunk_bytes: int = CHUNK_BYTES) -> Snapshot:
+    def snapshot(self, chunk_bytes: int = CHUNK_BYTES, *, is_packed: bool = False) -> Snapshot:
         """Start a snapshot of the current state, which is read in slices while the store continues.
 
         Args:
             chunk_bytes: target size of a chunk; a large value can make it larger.
+            is_packed: copy packed keys as they are, in format 2; otherwise, equal stores give equal
+                bytes.
 
         Returns:
-            An iterator of chunks; equal stores give equal bytes. Close it if it is not exhausted.
+            An iterator of chunks. Close it if it is not exhausted.
         """
-        return Snapshot(self._state, chunk_bytes)
+        return Snapshot(self._state, chunk_bytes, is_packed)
 
     def content(self, revision: int) -> Iterator[bytes]:
         """Start to encode all keys at a kept revision, in slices while the store continues.
@@ -446,6 +455,19 @@ class Store:
             return True  # what is not counted yet must not go
         self._by_key.forget()
         return self._space.tidy(items_max)
+
+    def pack(self, packing: Packing, below_revision: int, time_ms: int) -> bool:
+        """Pack or unpack some keys, for about two milliseconds. This has no visible effect.
+
+        Args:
+            packing: which keys to pack.
+            below_revision: only keys that were last written before it are packed.
+            time_ms: the present cluster time, which may be later than that of the last entry.
+
+        Returns:
+            Whether there may be more to do now.
+        """
+        return self._packer.step(packing, below_revision, time_ms)
 
 
 def _refused_in_parts(parts: Iterator[Reply | None]) -> Iterator[Reply | None]:

@@ -68,11 +68,31 @@ class OrderedKeys(Generic[K]):
         if len(chunk) < _MERGE_KEYS:
             self._shrink(place)
 
+    def discard(self, key: K) -> bool:
+        """Remove a key if it exists; return whether it did."""
+        if key not in self.fresh:
+            place = bisect_left(self._greatest, key)
+            chunk = self._chunks[place] if place < len(self._chunks) else []
+            at = bisect_left(chunk, key)
+            if chunk[at : at + 1] != [key]:
+                return False
+        self.remove(key)
+        return True
+
     def remove_sorted(self, keys: list[K]) -> None:
         """Remove existing keys in ascending order; this is faster for many adjacent keys."""
-        if self.fresh:
+        if not keys:
+            return
+        if self.fresh and not self.fresh.isdisjoint(keys):
             self.fold()
         first = bisect_left(self._greatest, keys[0])
+        chunk = self._chunks[first]
+        at = bisect_left(chunk, keys[0])
+        if chunk[at : at + len(keys)] == keys:  # as at the head of a queue
+            del chunk[at : at + len(keys)]
+            if len(chunk) < _MERGE_KEYS:
+                self._shrink(first)
+            return
         last = bisect_left(self._greatest, keys[-1], first) + 1
         if (last - first) * CHUNK_KEYS > _SPARSE * len(keys):
             for key in keys:

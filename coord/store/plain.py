@@ -28,7 +28,7 @@ def put_plainly(
         The first operation that is not a plain put, None at the end.
     """
     history, latest, tombstones = space.history, space.latest, space.tombstones
-    get = space.current if space.removals.left else latest.get
+    get = space.changing
     fresh, answered, runs = space.live.fresh, replies.append, space.runs
     records, befores = history.records[-1], history.befores[-1]
     revision = first = history.revision

@@ -3,10 +3,14 @@
 Current keys are read from the sorted live keys. For an earlier revision, each live or deleted
 candidate is followed back to that revision. The count uses the candidates or the history since
 then, whichever is shorter. Long reads are done in parts, while the store continues.
+
+Packed keys are the same at every revision that can be read. They are searched separately, and
+merged with the others.
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Generator, Iterator
+from itertools import repeat
 
 from msgspec.structs import replace
 
@@ -16,24 +20,20 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Range, RangeReply, SortOrder, SortTarget
 from coord.store.by_number import wants_an_end
 from coord.store.keyspace import Keyspace
+from coord.store.packed.search import Search, search
+from coord.store.packed.table import PackedKeys, merged
 from coord.store.rejection import Rejection
 from coord.store.scan import next_bytes
+from coord.store.selection import has_filters, passing, sort, sorts
 from coord.store.sizes import check_bytes, check_count, kvs_bytes
 from coord.store.spans import high_of
 
 _SIZE_CHECK_KEYS = 16  # fewer keys than this cannot reach REPLY_BYTES_MAX
 _BLOCK_KEYS = 1024
 PART_KEYS = 2048  # keys processed per part of a long read: a few milliseconds
+PART_BLOCKS = 32  # the same for packed blocks; a read that opens more is long
 FEW_KEYS = 1024  # smaller ranges are sorted each time, without an index
 LONG_KEYS = 10_000  # a read that processes more keys is long
-
-_SORT_KEY: dict[SortTarget, Callable[[KeyValue], int | bytes]] = {
-    SortTarget.KEY: lambda kv: kv.key,
-    SortTarget.VERSION: lambda kv: kv.version,
-    SortTarget.CREATE: lambda kv: kv.create_revision,
-    SortTarget.MOD: lambda kv: kv.mod_revision,
-    SortTarget.VALUE: lambda kv: kv.value,
-}
 
 
 def read_range(space: Keyspace, op: Range) -> RangeReply:
@@ -42,12 +42,51 @@ def read_range(space: Keyspace, op: Range) -> RangeReply:
     Raises:
         Rejection: the revision is compacted or in the future, or the answer is too large.
     """
-    at = op.revision
-    if at > 0:
-        check_revision(space, at)
-    if at <= 0 or (at == space.revision and not space.pending):
-        return _finish(space, op, *_read_now(space, op))
-    return _finish(space, op, *_read_past(space, op, at))
+    if op.revision > 0:
+        check_revision(space, op.revision)
+    packed = space.packed
+    others = packed.count_of(op.key, high_of(op.range_end)) if packed.count and op.range_end else 0
+    kvs, count = _read_unpacked(space, op, others)
+    if others:
+        # A refusal names the number of keys found, which must not depend on what is packed.
+        is_capped = _is_now(space, op) and _is_last_by_key(op)
+        want = _most(op) if is_capped else op.limit + 1 if op.limit else others
+        found = _run(_with_packed(packed, op, kvs, want), None)
+        assert found is not None
+        kvs = found[-want:] if is_capped else found
+    return _finish(space, op, kvs, count + others)
+
+
+def _is_now(space: Keyspace, op: Range) -> bool:
+    return op.revision <= 0 or (op.revision == space.revision and not space.pending)
+
+
+def _read_unpacked(space: Keyspace, op: Range, packed_count: int) -> tuple[list[KeyValue], int]:
+    if _is_now(space, op):
+        return _read_now(space, op, packed_count)
+    return _read_past(space, op, op.revision)
+
+
+def _with_packed(packed: PackedKeys, op: Range, kvs: list[KeyValue], want: int) -> Search:
+    """Add the packed keys that can be part of the answer: `want` of them, if it needs all keys."""
+    if op.count_only:
+        return kvs
+    limit = _fetch_limit(op)
+    if limit is None:
+        return merged(kvs, (yield from search(packed, op, want)))
+    end = next_bytes(kvs[-1].key) if len(kvs) == limit else op.range_end
+    return merged(kvs, (yield from search(packed, Range(op.key, end), limit)))[:limit]
+
+
+def _run(steps: Search, steps_max: int | None) -> list[KeyValue] | None:
+    """Continue a search; return its result, or None if it needs more steps."""
+    try:
+        for _ in repeat(None) if steps_max is None else range(steps_max):
+            next(steps)
+    except StopIteration as end:
+        found: list[KeyValue] = end.value
+        return found
+    return None
 
 
 def check_revision(space: Keyspace, at: int) -> None:
@@ -64,40 +103,25 @@ def check_revision(space: Keyspace, at: int) -> None:
         raise Rejection(ErrorCode.COMPACTED, detail)
 
 
-def _filters(op: Range) -> bool:
-    return bool(
-        op.min_mod_revision or op.max_mod_revision
-        or op.min_create_revision or op.max_create_revision or op.value_prefix
-    )  # fmt: skip
-
-
 def _fetch_limit(op: Range) -> int | None:
     """Return how many keys must be read, None for all.
 
     One more than the limit is needed for `more`; one more than an answer may contain, to refuse it.
     """
     in_key_order = op.sort_order is SortOrder.ASCEND and op.sort_target is SortTarget.KEY
-    if _filters(op) or (op.sort_order and not in_key_order):
+    if has_filters(op) or (op.sort_order and not in_key_order):
         return None
-    return min(op.limit or limits.RANGE_LIMIT_MAX, limits.RANGE_LIMIT_MAX) + 1
+    return _most(op)
 
 
 def _is_last_by_key(op: Range) -> bool:
     """Whether the last few keys in key order are requested."""
     is_last = op.limit and op.sort_order is SortOrder.DESCEND and not op.sort_target
-    return bool(is_last) and not _filters(op)
+    return bool(is_last) and not has_filters(op)
 
 
-def _sorts(op: Range) -> bool:
-    return bool(op.sort_target) or op.sort_order is SortOrder.DESCEND
-
-
-def _sort(op: Range, kvs: list[KeyValue]) -> None:
-    kvs.sort(key=_SORT_KEY[op.sort_target], reverse=op.sort_order is SortOrder.DESCEND)
-
-
-def _read_now(space: Keyspace, op: Range) -> tuple[list[KeyValue], int]:
-    """Return the keys read, in key order, and the count of the whole range."""
+def _read_now(space: Keyspace, op: Range, packed_count: int) -> tuple[list[KeyValue], int]:
+    """Return the keys read, in key order, and the count of the range; of a range only unpacked."""
     latest = space.latest
     if not op.range_end:
         kv = space.current(op.key)
@@ -107,7 +131,7 @@ def _read_now(space: Keyspace, op: Range) -> tuple[list[KeyValue], int]:
         return [], space.live.count(op.key, high)
     limit = _fetch_limit(op)
     if _is_last_by_key(op):
-        keys = space.live.slice_last(op.key, high, min(op.limit, limits.RANGE_LIMIT_MAX) + 1)
+        keys = space.live.slice_last(op.key, high, _most(op))
         keys.reverse()
         return [latest[key] for key in keys], space.live.count(op.key, high)
     if limit is None and wants_an_end(op):
@@ -116,8 +140,8 @@ def _read_now(space: Keyspace, op: Range) -> tuple[list[KeyValue], int]:
             return found, count
     keys = space.live.slice(op.key, high, limit)
     count = len(keys) if limit is None or len(keys) < limit else space.live.count(op.key, high)
-    if limit is None and not op.limit and not _filters(op):
-        check_count(count)
+    if limit is None and not op.limit and not has_filters(op):
+        check_count(count + packed_count)
     return [latest[key] for key in keys], count
 
 
@@ -186,10 +210,9 @@ def _finish(space: Keyspace, op: Range, kvs: list[KeyValue], count: int) -> Rang
     shown = space.shown_revision
     if op.count_only:
         return RangeReply(shown, (), False, count)
-    if _filters(op):
-        kvs = [kv for kv in kvs if _passes(kv, op)]
-    if _sorts(op):
-        _sort(op, kvs)
+    kvs = passing(op, kvs)
+    if sorts(op):
+        sort(op, kvs)
     more = 0 < op.limit < len(kvs)
     if more:
         del kvs[op.limit :]
@@ -213,14 +236,29 @@ def read_in_parts(space: Keyspace, op: Range) -> Iterator[RangeReply | None]:
     Raises:
         Rejection: as `read_range` does.
     """
-    if op.revision <= 0 and wants_an_end(op):
+    is_end = op.revision <= 0 and wants_an_end(op)
+    if is_end and _is_long_unpacked(space, op):
         order = space.orders.order_for(op)
         while not order.extend(space, PART_KEYS):
             yield None
-        yield read_range(space, op)
-        return
     at = op.revision if op.revision > 0 else space.revision
     check_revision(space, at)
+    packed = space.packed.frozen()
+    if is_end or not _is_long_unpacked(space, op):
+        found, count = _read_unpacked(space, op, 0)
+    else:
+        found, count = yield from _unpacked_in_parts(space, op, at, packed)
+    steps = _with_packed(packed, op, found, _most(op))
+    while (kvs := _run(steps, PART_BLOCKS)) is None:
+        yield None
+    reply = _finish(space, op, kvs, count + packed.count_of(op.key, high_of(op.range_end)))
+    yield reply if op.revision > 0 else replace(reply, revision=at)
+
+
+def _unpacked_in_parts(
+    space: Keyspace, op: Range, at: int, packed: PackedKeys
+) -> Generator[None, None, tuple[list[KeyValue], int]]:
+    """Read and count the keys of a revision that are not in `packed`, the table as of now."""
     pinned = space.history.pin()
     try:
         found: list[KeyValue] = []
@@ -229,53 +267,65 @@ def read_in_parts(space: Keyspace, op: Range) -> Iterator[RangeReply | None]:
         while following is not None:
             keys, following = _block(space, following, high_of(op.range_end), PART_KEYS)
             kvs = [kv for key in keys if (kv := space.value_at(key, at)) is not None]
+            if packed.count:  # some may have been unpacked meanwhile
+                kvs = [kv for kv in kvs if packed.get(kv.key) is None]
             count += len(kvs)
             if not op.count_only:
                 _gather(op, found, kvs)
             yield None
     finally:
         space.history.unpin(pinned)
-    reply = _finish(space, op, found, count)
-    yield reply if op.revision > 0 else replace(reply, revision=at)
+    return found, count
+
+
+def _most(op: Range) -> int:
+    return min(op.limit or limits.RANGE_LIMIT_MAX, limits.RANGE_LIMIT_MAX) + 1
 
 
 def _gather(op: Range, found: list[KeyValue], kvs: list[KeyValue]) -> None:
     """Add the next keys, and keep only those that can be part of the answer."""
-    found += [kv for kv in kvs if _passes(kv, op)] if _filters(op) else kvs
-    most = min(op.limit or limits.RANGE_LIMIT_MAX, limits.RANGE_LIMIT_MAX) + 1
-    if _fetch_limit(op) is None and _sorts(op):
+    found += passing(op, kvs)
+    most = _most(op)
+    if _fetch_limit(op) is None and sorts(op):
         if len(found) < 2 * most + PART_KEYS:
             return
-        _sort(op, found)  # stable, so that equal ones stay in key order
+        sort(op, found)  # stable, so that equal ones stay in key order
     del found[most:]
 
 
 def is_long(space: Keyspace, op: Range) -> bool:
     """Whether a range read processes so many keys that it should be done in parts."""
+    if not op.range_end:
+        return False
+    if space.packed.count and not op.count_only:
+        high = high_of(op.range_end)
+        if _is_now(space, op) and _is_refused(op, space.count(op.key, high)):
+            return False
+        if _run(_with_packed(space.packed, op, [], _most(op)), PART_BLOCKS) is None:
+            return True
+    return _is_long_unpacked(space, op)
+
+
+def _is_refused(op: Range, count: int) -> bool:
+    """Whether a read of the current keys is refused by their number alone."""
+    is_all = _fetch_limit(op) is None and not op.limit and not has_filters(op)
+    return is_all and count > limits.RANGE_LIMIT_MAX
+
+
+def _is_long_unpacked(space: Keyspace, op: Range) -> bool:
     is_past = 0 < op.revision < space.revision
-    if not op.range_end or not (is_past or (_fetch_limit(op) is None and not op.count_only)):
+    if not (is_past or (_fetch_limit(op) is None and not op.count_only)):
         return False
     high = high_of(op.range_end)
     count = space.live.count(op.key, high)
     if not is_past:
         if wants_an_end(op):
             return count > FEW_KEYS and space.orders.find(space, op) is None
-        is_refused = not op.limit and not _filters(op) and count > limits.RANGE_LIMIT_MAX
-        return count > LONG_KEYS and not is_refused and not _is_last_by_key(op)
+        return count > LONG_KEYS and not _is_refused(op, count) and not _is_last_by_key(op)
     count += space.deleted_count(op.key, high)
     since = space.revision - op.revision
     is_near = since <= LONG_KEYS and op.revision >= space.history.bulky_revision
     return count > LONG_KEYS and not (is_near and (_fetch_limit(op) or count) <= LONG_KEYS)
-
-
-def _passes(kv: KeyValue, op: Range) -> bool:
-    return (
-        op.min_mod_revision <= kv.mod_revision
-        and (not op.max_mod_revision or kv.mod_revision <= op.max_mod_revision)
-        and op.min_create_revision <= kv.create_revision
-        and (not op.max_create_revision or kv.create_revision <= op.max_create_revision)
-        and kv.value.startswith(op.value_prefix)
-    )
 
 
 def _nameplate(kv: KeyValue) -> KeyValue:

@@ -110,8 +110,8 @@ def _time_to_live(state: State, op: LeaseTimeToLive) -> LeaseTimeToLiveReply:
     lease = state.space.leases.table.get(op.lease)
     if lease is None:
         return LeaseTimeToLiveReply(op.lease, -1, 0)
+    check_count(state.space.count_keys_of(op.lease) if op.keys else 0)
     keys = state.space.keys_of(op.lease) if op.keys else ()
-    check_count(len(keys))
     remaining_ms = max(lease.deadline_ms - state.time_ms, 0)
     return LeaseTimeToLiveReply(op.lease, remaining_ms, lease.ttl_ms, tuple(sorted(keys)))
 

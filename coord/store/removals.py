@@ -7,6 +7,7 @@ counts them, in portions between other work. No answer depends on how far that h
 """
 
 from bisect import bisect_left
+from collections.abc import Iterable
 
 import attrs
 
@@ -17,13 +18,28 @@ from coord.store.leases import Leases
 
 @attrs.define(eq=False)
 class _Removal:
-    """Removed keys in ascending order, which are the `changes` from position `start` on."""
+    """Removed keys in ascending order; `listed` are the `changes` from position `start` on."""
 
     keys: list[bytes]
+    listed: list[bytes]
+    """The keys, and between them those that were packed."""
     changes: list[Changed]
     start: int
     done: int = 0
     """The versions of the first so many keys have moved, and perhaps others."""
+
+    def keys_before(self, place: int) -> int:
+        """Return the number of keys before a position in `changes`."""
+        at = max(place - self.start, 0)
+        if len(self.keys) == len(self.listed) or at >= len(self.listed):
+            return min(at, len(self.keys))
+        return bisect_left(self.keys, self.listed[at])
+
+    def places(self, first: int, stop: int) -> Iterable[int]:
+        """Return the positions in `changes` of the keys [first, stop)."""
+        if len(self.keys) == len(self.listed):
+            return range(self.start + first, self.start + stop)
+        return [self.start + bisect_left(self.listed, key) for key in self.keys[first:stop]]
 
 
 class Removals:
@@ -36,10 +52,14 @@ class Removals:
         self.left = 0
         """Number of removed keys that are still in `latest`."""
 
-    def begin(self, keys: list[bytes], changes: list[Changed]) -> None:
-        """Remove existing keys, given in ascending order, and append them to `changes`."""
-        self._unfinished.append(_Removal(keys, changes, len(changes)))
-        changes += keys
+    def begin(self, keys: list[bytes], listed: list[bytes], changes: list[Changed]) -> None:
+        """Remove existing keys, and append `listed`, which includes them, to `changes`.
+
+        Both are in ascending order.
+        """
+        if keys:
+            self._unfinished.append(_Removal(keys, listed, changes, len(changes)))
+        changes += listed
         self.left += len(keys)
 
     def current(self, key: bytes) -> KeyValue | None:
@@ -55,7 +75,7 @@ class Removals:
         """Move the versions that belong at the positions [start, stop) of `changes`."""
         for removal in self._unfinished:
             if removal.changes is changes:
-                self._move(removal, start - removal.start, stop - removal.start)
+                self._move(removal, removal.keys_before(start), removal.keys_before(stop))
 
     def finish(self) -> None:
         """Move all versions."""
@@ -65,7 +85,7 @@ class Removals:
     def _move(self, removal: _Removal, first: int, stop: int) -> None:
         first, stop = max(first, removal.done), min(stop, len(removal.keys))
         changes = removal.changes
-        for place in range(removal.start + first, removal.start + stop):
+        for place in removal.places(first, stop):
             key = changes[place]
             if type(key) is bytes:
                 kv = changes[place] = self._latest.pop(key)

@@ -1,24 +1,50 @@
 """Loads a store from the blocks of a snapshot, and refuses inconsistent data."""
 
+from collections.abc import Callable
 from operator import lt
 
+from coord.errors import ProtocolError
 from coord.protocol.model import KeyValue
-from coord.store.blocks import Block, Head, KeyRows, LeaseRows, OriginRows, UndoRows, WriterRows
+from coord.store.blocks import (
+    Block,
+    Head,
+    KeyRows,
+    LeaseRows,
+    OriginRows,
+    PackedLeases,
+    PackedRows,
+    UndoRows,
+    WriterRows,
+)
 from coord.store.blockstream import BlockReader, damaged
 from coord.store.keyspace import Keyspace
 from coord.store.leases import Leases, LeaseState
 from coord.store.machine import Store
 from coord.store.once import Writers, WriterState
 from coord.store.order import OrderedKeys
+from coord.store.packed.block import LEASE, PackedBlock
+from coord.store.packed.table import PackedKeys
+from coord.store.packing import Packing
 from coord.store.replay import Replay
 from coord.store.state import State
 
 
 class SnapshotLoader:
-    """Builds a store from the bytes of a snapshot, given in pieces of any size."""
+    """Builds a store from the bytes of a snapshot, given in pieces of any size.
 
-    def __init__(self) -> None:
-        self._reader = BlockReader()
+    Args:
+        packing: the keys of a plain snapshot are packed as they arrive, once there are too many;
+            all of them together might not fit into memory otherwise.
+    """
+
+    def __init__(self, packing: Packing | None = None) -> None:
+        self._packing = packing or Packing()
+        self._reader = BlockReader(allows_packed=True)
+        self._blocks: list[PackedBlock] = []
+        self._lease_counts: dict[int, int] = {}
+        self._packed = PackedKeys()  # from a plain snapshot
+        self._should_pack: Callable[[KeyValue], bool] | None = None
+        self._last_keys: list[bytes] = []  # the last one so far, if any
         self._head: Head | None = None
         self._leases: list[LeaseState] = []
         self._writers: list[WriterState] = []
@@ -37,7 +63,11 @@ class SnapshotLoader:
 
     def _take(self, block: Block) -> None:
         if type(block) is KeyRows:
-            self._latest.update([(kv.key, kv) for kv in block.rows])
+            self._take_keys(block.rows)
+        elif type(block) is PackedRows:
+            self._blocks += block.rows
+        elif type(block) is PackedLeases:
+            self._lease_counts.update(block.rows)
         elif type(block) is UndoRows:
             self._history().undo(block.rows)
         elif type(block) is LeaseRows:
@@ -48,6 +78,48 @@ class SnapshotLoader:
             self._origins += block.rows
         elif type(block) is Head:
             self._head = block
+
+    def _take_keys(self, rows: list[KeyValue]) -> None:
+        keys = [kv.key for kv in rows]
+        _check_ascending(self._last_keys + keys, "keys")
+        self._last_keys = keys[-1:] or self._last_keys
+        if self._reader.is_packed or not self._packing.is_crowded(len(self._latest) + 1):
+            self._latest.update(zip(keys, rows, strict=True))
+            return
+        idle: list[KeyValue] = []
+        should_pack = self._should_pack or self._begin_packing()
+        try:
+            for kv in rows:
+                if should_pack(kv):
+                    idle.append(kv)
+                else:
+                    self._latest[kv.key] = kv
+        except KeyError as error:
+            raise _lost_lease(error.args[0]) from None
+        while idle:
+            del idle[: self._packed.add(idle, self._packing.block_keys)]
+
+    def _begin_packing(self) -> Callable[[KeyValue], bool]:
+        head = self._head
+        assert head is not None
+        leases, claimed = _restored_leases(self._leases), dict(self._origins)
+        self._should_pack = self._packing.test(leases, claimed, head.compact_revision, head.time_ms)
+        return self._should_pack
+
+    def _packed_keys(self, head: Head, leases: Leases) -> PackedKeys:
+        if not self._reader.is_packed:
+            return self._packed
+        blocks = self._blocks
+        if not all(map(lt, [b.last for b in blocks], [b.first for b in blocks[1:]])):
+            raise damaged("packed keys are out of order")
+        if any(block.mod_max >= head.compact_revision for block in blocks):
+            raise damaged("a packed key is newer than the history")
+        if any(len(block.leases) % LEASE.size for block in blocks):
+            raise damaged("the leases of packed keys are malformed")
+        for lease in self._lease_counts:
+            if lease not in leases.table:
+                raise _lost_lease(lease)
+        return PackedKeys.restored(blocks, self._lease_counts)
 
     def _history(self) -> Replay:
         if self._replay is None:
@@ -63,7 +135,9 @@ class SnapshotLoader:
         """
         self._reader.finish()
         assert self._head is not None
-        space = Keyspace(self._history().history(), _restored_leases(self._leases), self._latest)
+        leases = _restored_leases(self._leases)
+        packed = self._packed_keys(self._head, leases)
+        space = Keyspace(self._history().history(), leases, self._latest, packed)
         self._fill(space)
         _check_ascending([row.writer for row in self._writers], "writers")
         state = State(space, Writers.restored(self._writers))
@@ -73,15 +147,13 @@ class SnapshotLoader:
         return Store(state)
 
     def _fill(self, space: Keyspace) -> None:
-        keys = list(self._latest)
-        _check_ascending(keys, "keys")
-        space.live = OrderedKeys.of_sorted(keys)
+        space.live = OrderedKeys.of_sorted(list(self._latest))
         space.tombstones = self._history().tombstones
         space.deleted = OrderedKeys.of_sorted(sorted(space.tombstones))
         for kv in self._latest.values():
             if kv.lease:
                 if kv.lease not in space.leases.table:
-                    raise damaged(f"a key hangs on lease {kv.lease}, which is not there")
+                    raise _lost_lease(kv.lease)
                 space.leases.attach(kv.lease, kv.key)
         _check_ascending([key for key, _ in self._origins], "claims")
         for key, origin in self._origins:
@@ -90,6 +162,10 @@ class SnapshotLoader:
             space.origins[key] = origin
             space.claimed[origin] = (*space.claimed.get(origin, ()), key)
         space.origin_order = OrderedKeys.of_sorted(list(space.origins))
+
+
+def _lost_lease(lease: int) -> ProtocolError:
+    return damaged(f"a key hangs on lease {lease}, which is not there")
 
 
 def _restored_leases(rows: list[LeaseState]) -> Leases:

@@ -7,7 +7,7 @@ returns, and memory is needed only for changed values.
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from heapq import heappop, heappush
 from typing import Generic, TypeVar
 
@@ -99,6 +99,11 @@ class FrozenScan(Generic[K, T, V]):
             return False
         keys = self._removed[at][0]
         return keys[bisect_left(keys, key)] == key
+
+    def slices(self, limit: int) -> Iterator[list[V]]:
+        """Yield the results of `take` until the end."""
+        while not self.done:
+            yield self.take(limit)
 
     def take(self, limit: int) -> list[V]:
         """Return the next values, at most twice `limit`; sets `done` at the end."""

@@ -7,7 +7,7 @@ one block: at most BLOCK_ROWS rows, or as many as reach the chunk size.
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from itertools import accumulate
+from itertools import accumulate, islice
 from typing import TypeVar
 
 from coord.protocol.model import KeyValue
@@ -20,6 +20,8 @@ from coord.store.blocks import (
     KeyRows,
     LeaseRows,
     OriginRows,
+    PackedLeases,
+    PackedRows,
     Undo,
     UndoRows,
     WriterRows,
@@ -27,6 +29,7 @@ from coord.store.blocks import (
 from coord.store.blockstream import BlockWriter
 from coord.store.history import CHUNK_REVISIONS, Record, as_change, plain_cause
 from coord.store.once import WriterState
+from coord.store.packed.block import PackedBlock
 from coord.store.scan import FrozenScan
 from coord.store.state import State
 
@@ -42,12 +45,12 @@ V = TypeVar("V")
 class Snapshot(Iterator[bytes]):
     """The chunks of a snapshot, in order; together they are the file."""
 
-    def __init__(self, state: State, chunk_bytes: int) -> None:
+    def __init__(self, state: State, chunk_bytes: int, is_packed: bool = False) -> None:
         self.revision = state.space.revision
         self.applied_index = state.applied_index
-        self._writer = BlockWriter()
+        self._writer = BlockWriter(is_packed=is_packed)
         self._contents = _Contents(state, chunk_bytes)
-        self._blocks = self._contents.blocks()
+        self._blocks = self._contents.blocks(is_packed)
         self._over = False
 
     def __iter__(self) -> "Snapshot":
@@ -84,6 +87,8 @@ class _Contents:
             tuple(sorted(state.alarms)),
         )  # fmt: skip
         self._keys = space.scan_keys()
+        self._packed_keys = space.packed.frozen()
+        self._packed_leases = space.packed.lease_counts.copy()
         self._origins = space.scan_origins()
         self._leases = space.leases.scan()
         self._writers = state.writers.scan()
@@ -107,21 +112,38 @@ class _Contents:
             if scan in scans:
                 scans.remove(scan)  # type: ignore[arg-type]
 
-    def blocks(self) -> Iterator[Block]:
+    def blocks(self, is_packed: bool) -> Iterator[Block]:
         """Yield all blocks except the end block."""
         yield self._head
-        for leases in self._packed(_slices(self._leases), lambda rows: [32] * len(rows)):
+        for leases in self._grouped(_slices(self._leases), lambda rows: [32] * len(rows)):
             yield LeaseRows(leases)
-        for writers in self._packed(_slices(self._writers), _writer_sizes):
+        for writers in self._grouped(_slices(self._writers), _writer_sizes):
             yield WriterRows(writers)
-        for origins in self._packed(_slices(self._origins), _origin_sizes):
+        for origins in self._grouped(_slices(self._origins), _origin_sizes):
             yield OriginRows(origins)
-        for kvs in self._packed(_slices(self._keys), _key_sizes):
-            yield KeyRows(kvs)
-        for undos in self._packed(self._undo_slices(), _undo_sizes):
+        yield from self._as_they_are() if is_packed else self._plain_keys()
+        for undos in self._grouped(self._undo_slices(), _undo_sizes):
             yield UndoRows(undos)
 
-    def _packed(
+    def _plain_keys(self) -> Iterator[Block]:
+        return map(
+            KeyRows, self._grouped(self._packed_keys.beside(_slices(self._keys)), _key_sizes)
+        )
+
+    def _as_they_are(self) -> Iterator[Block]:
+        packed = self._packed_keys
+        yield from map(PackedRows, self._grouped((p.blocks for p in packed.pages), _block_sizes))
+        counts = iter(self._packed_leases.items())
+        while rows := list(islice(counts, BLOCK_ROWS)):
+            yield PackedLeases(rows)
+        compacted = self._head.compact_revision
+        for kvs in self._grouped(_slices(self._keys), _key_sizes):
+            # Some may have been unpacked meanwhile.
+            yield KeyRows(
+                [kv for kv in kvs if kv.mod_revision >= compacted or not packed.get(kv.key)]
+            )
+
+    def _grouped(
         self, slices: Iterator[list[V]], sizes_of: Callable[[list[V]], list[int]]
     ) -> Iterator[list[V]]:
         """Group rows into blocks, depending only on their content."""
@@ -193,8 +215,11 @@ class _Contents:
 
 
 def _slices(scan: FrozenScan[K, T, V]) -> Iterator[list[V]]:
-    while not scan.done:
-        yield scan.take(_SLICE_ROWS)
+    return scan.slices(_SLICE_ROWS)
+
+
+def _block_sizes(rows: list[PackedBlock]) -> list[int]:
+    return [len(block.names) + len(block.rest) for block in rows]
 
 
 def _writer_sizes(rows: list[WriterState]) -> list[int]:

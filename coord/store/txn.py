@@ -6,6 +6,7 @@ effect.
 """
 
 from collections.abc import Callable, Mapping
+from operator import attrgetter, eq, gt, lt, ne
 from typing import Any
 
 from msgspec.structs import replace
@@ -39,6 +40,20 @@ from coord.store.spans import high_of
 
 _NOTHING = KeyValue(b"", b"", 0, 0, 0)
 _BLOCK_KEYS = 64
+_VALUE = CompareTarget.VALUE
+_FIELDS = {
+    CompareTarget.VERSION: attrgetter("version"),
+    CompareTarget.CREATE: attrgetter("create_revision"),
+    CompareTarget.MOD: attrgetter("mod_revision"),
+    CompareTarget.VALUE: attrgetter("value"),
+    CompareTarget.LEASE: attrgetter("lease"),
+}
+_RELATIONS: dict[CompareResult, Callable[[Any, Any], bool]] = {
+    CompareResult.EQUAL: eq,
+    CompareResult.GREATER: gt,
+    CompareResult.LESS: lt,
+    CompareResult.NOT_EQUAL: ne,
+}
 
 
 Handlers = Mapping[type[TxnOp], Callable[[Keyspace, Any], TxnOpReply]]
@@ -90,16 +105,20 @@ class _Run:
     def branch(self, op: Txn) -> tuple[bool, tuple[TxnOpReply, ...]]:
         """Run the selected branch of a transaction; return which one it was, and the replies."""
         succeeded = next(self._path)
+        space, handlers = self._space, self._handlers
         replies: list[TxnOpReply] = []
+        each: Any
         for each in op.success if succeeded else op.failure:
-            if type(each) is Txn:
+            kind = type(each)
+            if kind is Txn:
                 nested, inner = self.branch(each)
-                replies.append(TxnReply(self._space.shown_revision, nested, inner))
+                replies.append(TxnReply(space.shown_revision, nested, inner))
                 continue
-            reply = self._handlers[type(each)](self._space, each)
-            self._size_bytes += reply_bytes(reply)
-            check_bytes(self._size_bytes)
+            reply = handlers[kind](space, each)
             replies.append(reply)
+            if (kind is not Put and kind is not DeleteRange) or each.prev_kv:
+                self._size_bytes += reply_bytes(reply)
+                check_bytes(self._size_bytes)
         return succeeded, tuple(replies)
 
 
@@ -122,21 +141,20 @@ _HANDLERS: Handlers = {
 
 def _holds(space: Keyspace, compare: Compare) -> bool:
     """Whether a compare is true, for every key of its range if it has one."""
-    wants_bytes = compare.target is CompareTarget.VALUE
-    if isinstance(compare.value, bytes) is not wants_bytes:
+    if (type(compare.value) is bytes) is not (compare.target is _VALUE):
         raise Rejection(ErrorCode.INVALID_OPTION, wrong_value_type(compare))
     if not compare.range_end:
         kv = space.current(compare.key)
         return _relates(compare, kv)
     low, high = compare.key, high_of(compare.range_end)
-    keys = space.live.slice(low, high, _BLOCK_KEYS)
-    if not keys:
+    kvs = space.first(low, high, _BLOCK_KEYS)
+    if not kvs:
         return _relates(compare, None)
     # In blocks, because a compare that fails at the first key must not list a million keys.
-    while all(_relates(compare, space.latest[key]) for key in keys):
-        if len(keys) < _BLOCK_KEYS:
+    while all(_relates(compare, kv) for kv in kvs):
+        if len(kvs) < _BLOCK_KEYS:
             return True
-        keys = space.live.slice(next_bytes(keys[-1]), high, _BLOCK_KEYS)
+        kvs = space.first(next_bytes(kvs[-1].key), high, _BLOCK_KEYS)
     return False
 
 
@@ -149,27 +167,8 @@ def wrong_value_type(compare: Compare) -> str:
 
 def _relates(compare: Compare, kv: KeyValue | None) -> bool:
     """Whether a field has the required relation; a missing key has zeros and no value."""
-    target, result = compare.target, compare.result
-    found: Any
     if kv is None:
-        if target is CompareTarget.VALUE:
+        if compare.target is _VALUE:
             return False
         kv = _NOTHING
-    if target is CompareTarget.MOD:
-        found = kv.mod_revision
-    elif target is CompareTarget.VERSION:
-        found = kv.version
-    elif target is CompareTarget.VALUE:
-        found = kv.value
-    elif target is CompareTarget.CREATE:
-        found = kv.create_revision
-    else:
-        found = kv.lease
-    given: Any = compare.value
-    if result is CompareResult.EQUAL:
-        return bool(found == given)
-    if result is CompareResult.GREATER:
-        return bool(found > given)
-    if result is CompareResult.LESS:
-        return bool(found < given)
-    return bool(found != given)
+    return _RELATIONS[compare.result](_FIELDS[compare.target](kv), compare.value)

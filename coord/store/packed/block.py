@@ -1,0 +1,120 @@
+"""A block: some neighbouring keys in two compressed parts, with a summary of what is inside.
+
+Blocks are written to snapshots as they are, so their fields are part of snapshot format 2.
+"""
+
+import zlib
+from collections.abc import Iterable
+from functools import lru_cache
+from struct import Struct
+
+import msgspec
+
+from coord.protocol.model import KeyValue
+
+KEYS_MAX = 64  # the bits of `gone`
+STEM_BYTES = 16
+LEASE = Struct("<q")
+_STEMS_MAX = 8
+_MARK = Struct("<H")
+_LEVEL = 1  # higher levels take twice the time for a tenth less
+_CACHED_BLOCKS = 128
+
+Names = tuple[list[bytes], list[int]]
+"""Keys and leases: enough to count, list and remove keys."""
+Rest = tuple[list[bytes], list[int], list[int], list[int], list[int]]
+"""Values, create revisions, mod revisions, versions and claims."""
+
+_decode_names = msgspec.msgpack.Decoder(Names).decode
+_decode_rest = msgspec.msgpack.Decoder(Rest).decode
+
+
+class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """What some keys have in common. All but `count` may include keys that have left since."""
+
+    first: bytes
+    last: bytes
+    count: int
+    create_min: int
+    create_max: int
+    mod_min: int
+    mod_max: int
+    version_min: int
+    version_max: int
+    stems: bytes | None
+    """The different beginnings of the values, joined; None if there are many."""
+
+
+class PackedBlock(Summary, frozen=True, array_like=True, gc=False):
+    """Up to KEYS_MAX keys in ascending order."""
+
+    gone: int
+    """A bit for each row whose key was unpacked or removed."""
+    key_bytes: int
+    """The mean size of a key with its value."""
+    leases: bytes
+    """The different leases, as LEASE."""
+    marks: bytes
+    """Two bytes of the hash of each key, so that a missing key costs no decompression."""
+    names: bytes
+    rest: bytes
+
+
+def mark_of(key: bytes) -> bytes:
+    """Return what `marks` has for a key."""
+    return _MARK.pack(zlib.crc32(key) & 0xFFFF)
+
+
+def joined_stems(stems: Iterable[bytes]) -> bytes | None:
+    """Return `stems` of a summary."""
+    different = dict.fromkeys(stems)
+    return b"".join(different) if len(different) <= _STEMS_MAX else None
+
+
+def pack_block(rows: list[KeyValue]) -> PackedBlock:
+    """Make a block of current keys in ascending order."""
+    assert 0 < len(rows) <= KEYS_MAX
+    columns = zip(*map(msgspec.structs.astuple, rows), strict=True)
+    keys, values, creates, mods, versions, leases, claims = columns
+    return PackedBlock(
+        keys[0], keys[-1], len(keys),
+        min(creates), max(creates), min(mods), max(mods), min(versions), max(versions),
+        stems=joined_stems([value[:STEM_BYTES] for value in values]),
+        gone=0,
+        key_bytes=(sum(map(len, keys)) + sum(map(len, values))) // len(keys),
+        leases=b"".join(map(LEASE.pack, dict.fromkeys(leases))),
+        marks=b"".join(map(mark_of, keys)),
+        names=_compressed((keys, leases)),
+        rest=_compressed((values, creates, mods, versions, claims)),
+    )  # fmt: skip
+
+
+def _compressed(columns: object) -> bytes:
+    return zlib.compress(msgspec.msgpack.encode(columns), _LEVEL)
+
+
+class Opener:
+    """Decompresses the parts of blocks, and remembers the last results; do not change them."""
+
+    def __init__(self) -> None:
+        self.names = lru_cache(_CACHED_BLOCKS)(_open_names)
+        self.rest = lru_cache(_CACHED_BLOCKS)(_open_rest)
+
+    def rows(self, block: PackedBlock, places: Iterable[int]) -> list[KeyValue]:
+        """Return the keys in some rows of a block."""
+        keys, leases = self.names(block.names)
+        values, creates, mods, versions, claims = self.rest(block.rest)
+        return [
+            KeyValue(
+                keys[at], values[at], creates[at], mods[at], versions[at], leases[at], claims[at]
+            )
+            for at in places
+        ]
+
+
+def _open_names(part: bytes) -> Names:
+    return _decode_names(zlib.decompress(part))
+
+
+def _open_rest(part: bytes) -> Rest:
+    return _decode_rest(zlib.decompress(part))

@@ -1,0 +1,42 @@
+"""A page: some neighbouring blocks with one summary, so that a search can pass over all of them."""
+
+from operator import attrgetter
+from struct import unpack
+
+from coord.store.packed.block import LEASE, PackedBlock, Summary, joined_stems
+
+PAGE_BLOCKS = 128  # a page is split at twice this
+
+_BOUNDS = [
+    (extreme, attrgetter(f"{number}_{extreme.__name__}"))
+    for number in ("create", "mod", "version")
+    for extreme in (min, max)
+]
+
+
+class Page(Summary, frozen=True, array_like=True, gc=False):
+    """Blocks in ascending order, whose ranges do not overlap; at least one."""
+
+    blocks: list[PackedBlock]
+    leases: frozenset[int]
+
+
+def pages_of(blocks: list[PackedBlock]) -> list[Page]:
+    """Divide blocks in ascending order into pages."""
+    size = len(blocks) if 0 < len(blocks) <= 2 * PAGE_BLOCKS else PAGE_BLOCKS
+    return [_page(blocks[at : at + size]) for at in range(0, len(blocks), size)]
+
+
+def _page(blocks: list[PackedBlock]) -> Page:
+    create_min, create_max, mod_min, mod_max, version_min, version_max = [
+        extreme(map(number, blocks)) for extreme, number in _BOUNDS
+    ]
+    stems = [block.stems for block in blocks if block.stems is not None]
+    leases = b"".join([block.leases for block in blocks])
+    return Page(
+        blocks[0].first, blocks[-1].last, sum([block.count for block in blocks]),
+        create_min, create_max, mod_min, mod_max, version_min, version_max,
+        stems=joined_stems(stems) if len(stems) == len(blocks) else None,
+        blocks=blocks,
+        leases=frozenset(unpack(f"<{len(leases) // LEASE.size}q", leases)),
+    )  # fmt: skip

@@ -1,0 +1,325 @@
+"""All packed keys of a store, in key order.
+
+Ranges are half open, [low, high); `high` None means no upper limit. A key that leaves is only
+marked as gone in its block, which is rewritten later.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice
+from operator import attrgetter
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from coord.protocol.model import KeyValue
+from coord.store.packed.block import LEASE, Opener, PackedBlock, Summary, mark_of, pack_block
+from coord.store.packed.page import Page, pages_of
+from coord.store.scan import next_bytes
+
+BLOCK_BYTES = 32 * 1024  # of keys and values; limits the time to open a block
+_ADDED_BLOCKS = 4  # new blocks made by one call
+_PAUSE_BLOCKS = 256  # blocks removed between two pauses: a few milliseconds
+_OVERHEAD_BYTES = 700  # of a block in memory
+
+S = TypeVar("S", bound=Summary)
+
+_first, _last, _count, _key = map(attrgetter, ("first", "last", "count", "key"))
+
+
+def overlapping(parts: list[S], low: bytes, high: bytes | None) -> list[S]:
+    """Return those of some blocks or pages in ascending order that may have keys of a range."""
+    start = bisect_left(parts, low, key=_last)
+    return parts[start : None if high is None else bisect_left(parts, high, start, key=_first)]
+
+
+def merged(some: list[KeyValue], others: list[KeyValue]) -> list[KeyValue]:
+    """Join two lists in key order, unless one is empty; a key in both must be the same there."""
+    if not some or not others:
+        return some or others
+    by_key = {kv.key: kv for kv in (*some, *others)}
+    return [by_key[key] for key in sorted(by_key)]
+
+
+class PackedKeys:
+    """The packed keys. Reads return new objects each time."""
+
+    __slots__ = (
+        "_opener", "_worn", "count", "lease_counts", "pages", "plain_bytes", "stored_bytes",
+    )  # fmt: skip
+
+    def __init__(self, opener: Opener | None = None) -> None:
+        self.pages: list[Page] = []
+        self.count = 0
+        self.plain_bytes = 0
+        """Estimated size of the keys and values."""
+        self.stored_bytes = 0
+        """Estimated size of the blocks in memory."""
+        self.lease_counts: dict[int, int] = {}
+        """The number of packed keys of each lease that has any."""
+        self._worn: dict[bytes, None] = {}  # the last keys of blocks from which keys are gone
+        self._opener = opener or Opener()
+
+    @classmethod
+    def restored(cls, blocks: list[PackedBlock], lease_counts: dict[int, int]) -> "PackedKeys":
+        """Build from blocks in ascending order."""
+        made = cls()
+        made.pages, made.lease_counts = pages_of(blocks), lease_counts
+        made._account(blocks, 1)
+        made._worn = {block.last: None for block in blocks if block.gone}
+        return made
+
+    def frozen(self, pages: Iterable[Page] | None = None) -> "PackedKeys":
+        """Return a copy for reading only, of all pages or of some, without leases and sizes."""
+        made = PackedKeys(self._opener)
+        made.pages = list(self.pages if pages is None else pages)
+        made.count = self.count if pages is None else sum(map(_count, made.pages))
+        return made
+
+    # --- read -------------------------------------------------------------------------------
+
+    def get(self, key: bytes) -> KeyValue | None:
+        """Return a key; None if it is not packed."""
+        found = self._find(key)
+        return None if found is None else self._opener.rows(*found)[0]
+
+    def _find(self, key: bytes) -> tuple[PackedBlock, tuple[int]] | None:
+        pages = self.pages
+        if not pages or key > pages[-1].last:
+            return None
+        blocks = pages[bisect_left(pages, key, key=_last)].blocks
+        block = blocks[bisect_left(blocks, key, key=_last)]
+        if key < block.first or mark_of(key) not in block.marks:
+            return None
+        keys = self._opener.names(block.names)[0]
+        at = bisect_left(keys, key)
+        return (block, (at,)) if keys[at] == key and not block.gone >> at & 1 else None
+
+    def blocks(self, low: bytes, high: bytes | None) -> Iterator[PackedBlock]:
+        """Yield the blocks that may have keys of a range, as they are at the first step."""
+        for page in overlapping(self.pages, low, high):
+            yield from overlapping(page.blocks, low, high)
+
+    def rows(self, block: PackedBlock, low: bytes, high: bytes | None) -> list[KeyValue]:
+        """Return a block's keys within a range."""
+        places = self._places(block, low, high)
+        return self._opener.rows(block, places) if places else []
+
+    def _places(self, block: PackedBlock, low: bytes, high: bytes | None) -> Sequence[int]:
+        keys = self._opener.names(block.names)[0]
+        stop = len(keys) if high is None else bisect_left(keys, high)
+        places, gone = range(bisect_left(keys, low), stop), block.gone
+        return [at for at in places if not gone >> at & 1] if gone else places
+
+    def first(self, low: bytes, high: bytes | None, limit: int) -> list[KeyValue]:
+        """Return the first `limit` keys of a range."""
+        found: list[KeyValue] = []
+        for block in self.blocks(low, high):
+            if places := self._places(block, low, high)[: limit - len(found)]:
+                found += self._opener.rows(block, places)
+            if len(found) == limit:
+                break
+        return found
+
+    def count_of(self, low: bytes, high: bytes | None) -> int:
+        """Return the number of keys in a range."""
+        return self._count_in(self.pages, low, high)
+
+    def _count_in(self, parts: list[S], low: bytes, high: bytes | None) -> int:
+        parts = overlapping(parts, low, high)
+        count: int = sum(map(_count, parts))
+        for edge in parts[:: max(len(parts) - 1, 1)]:
+            if edge.first < low or (high is not None and edge.last >= high):
+                count -= edge.count
+                if isinstance(edge, Page):
+                    count += self._count_in(edge.blocks, low, high)
+                elif isinstance(edge, PackedBlock):
+                    count += len(self._places(edge, low, high))
+        return count
+
+    def keys_of(self, lease: int) -> list[bytes]:
+        """Return the keys of a lease, in order."""
+        names = self._opener.names
+        return [names(b.names)[0][at] for b, places in self._found(lease=lease) for at in places]
+
+    def _found(
+        self, low: bytes = b"", high: bytes | None = None, lease: int = 0
+    ) -> Iterator[tuple[PackedBlock, Sequence[int]]]:
+        """Yield the rows of a range block by block; only those of a lease, unless that is 0."""
+        mark = LEASE.pack(lease)
+        for page in overlapping(self.pages, low, high):
+            if lease and lease not in page.leases:
+                continue
+            for block in overlapping(page.blocks, low, high):
+                if lease and mark not in block.leases:
+                    continue
+                places = self._places(block, low, high)
+                if lease:
+                    leases = self._opener.names(block.names)[1]
+                    places = [at for at in places if leases[at] == lease]
+                if places:
+                    yield block, places
+
+    def beside(self, slices: Iterator[list[KeyValue]]) -> Iterator[list[KeyValue]]:
+        """Merge all packed keys into slices of other keys in ascending order; see `merged`."""
+        low = b""
+        for others in slices:
+            if not others:
+                continue
+            high, start = next_bytes(others[-1].key), 0
+            for block in self.blocks(low, high):
+                stop = bisect_right(others, block.last, start, key=_key)
+                yield merged(others[start:stop], self.rows(block, low, high))
+                start = stop
+            yield others[start:]
+            low = high
+        for block in self.blocks(low, None):
+            yield self.rows(block, low, None)
+
+    # --- remove -----------------------------------------------------------------------------
+
+    def take(self, key: bytes) -> KeyValue | None:
+        """Remove and return a key; None if it is not packed."""
+        found = self._find(key)
+        if found is None:
+            return None
+        self._drop(*found)
+        return self._opener.rows(*found)[0]
+
+    def take_some(
+        self, low: bytes, high: bytes | None, lease: int, blocks_max: int
+    ) -> list[KeyValue]:
+        """Remove and return the first keys of a range, or of a lease within it; none at the end."""
+        taken: list[KeyValue] = []
+        for block, places in islice(self._found(low, high, lease), blocks_max):
+            taken += self._opener.rows(block, places)
+            self._drop(block, places)
+        return taken
+
+    def cut(
+        self, low: bytes, high: bytes | None, lease: int, pause: Callable[[], None]
+    ) -> tuple[list[bytes], "PackedKeys"]:
+        """Remove all keys of a range, or of a lease within it, without looking at their values.
+
+        Returns:
+            The keys in order, and a table in which their versions can still be found.
+        """
+        pages = overlapping(self.pages, low, high)
+        before = self.frozen([page for page in pages if not lease or lease in page.leases])
+        keys: list[bytes] = []
+        for number, (block, places) in enumerate(self._found(low, high, lease), 1):
+            keys += map(self._opener.names(block.names)[0].__getitem__, places)
+            self._drop(block, places)
+            if number % _PAUSE_BLOCKS == 0:
+                pause()
+        return keys, before
+
+    def _drop(self, block: PackedBlock, places: Sequence[int]) -> None:
+        """Mark rows of a current block as gone."""
+        self._count_leases(map(self._opener.names(block.names)[1].__getitem__, places), -1)
+        at_page, at = self._locate(block.last)
+        page = self.pages[at_page]
+        assert page.blocks[at] is block, "the block is current"
+        left: list[PackedBlock] = []
+        if len(places) < block.count:
+            gone = block.gone | sum([1 << place for place in places])
+            left = [replace(block, count=block.count - len(places), gone=gone)]
+            self._worn[block.last] = None
+        else:
+            self._worn.pop(block.last, None)
+        self._account([block], -1)
+        self._account(left, 1)
+        blocks = page.blocks.copy()
+        blocks[at : at + 1] = left
+        if not blocks:
+            del self.pages[at_page]
+            return
+        first, last, count = blocks[0].first, blocks[-1].last, page.count - len(places)
+        self.pages[at_page] = replace(page, blocks=blocks, first=first, last=last, count=count)
+
+    # --- add --------------------------------------------------------------------------------
+
+    def add(self, rows: list[KeyValue], block_keys: int) -> int:
+        """Pack the first of some keys in ascending order, which takes a millisecond at most.
+
+        Returns:
+            How many were packed; at least one.
+        """
+        rows = rows[: _ADDED_BLOCKS * block_keys]
+        at_page, at = self._locate(rows[0].key)
+        blocks = self.pages[at_page].blocks if self.pages else []
+        is_inside = at < len(blocks) and blocks[at].first <= rows[0].key
+        if at < len(blocks):
+            high = next_bytes(blocks[at].last) if is_inside else blocks[at].first
+            del rows[bisect_left(rows, high, key=_key) :]
+        rows = [kv for part in islice(_divided(rows, block_keys), _ADDED_BLOCKS) for kv in part]
+        self._rewrite(at_page, at, at + is_inside, rows, block_keys)
+        self._count_leases([kv.lease for kv in rows], 1)
+        return len(rows)
+
+    @property
+    def is_worn(self) -> bool:
+        """Whether `mend` has something to do."""
+        return bool(self._worn)
+
+    def mend(self, block_keys: int) -> None:
+        """Rewrite a block from which keys are gone, so that their values take no more space."""
+        at_page, at = self._locate(self._worn.popitem()[0])
+        self._rewrite(at_page, at, at + 1, [], block_keys)
+
+    def _rewrite(
+        self, at_page: int, start: int, stop: int, added: list[KeyValue], block_keys: int
+    ) -> None:
+        """Replace the blocks [start, stop) of a page, one or none, by new ones with more keys."""
+        blocks = self.pages[at_page].blocks if self.pages else []
+        count = len(added) + sum(map(_count, blocks[start:stop]))
+        if start and _has_room(blocks[start - 1], count if start < stop else 1, block_keys):
+            start -= 1
+        old = blocks[start:stop]
+        rows = [kv for block in old for kv in self.rows(block, b"", None)]
+        both = merged(rows, added)
+        assert len(both) == len(rows) + len(added), "a key is packed only once"
+        if stop < len(blocks):  # in equal parts, so that the next key finds room in each
+            block_keys = -(-len(both) // -(-len(both) // block_keys))
+        new = list(map(pack_block, _divided(both, block_keys)))
+        for block in old:
+            self._worn.pop(block.last, None)
+        self._account(old, -1)
+        self._account(new, 1)
+        self.pages[at_page : at_page + 1] = pages_of([*blocks[:start], *new, *blocks[stop:]])
+
+    def _locate(self, key: bytes) -> tuple[int, int]:
+        """Return the page and position of the first block that does not end before a key."""
+        if not self.pages:
+            return 0, 0
+        at_page = min(bisect_left(self.pages, key, key=_last), len(self.pages) - 1)
+        return at_page, bisect_left(self.pages[at_page].blocks, key, key=_last)
+
+    def _account(self, blocks: list[PackedBlock], sign: int) -> None:
+        for block in blocks:
+            self.count += sign * block.count
+            self.plain_bytes += sign * block.count * block.key_bytes
+            self.stored_bytes += sign * (len(block.names) + len(block.rest) + _OVERHEAD_BYTES)
+
+    def _count_leases(self, leases: Iterable[int], sign: int) -> None:
+        counts = self.lease_counts
+        for lease, count in Counter(leases).items():
+            if lease and (left := counts.get(lease, 0) + sign * count):
+                counts[lease] = left
+            elif lease:
+                del counts[lease]
+
+
+def _has_room(block: PackedBlock, count: int, block_keys: int) -> bool:
+    return block.count + count <= block_keys and 2 * block.count * block.key_bytes < BLOCK_BYTES
+
+
+def _divided(rows: list[KeyValue], block_keys: int) -> Iterator[list[KeyValue]]:
+    """Yield the rows of each block."""
+    start = size_bytes = 0
+    for stop, kv in enumerate(rows, 1):
+        size_bytes += len(kv.key) + len(kv.value)
+        if stop - start == block_keys or size_bytes >= BLOCK_BYTES or stop == len(rows):
+            yield rows[start:stop]
+            start, size_bytes = stop, 0
