@@ -100,6 +100,10 @@ class NodeConfig:
     peer_client_cert_auth: bool = False
     peer_auto_tls: bool = False
     peer_allow_plain: bool = False
+    snapshot_replay_ms: int = limits.SNAPSHOT_REPLAY_MS
+    unpacked_keys: int = limits.UNPACKED_KEYS
+    memory_bytes: int = 0
+    """The memory that this member may take, for its warnings; 0: what the system allows."""
 
     def __attrs_post_init__(self) -> None:
         """Adapt the scheme of addresses to the TLS options, and check all settings."""
@@ -299,6 +303,9 @@ def _number_faults(config: NodeConfig) -> list[str]:
         "snapshot_log_bytes": (limits.MIB, _NUMBER_MAX),
         "log_bytes_in_memory": (limits.MIB, _NUMBER_MAX),
         "disk_reserve_bytes": (0, _NUMBER_MAX),
+        "snapshot_replay_ms": (0, _NUMBER_MAX),
+        "unpacked_keys": (0, _NUMBER_MAX),
+        "memory_bytes": (0, _NUMBER_MAX),
     }
     faults = [
         f"{name.replace('_', '-')} is {getattr(config, name)}; {least} to {most} are allowed"

@@ -24,6 +24,21 @@ _NUMBERS: tuple[tuple[str, int, str], ...] = (
     ),
     ("snapshot-log-bytes", limits.SNAPSHOT_LOG_BYTES, "Bytes of log between snapshots."),
     (
+        "snapshot-replay-ms",
+        limits.SNAPSHOT_REPLAY_MS,
+        "Also take a snapshot when a restart would need this long for the log; 0 for never.",
+    ),
+    (
+        "unpacked-keys",
+        limits.UNPACKED_KEYS,
+        "Beyond this number of keys, idle ones are compressed in memory; 0 for never.",
+    ),
+    (
+        "memory-bytes",
+        0,
+        "Memory that a member may take; it warns in time. 0 for what the system allows.",
+    ),
+    (
         "log-bytes-in-memory",
         limits.LOG_BYTES_IN_MEMORY,
         "Bytes of log kept in memory for slow followers.",

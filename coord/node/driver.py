@@ -24,7 +24,7 @@ from coord.node.peers import Forward, ForwardRejected, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.applying import Applying
-from coord.node.state.chores import internal_frame
+from coord.node.state.chores import NOTHING, internal_frame
 from coord.node.state.replica import Replica
 from coord.process.clock import Clock
 from coord.protocol.ids import LogIndex, NodeId
@@ -40,6 +40,7 @@ from coord.raft.messages import (
 )
 from coord.raft.settings import RaftSettings, Restored
 from coord.store.machine import Store
+from coord.store.packing import Packing
 from coord.store.restore import SnapshotLoader
 from coord.transport.base import ClientListener, PeerTransport
 from coord.wal.interfaces import SnapshotSaved, Storage
@@ -48,13 +49,13 @@ _PEER_MESSAGES_PER_TURN = 512
 _TICKS_PER_TURN_MAX = 3  # after a pause, handle messages before catching up on missed ticks
 
 
-def load_store(chunks: Iterator[bytes]) -> Store:
-    """Build a store from the chunks of a snapshot.
+def load_store(chunks: Iterator[bytes], packing: Packing | None = None) -> Store:
+    """Build a store from the chunks of a snapshot; see SnapshotLoader for `packing`.
 
     Raises:
         ProtocolError: the chunks are not a snapshot.
     """
-    loader = SnapshotLoader()
+    loader = SnapshotLoader(packing)
     for chunk in chunks:
         loader.feed(chunk)
     return loader.finish()
@@ -92,7 +93,9 @@ class Node:
         recovered = storage.recovered
         first_list = settings.first_list or Membership(voters=tuple(sorted(settings.members)))
         meta = recovered.snapshot or SnapshotMeta(0, 0, first_list)
-        store = load_store(storage.open_snapshot()) if recovered.snapshot else Store()
+        store = Store()
+        if recovered.snapshot:
+            store = load_store(storage.open_snapshot(), settings.packing)
         restored = Restored(recovered.hard_state, meta, recovered.entries)
         consensus = Consensus(RaftCore(_raft_settings(settings), restored, draw), storage, peers)
         directory = Directory(settings)
@@ -258,7 +261,7 @@ class Node:
         self._group.tick(before, self._ticks, now_ms)
         self._frontend.tick(before, self._ticks, now_ms)
         self._do_chores(now_ms)
-        self._replica.tick()
+        self._replica.tick(now_ms)
 
     def _tick(self, now_ms: float) -> int:
         """Tell the core how much time has passed; return the number of due ticks."""
@@ -290,6 +293,8 @@ class Node:
                 and not self._frontend.proposing.propose(Drain(), now_ms)
             ):
                 chores.start_afresh()  # refused: try again at the next tick
+        if self._replica.saving.entry_due(self._applying.index, now_ms):
+            writes.take_internal(internal_frame(NOTHING))
         alarm = self._group.alarm_due(now_ms)
         if alarm is not None:
             name = self._group.directory.name_of(alarm.member)

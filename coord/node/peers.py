@@ -13,7 +13,8 @@ from coord.raft.messages import Member, Message
 DIRECTORY_LEVEL = 1  # directories in member lists
 USERS_LEVEL = 2  # users and roles
 TROUBLES_LEVEL = 3  # the leader raises the space alarms, by the troubles that members report
-FEATURE_LEVEL = TROUBLES_LEVEL
+PACKED_LEVEL = 4  # snapshots with packed keys
+FEATURE_LEVEL = PACKED_LEVEL
 """The protocol edition of this version."""
 
 

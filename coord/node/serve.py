@@ -37,6 +37,7 @@ from coord.node.settings import NodeSettings
 from coord.process.clock import SystemClock, unix_ms
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import SnapshotMeta
+from coord.store.packing import Packing
 from coord.transport.base import Refusal
 from coord.transport.zmtp import open_node_transport, raise_file_limit
 from coord.wal.disk import RealDisk
@@ -101,6 +102,8 @@ def settings_from(config: NodeConfig) -> NodeSettings:
         snapshot_log_bytes=config.snapshot_log_bytes,
         log_bytes_in_memory=config.log_bytes_in_memory,
         disk_reserve_bytes=config.disk_reserve_bytes,
+        snapshot_replay_ms=config.snapshot_replay_ms,
+        packing=Packing(config.unpacked_keys),
     )
 
 
@@ -259,7 +262,7 @@ class _Process:
         vitals.syncing_ms = storage.syncing_ms
         vitals.report = report
         vitals.links.read = lambda: peers.links
-        vitals.machine = Resources(config.data_dir.absolute())
+        vitals.machine = Resources(config.data_dir.absolute(), config.memory_bytes)
         if self._http is not None:
             self._http.answer_for(node, storage, transport, self._round_trips, config.data_dir)
         addresses = {"clients": config.listen_client, "peers": config.listen_peer}

@@ -9,6 +9,7 @@ import attrs
 from coord.protocol import limits
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Member, Membership
+from coord.store.packing import Packing
 
 
 @attrs.frozen(kw_only=True)
@@ -66,6 +67,8 @@ class NodeSettings:
     watch_progress_ms: int = limits.WATCH_PROGRESS_MS
     reply_bytes_max: int = limits.REPLY_BYTES_MAX
     answer_window_bytes: int = limits.ANSWER_WINDOW_BYTES
+    snapshot_replay_ms: int = limits.SNAPSHOT_REPLAY_MS
+    packing: Packing = attrs.Factory(Packing)
 
     @property
     def client_cluster(self) -> int:

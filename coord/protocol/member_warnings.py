@@ -1,12 +1,13 @@
 """What a member reports of its own machine, in words. Pure functions."""
 
 from coord.durations import span_text
-from coord.protocol.limits import SLOW_SYNC_MS
+from coord.protocol.limits import SLOW_SYNC_MS, UNPACKED_KEYS
 from coord.protocol.requests import MachineStatus, StatusReply
 
 FILES_SHARE = 0.9
 MEMORY_SHARE = 0.1
 LOSS_SHARE = 0.05  # packets sent again; a healthy network stays far below
+_FORESIGHT_S = 86_400
 MORE_FILES = "raise its limit of open files (LimitNOFILE of systemd, ulimit -n)"
 
 
@@ -45,11 +46,32 @@ def machine_warnings(machine: MachineStatus, sync_ms: float) -> list[str]:
     elif machine.files_max and machine.files_open > FILES_SHARE * machine.files_max:
         text = f"has {machine.files_open} of {machine.files_max} files and connections open"
         found.append(f"{text}: {MORE_FILES}")
-    left_bytes = machine.memory_left_bytes
-    if 0 <= left_bytes < MEMORY_SHARE * machine.memory_bytes:
-        text = f"uses {_mib(machine.memory_bytes)} of memory, and only {_mib(left_bytes)} are left"
-        found.append(f"{text}: give it more, or the system ends it")
+    if lack := _lack_of_memory(machine):
+        found.append(lack)
     return found
+
+
+def _lack_of_memory(machine: MachineStatus) -> str:
+    """Return how a member is or will be short of memory, with what helps; empty if it is not."""
+    used_bytes, left_bytes = machine.memory_bytes, machine.memory_left_bytes
+    if left_bytes < 0:
+        return ""
+    if left_bytes < MEMORY_SHARE * used_bytes:
+        text = f"uses {_mib(used_bytes)} of memory, and only {_mib(left_bytes)} are left"
+        return f"{text}: give it more, or the system ends it"
+    uses = f"uses {_mib(used_bytes)} of the {_mib(used_bytes + left_bytes)} of memory it may take"
+    helps = "give it more, keep results for a shorter time, or lower --history-bytes"
+    if machine.unpacked_keys > 2 * UNPACKED_KEYS:
+        helps += f" or --unpacked-keys ({machine.unpacked_keys:,} keys are not packed)"
+    if left_bytes < machine.store_bytes:
+        needed = _mib(used_bytes + machine.store_bytes)
+        return f"{uses}, and would need {needed} to load a snapshot from the leader: {helps}"
+    grown_bytes = round(machine.keys_grow_bytes_s * _FORESIGHT_S)
+    if left_bytes < grown_bytes:
+        left = span_text(round(1000 * left_bytes / machine.keys_grow_bytes_s))
+        needed = _mib(used_bytes + grown_bytes)
+        return f"{uses}: enough for {left} at this pace, and a day would need {needed}; {helps}"
+    return ""
 
 
 def _mib(size_bytes: int) -> str:

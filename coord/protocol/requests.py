@@ -504,6 +504,12 @@ class MachineStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Memory that it can still get; -1: unknown."""
     troubles: tuple[tuple[str, int], ...] = ()
     """Why it steps back, as labels of coord.node.peers.Trouble, each with its duration in ms."""
+    store_bytes: int = 0
+    """Estimated memory of its keys and history; 0: unknown."""
+    keys_grow_bytes_s: float = 0.0
+    """How fast the memory of its keys has grown in the last ten minutes; 0: not, or unknown."""
+    unpacked_keys: int = 0
+    """Keys that are not compressed."""
 
 
 class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22):

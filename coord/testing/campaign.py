@@ -72,6 +72,9 @@ SOMETIMES = (
     "members moved",
     "changes of users",
     "requests refused to users",
+    "keys packed",
+    "keys unpacked",
+    "stores loaded with packed keys",
 )
 """Events that must occur at least once in a campaign."""
 
@@ -102,17 +105,21 @@ def draw_run(seed: int) -> tuple[Swarm, tuple[Fault, ...]]:
     return attrs.evolve(swarm, users=draw_user_changes(schedule.stream("users"))), plan
 
 
-def run_seed(seed: int, show: Callable[[str], None] | None = None) -> Outcome:
+def run_seed(
+    seed: int, show: Callable[[str], None] | None = None, *, packs: bool = True
+) -> Outcome:
     """Run one seed.
 
     Args:
         seed: determines the whole run.
         show: called with each line of the trace.
+        packs: whether members pack keys at random.
 
     Returns:
         The result; a violation or any error of the system is a failure, not an exception.
     """
     swarm, plan = draw_run(seed)
+    swarm = attrs.evolve(swarm, packs=packs)
     started = time.monotonic()
     world = World(seed, swarm, Trace(show))
     failure = ""
@@ -133,6 +140,7 @@ def count(world: World) -> dict[str, int]:
     struck, replay = world.nemesis.struck, world.replay
     watches = [record for client in world.clients for record in client.watches]
     causes = Counter(event.cause for events in replay.events.values() for event in events)
+    packing = world.store_checks.packing
     disks = [host.machine.disk for host in world.hosts]
     changes = count_changes(world.checks.first_list, world.checks.log)
     return {
@@ -187,6 +195,9 @@ def count(world: World) -> dict[str, int]:
         "changes of users": world.administrator.changes if world.administrator else 0,
         "requests allowed to users": world.users["allowed"],
         "requests refused to users": world.users["refused"],
+        "keys packed": packing["keys packed"],
+        "keys unpacked": packing["keys unpacked"],
+        "stores loaded with packed keys": packing["stores loaded with packed keys"],
         "steps": world.schedule.steps,
     }
 

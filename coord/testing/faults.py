@@ -239,6 +239,7 @@ class Swarm:
     keys: int = 6
     users: float = 0.0  # rate of user changes; 0: no log-ins required
     stays_available: bool = False  # whether clients must be served while the faults last
+    packs: bool = False  # whether members pack keys, each in its own way
 
     @property
     def machines(self) -> int:

@@ -6,6 +6,7 @@ violation, or if a required event never occurred.
 
 import sys
 
+import attrs
 import click
 
 from coord.testing.campaign import draw_run, never_happened, run_campaign, run_seed
@@ -29,7 +30,7 @@ def main(seed: int | None, seeds: int, first: int, jobs: int, trace: bool, plan:
 def _run_one(seed: int, trace: bool, plan: bool) -> int:
     if plan:
         swarm, faults = draw_run(seed)
-        click.echo(f"{swarm}")
+        click.echo(f"{attrs.evolve(swarm, packs=True)}")
         for fault in faults:
             click.echo(f"{fault.at_ms:10.1f} {fault.blow}")
     return tell_run(run_seed(seed, click.echo if trace else None))

@@ -1,5 +1,7 @@
 """Checks that nodes with the same applied entries have identical stores."""
 
+from collections import Counter
+
 from coord.store.machine import Store
 from coord.testing.violation import Violation
 
@@ -18,11 +20,15 @@ class StoreChecks:
         """The newest revision on any node."""
         self.seen_ms: dict[int, float] = {}
         """The time at which each revision was first seen."""
+        self.packing: Counter[str] = Counter()
+        """How often keys were packed and unpacked, and stores were loaded with packed keys."""
+        self._packed: dict[int, int] = {}
 
     def observe(self, number: int, store: Store, now_ms: float) -> None:
         """Check a node's store after an iteration."""
         index = int(store.applied_index)
         seen_store, seen_index = self._seen.get(number, (None, -1))
+        self._count_packing(number, store, is_new=seen_store is not store)
         if seen_store is store and seen_index == index:
             return
         self._seen[number] = (store, index)
@@ -39,6 +45,14 @@ class StoreChecks:
             raise Violation(f"node {number}: store at {index} is {shape}, elsewhere {known}")
         if index % _SAMPLE == 0:
             self.compare(number, store)
+
+    def _count_packing(self, number: int, store: Store, is_new: bool) -> None:
+        more = store.packed_count - self._packed.get(number, 0)
+        self._packed[number] = store.packed_count
+        if is_new:
+            self.packing["stores loaded with packed keys"] += store.packed_count > 0
+        elif more:
+            self.packing["keys packed" if more > 0 else "keys unpacked"] += abs(more)
 
     def glimpse(self, store: Store, now_ms: float) -> None:
         """Record the revisions visible in a store, possibly within an entry."""

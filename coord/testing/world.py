@@ -10,7 +10,10 @@ equal nodes and no waiting requests. At the end, the answers to the clients are 
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from random import Random
 from typing import Protocol
+
+import attrs
 
 from coord.node.driver import Node
 from coord.node.settings import NodeSettings
@@ -19,6 +22,7 @@ from coord.protocol.ids import ClusterId, NodeId
 from coord.protocol.requests import Range, RangeReply
 from coord.raft.messages import Entry, EntryKind
 from coord.store.machine import Store
+from coord.store.packing import Packing
 from coord.testing.administrator import Administrator
 from coord.testing.clients import SimClient
 from coord.testing.faults import ChangeWish, Damage, Fault, Swarm, Wipe
@@ -286,7 +290,7 @@ class World:
         return [*clients, self.administrator]
 
     def _host(self, number: int) -> MemberHost:
-        swarm = self.swarm
+        swarm, luck = self.swarm, self.schedule.stream(f"packing {number}")
         return MemberHost(
             number,
             self.schedule,
@@ -296,7 +300,9 @@ class World:
             swarm.drift[number - 1] if swarm.drift else 1.0,
             self._observe,
             self._glimpse,
-            settings=lambda host: node_settings(host, swarm),
+            settings=lambda host: attrs.evolve(
+                node_settings(host, swarm), packing=draw_packing(luck) if swarm.packs else Packing()
+            ),
             ended=lambda host, reason: self.operator.heed(host, reason),
             waits=lambda host: self.operator.direct(host),
         )
@@ -317,6 +323,16 @@ def fresh_digest(log: Iterable[Entry]) -> bytes:
         if entry.kind is EntryKind.NORMAL:
             store.apply(entry.index, decode_batch(entry.payload))
     return store.digest()
+
+
+def draw_packing(luck: Random) -> Packing:
+    """Return how a member packs keys until its next start: never, or soon and in tiny blocks."""
+    return Packing(
+        unpacked_keys=luck.choice((0, 1, 1, 1, 8)),
+        idle_ms=luck.choice((0, 0, 200)),
+        lease_lead_ms=luck.choice((0, 0, 30)),
+        block_keys=luck.choice((1, 2, 3, 8, 64)),
+    )
 
 
 def node_settings(host: MemberHost, swarm: Swarm) -> NodeSettings:

@@ -2,11 +2,14 @@
 
 All numbers little-endian:
 
-    header   8 "coordsnp", u32 format version 1, u32 meta_bytes, u64 cluster,
+    header   8 "coordsnp", u32 format version, u32 meta_bytes, u64 cluster,
              meta_bytes of msgpack SnapshotMeta, u32 CRC-32 of all before
     chunk    u32 chunk_bytes (1..CHUNK_BYTES_MAX), u32 CRC-32 of the bytes, the bytes
     trailer  u32 zero, u32 zero, u64 number of chunks, u64 length of the file,
              32 bytes SHA-256 of all bytes before
+
+The version is 1, or 2 if the content has packed keys. The layout is the same; but a member that
+could not load such content then refuses the file, before it replaces its own data by it.
 
 The writer syncs every few MiB, so that the log need not wait long for the disk.
 """
@@ -26,6 +29,7 @@ from coord.wal.disk import Buffer, File, ReadableFile
 
 MAGIC = b"coordsnp"
 FORMAT_VERSION = 1
+PACKED_VERSION = 2
 CHUNK_BYTES_MAX = 16 * limits.MIB
 SYNC_STEP_BYTES = 4 * limits.MIB
 DIGEST_BYTES = 32
@@ -42,25 +46,33 @@ assert limits.SNAPSHOT_CHUNK_BYTES <= CHUNK_BYTES_MAX
 _meta_decoder = msgspec.msgpack.Decoder(SnapshotMeta)
 
 
-def encode_header(cluster: int, meta: SnapshotMeta) -> bytes:
+def version_for(first_chunk: bytes) -> int:
+    """Return the version of a file whose content begins like this; see coord.store.blocks."""
+    is_packed = first_chunk.startswith(MAGIC + bytes((PACKED_VERSION,)))
+    return PACKED_VERSION if is_packed else FORMAT_VERSION
+
+
+def encode_header(cluster: int, meta: SnapshotMeta, version: int = FORMAT_VERSION) -> bytes:
     """Return the header of a snapshot file."""
     encoded = msgspec.msgpack.encode(meta)
     assert len(encoded) <= _META_BYTES_MAX
-    packed = _HEADER.pack(MAGIC, FORMAT_VERSION, len(encoded), cluster) + encoded
+    packed = _HEADER.pack(MAGIC, version, len(encoded), cluster) + encoded
     return packed + zlib.crc32(packed).to_bytes(_CHECKSUM_BYTES, "little")
 
 
 class SnapshotWriter:
     """Writes one snapshot file, front to back."""
 
-    def __init__(self, file: File, cluster: int, meta: SnapshotMeta) -> None:
+    def __init__(
+        self, file: File, cluster: int, meta: SnapshotMeta, version: int = FORMAT_VERSION
+    ) -> None:
         """Start a snapshot in an empty file, which the caller closes."""
         self._file = file
         self._size_bytes = 0
         self._unsynced_bytes = 0
         self._chunks = 0
         self._hash = hashlib.sha256()
-        self._write([encode_header(cluster, meta)])
+        self._write([encode_header(cluster, meta, version)])
 
     def add(self, chunk: Buffer) -> None:
         """Append a chunk; empty ones are ignored.
@@ -116,8 +128,8 @@ def read_head(file: ReadableFile) -> SnapshotHead:
     magic, version, meta_bytes, cluster = _HEADER.unpack(fixed)
     if magic != MAGIC:
         raise Corruption("this is no snapshot file")
-    if version != FORMAT_VERSION:
-        raise Corruption(f"snapshot format {version}; this build reads {FORMAT_VERSION}")
+    if version not in (FORMAT_VERSION, PACKED_VERSION):
+        raise Corruption(f"snapshot format {version}; this build reads {PACKED_VERSION}")
     if meta_bytes > _META_BYTES_MAX:
         raise Corruption("snapshot header is damaged")
     rest = file.read(_HEADER.size, meta_bytes + _CHECKSUM_BYTES)

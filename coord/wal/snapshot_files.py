@@ -29,6 +29,7 @@ from coord.wal.snapshot import (
     read_chunks,
     read_digest,
     read_head,
+    version_for,
 )
 
 SNAPSHOT_SUFFIX = ".snap"
@@ -113,7 +114,7 @@ class SnapshotFiles:
             self.abandon_save()
         saving = self._saving
         if saving is None:
-            saving = self._saving = self._begin_save(meta)
+            saving = self._saving = self._begin_save(meta, version_for(chunk))
         saving.writer.add(chunk)
         if not last:
             return None
@@ -203,11 +204,11 @@ class SnapshotFiles:
             file.close()
         self._readable.clear()
 
-    def _begin_save(self, meta: SnapshotMeta) -> _Saving:
+    def _begin_save(self, meta: SnapshotMeta, version: int) -> _Saving:
         name = self._new_name(meta)
         file = self._disk.create(f"{name}.tmp")
         try:
-            writer = SnapshotWriter(file, self._identity.cluster, meta)
+            writer = SnapshotWriter(file, self._identity.cluster, meta, version)
         except OSError:
             file.close()
             self._disk.remove(f"{name}.tmp")

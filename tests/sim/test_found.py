@@ -35,7 +35,7 @@ FOUND = {
 
 @pytest.mark.parametrize("seed", FOUND)
 def test_seeds_that_found_something_stay_quiet(seed: int) -> None:
-    assert run_seed(seed).failure == ""
+    assert run_seed(seed, packs=False).failure == ""
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -39,6 +39,10 @@ def _first_failure(
     return ""
 
 
+def _whole(seed: int) -> Outcome:
+    return run_seed(seed, packs=False)
+
+
 def _rough(seed: int) -> Outcome:
     return run_raft_seed(seed, rough=True)
 
@@ -70,7 +74,7 @@ def test_a_disk_that_says_durable_before_it_is_is_noticed(
         self._answers.append(Written(asked.ticket))
 
     monkeypatch.setattr(storage, "write", hasty)
-    assert _first_failure(run_seed, 20, "recovered", first=6)
+    assert _first_failure(_whole, 20, "recovered", first=6)
 
 
 def test_a_sync_left_out_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -78,18 +82,18 @@ def test_a_sync_left_out_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
         self._disk.enter("sync", self._name, self._life)
 
     monkeypatch.setattr(coord.testing.disk.SimulatedFile, "sync", sync)
-    assert _first_failure(run_seed, 20)
+    assert _first_failure(_whole, 20)
 
 
 def test_a_repeated_write_applied_again_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coord.store.once.Writer, "answer", lambda _self, _number: None)
-    assert _first_failure(run_seed, 20)
+    assert _first_failure(_whole, 20)
 
 
 def test_a_snapshot_that_forgets_writers_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     restored = coord.store.once.Writers.restored
     monkeypatch.setattr(coord.store.once.Writers, "restored", lambda _states: restored([]))
-    assert _first_failure(run_seed, 20)
+    assert _first_failure(_whole, 20)
 
 
 def test_a_renewal_without_effect_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -98,7 +102,7 @@ def test_a_renewal_without_effect_is_noticed(monkeypatch: pytest.MonkeyPatch) ->
         return lease.ttl_ms if lease else 0
 
     monkeypatch.setattr(coord.store.leases.Leases, "renew", renew)
-    assert _first_failure(run_seed, 20)
+    assert _first_failure(_whole, 20)
 
 
 def test_a_read_served_before_its_index_is_applied_is_noticed(
@@ -108,7 +112,7 @@ def test_a_read_served_before_its_index_is_applied_is_noticed(
     monkeypatch.setattr(
         coord.node.log.reads.Reads, "ready", lambda self, _applied: ready(self, LogIndex(1 << 60))
     )
-    assert "real time" in _first_failure(run_seed, 20)
+    assert "real time" in _first_failure(_whole, 20)
 
 
 def test_a_client_that_says_not_done_when_it_cannot_know_is_noticed(
@@ -116,7 +120,7 @@ def test_a_client_that_says_not_done_when_it_cannot_know_is_noticed(
 ) -> None:
     never = property(lambda _: False)
     monkeypatch.setattr(coord.client.packets.Packet, "maybe_done", never)
-    assert "not done" in _first_failure(run_seed, 20)
+    assert "not done" in _first_failure(_whole, 20)
 
 
 def test_a_client_that_trusts_its_lease_for_twice_its_time_is_noticed(
@@ -129,7 +133,7 @@ def test_a_client_that_trusts_its_lease_for_twice_its_time_is_noticed(
         kept.ends_ms += ttl_ms
 
     monkeypatch.setattr(coord.client.leases.LeaseKeeper, "renewed", late)
-    assert "session" in _first_failure(run_seed, 40, first=14)
+    assert "session" in _first_failure(_whole, 40, first=14)
 
 
 def test_a_watch_that_skips_a_revision_when_it_falls_behind_is_noticed(
@@ -142,7 +146,7 @@ def test_a_watch_that_skips_a_revision_when_it_falls_behind_is_noticed(
         fall_behind(self, route, watches, first + 1)
 
     monkeypatch.setattr(streams, "_fall_behind", skip)
-    assert "reliable" in _first_failure(run_seed, 20)
+    assert "reliable" in _first_failure(_whole, 20)
 
 
 @pytest.mark.slow
@@ -180,4 +184,4 @@ def test_reads_without_a_proof_of_leadership_are_noticed(
         return (self._index, askers) if askers else (0, [])
 
     monkeypatch.setattr(coord.raft.reads.ReadRounds, "take_proven", proven)
-    assert "real time" in _first_failure(run_seed, 200)
+    assert "real time" in _first_failure(_whole, 200)

@@ -12,7 +12,7 @@ def _first_failure(word: str, seeds: int = 60) -> str:
     """Return the first failure of a run with users that has the word in it."""
     for seed in range(seeds):
         if draw_run(seed)[0].users:
-            failure = run_seed(seed).failure
+            failure = run_seed(seed, packs=False).failure
             if word in failure:
                 return failure
     return ""

@@ -88,7 +88,7 @@ class Answering:
         self._vitals = vitals
         self._turns = turns
         self._guard = guard
-        self._fetches = Fetches(settings.client_cluster, settings.token)
+        self.fetches = Fetches(settings.client_cluster, settings.token)
         self._hashing = Hashing()
         self._long_reads = LongReads()
         self._slow_ms = 0.0  # time spent on slow reads in this loop iteration
@@ -253,9 +253,7 @@ class Answering:
         if isinstance(op, SnapshotNext):
             applying = self._applying
             now_ms = self._clock.now_ms()
-            return self._fetches.give_part(
-                op, applying.store, applying.index, applying.term, now_ms
-            )
+            return self.fetches.give_part(op, applying.store, applying.index, applying.term, now_ms)
         problem = check_read(op)
         reply = self._applying.store.read(op) if problem is None else problem
         return self._age(reply) if isinstance(reply, LeaseTimeToLiveReply) else reply

@@ -56,7 +56,7 @@ class Fetches:
             term: of that entry.
             now_ms: the node's clock.
         """
-        self._give_up_idle(now_ms)
+        self.give_up_idle(now_ms)
         number = op.snapshot
         if number == 0:
             self._forget_finished()
@@ -92,7 +92,8 @@ class Fetches:
         for number in [n for n, f in self._fetches.items() if f.following is None]:
             del self._fetches[number]
 
-    def _give_up_idle(self, now_ms: float) -> None:
+    def give_up_idle(self, now_ms: float) -> None:
+        """Drop abandoned fetches, which keep the store from freeing and packing."""
         idle_since_ms = now_ms - limits.SNAPSHOT_FETCH_IDLE_MS
         for number in [n for n, f in self._fetches.items() if f.asked_ms < idle_since_ms]:
             del self._fetches[number]

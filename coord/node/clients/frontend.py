@@ -125,6 +125,7 @@ class Frontend:
         if before == 0 or before // _EXPIRE_TICKS != ticks // _EXPIRE_TICKS:
             self._writes.expire(now_ms)
             self._streams.let_go_silent(now_ms)
+            self._answering.fetches.give_up_idle(now_ms)
 
     def announce(self, leader: NodeId) -> None:
         """Set the leader that clients are told of; 0 sends them to other nodes."""

@@ -160,6 +160,12 @@ class Directory:
             if self._levels.get(node, 0) < level
         )
 
+    def all_support(self, level: int) -> bool | None:
+        """Whether all members support an edition; None if that depends on some not heard yet."""
+        if any(self._levels.get(node, level) < level for node in self._members):
+            return False
+        return True if self.has_heard_all else None
+
     def explain_outdated(self, names: Collection[str]) -> str:
         """Return what to do about the members in `outdated`; empty for none."""
         told = {self._members[node].name for node in self._levels if node in self._members}

@@ -9,7 +9,7 @@ from coord.node.membership.members import Members
 from coord.node.membership.troubles import Troubles
 from coord.node.membership.turns import Turns
 from coord.node.membership.vitals import Vitals
-from coord.node.peers import FEATURE_LEVEL, Introduce, Trouble, peer_frames
+from coord.node.peers import FEATURE_LEVEL, PACKED_LEVEL, Introduce, Trouble, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.replica import Replica
@@ -77,6 +77,7 @@ class Group:
         if is_due or self.directory.etcd_urls(self._settings.node) != self._etcd_urls():
             self._introduce()
         self.members.tick(now_ms)
+        self._replica.saving.all_read_packed = self.directory.all_support(PACKED_LEVEL)
 
     def alarm_due(self, now_ms: float) -> SetAlarm | None:
         """Return the next change of a space alarm; the leader decides, unless it is too old."""
@@ -100,6 +101,7 @@ class Group:
             free_bytes = self._storage.free_bytes()
             self._storage.check()
             vitals.note(now_ms, free_bytes)
+            vitals.note_store(self._replica.applying.store, now_ms)
             machine = vitals.machine()
             troubles.note_memory(machine.memory_bytes, machine.memory_left_bytes)
             troubles.note_links(core.membership, vitals.links.lossy, now_ms)

@@ -6,7 +6,7 @@ not report them.
 
 from collections import deque
 from collections.abc import Callable, Mapping
-from itertools import accumulate
+from itertools import accumulate, pairwise
 
 from msgspec.structs import replace
 
@@ -15,6 +15,7 @@ from coord.node.membership.peer_links import PeerLinks
 from coord.node.peers import Trouble
 from coord.protocol import limits
 from coord.protocol.requests import MachineStatus
+from coord.store.machine import Store
 
 _SAMPLE_MS = 60_000.0
 _SAMPLES = 11  # ten minutes, to average out the growth and truncation of the log between snapshots
@@ -33,7 +34,7 @@ class Vitals:
         self.syncing_ms: Callable[[], float] = lambda: 0.0
         """How long the log write in progress has taken; 0 without one."""
         self.machine: Callable[[], MachineStatus] = MachineStatus
-        """The resources of the process, without `slow_disk_ms` and `troubles`."""
+        """The resources of the process, as far as the system tells them."""
         self.report: Callable[[str, Mapping[str, object]], None] = lambda _event, _fields: None
         """Takes changes for the log."""
         self.links = PeerLinks()
@@ -45,6 +46,8 @@ class Vitals:
         self.troubles_since_ms: Mapping[Trouble, float] = {}
         """When each present trouble began."""
         self._free: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
+        self._key_sizes: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
+        self._store = (0, 0)  # its size in memory, and its unpacked keys
         self._counts: deque[tuple[float, list[int]]] = deque()
 
     def note(self, now_ms: float, free_bytes: int) -> None:
@@ -59,6 +62,13 @@ class Vitals:
                 self._counts.popleft()
         self._note_speed(now_ms)
 
+    def note_store(self, store: Store, now_ms: float) -> None:
+        """Record the memory of the store. Its history has a limit, and is no part of the trend."""
+        footprint, sizes = store.footprint, self._key_sizes
+        self._store = (footprint.memory_bytes, store.key_count - store.packed_count)
+        if not sizes or now_ms - sizes[-1][0] >= _SAMPLE_MS:
+            sizes.append((now_ms, self._store[0] - footprint.past_bytes))
+
     def note_troubles(self, troubles: Trouble, now_ms: float) -> None:
         """Record a change of the troubles."""
         before = self.troubles_since_ms
@@ -69,7 +79,22 @@ class Vitals:
         slow_ms = 0.0 if self.slow_since_ms is None else max(1.0, now_ms - self.slow_since_ms)
         since_ms = self.troubles_since_ms.items()
         troubles = tuple((each.label, round(now_ms - ms)) for each, ms in since_ms)
-        return replace(self.machine(), slow_disk_ms=round(slow_ms), troubles=troubles)
+        return replace(
+            self.machine(),
+            slow_disk_ms=round(slow_ms),
+            troubles=troubles,
+            store_bytes=self._store[0],
+            keys_grow_bytes_s=round(self._keys_grow_bytes_s(), 3),
+            unpacked_keys=self._store[1],
+        )
+
+    def _keys_grow_bytes_s(self) -> float:
+        """Return the median growth between samples, so that one burst does not count as a trend."""
+        sizes = self._key_sizes
+        if not sizes or sizes[-1][0] - sizes[0][0] < _TREND_MS:
+            return 0.0
+        rates = [(size - was) / (ms - then) for (then, was), (ms, size) in pairwise(sizes)]
+        return max(0.0, 1000 * sorted(rates)[(len(rates) - 1) // 2])
 
     def _note_speed(self, now_ms: float) -> None:
         sync_ms, since_ms = self.sync_ms(), self.slow_since_ms

@@ -173,6 +173,8 @@ METRICS: tuple[Metric[Watched], ...] = (
     # --- the store ---
     Metric("coord_keys", GAUGE, "Keys in the store.",
            lambda it: it.node.store.key_count, etcd="etcd_debugging_mvcc_keys_total"),
+    Metric("coord_packed_keys", GAUGE, "Keys that this member holds compressed.",
+           lambda it: it.node.store.packed_count),
     Metric("coord_revision", GAUGE, "The current revision.",
            lambda it: it.node.store.revision, etcd="etcd_debugging_mvcc_current_revision"),
     Metric("coord_compact_revision", GAUGE, "Oldest revision whose history is kept.",

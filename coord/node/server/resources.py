@@ -15,7 +15,9 @@ _GROUPS = Path("/sys/fs/cgroup")
 class Resources:
     """The resources of this process, read at most every five seconds."""
 
-    def __init__(self, data_dir: Path) -> None:
+    def __init__(self, data_dir: Path, memory_bytes_max: int = 0) -> None:
+        """Count memory as left only up to `memory_bytes_max` in all, unless that is 0."""
+        self._memory_bytes_max = memory_bytes_max
         self._data_dir = str(data_dir)
         self._read_s = -_FRESH_S
         self._last = MachineStatus(self._data_dir)
@@ -26,12 +28,16 @@ class Resources:
         if now_s - self._read_s >= _FRESH_S:
             self._read_s = now_s
             files_open, files_max = _files()
+            used_bytes, left_bytes = _memory_bytes(), memory_left_bytes()
+            if self._memory_bytes_max and used_bytes:
+                allowed_bytes = max(self._memory_bytes_max - used_bytes, 0)
+                left_bytes = allowed_bytes if left_bytes < 0 else min(left_bytes, allowed_bytes)
             self._last = MachineStatus(
                 self._data_dir,
                 files_open=files_open,
                 files_max=files_max,
-                memory_bytes=_memory_bytes(),
-                memory_left_bytes=memory_left_bytes(),
+                memory_bytes=used_bytes,
+                memory_left_bytes=left_bytes,
             )
         return self._last
 

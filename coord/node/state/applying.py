@@ -16,6 +16,7 @@ from coord.protocol.requests import Reply
 from coord.raft.membership import decode_membership
 from coord.raft.messages import Entry, EntryKind, SnapshotMeta
 from coord.store.machine import Store
+from coord.store.packing import Packing
 from coord.store.restore import SnapshotLoader
 
 _LOAD_SLICE_MS = 10.0  # time per loop iteration for loading a snapshot
@@ -139,9 +140,11 @@ class Applying:
         self._streams.publish(self.store, applied.first_revision, applied.last_revision)
         return ops
 
-    def start_loading(self, meta: SnapshotMeta, chunks: Iterator[bytes]) -> None:
+    def start_loading(
+        self, meta: SnapshotMeta, chunks: Iterator[bytes], packing: Packing | None = None
+    ) -> None:
         """Start to replace the store by the installed snapshot."""
-        self._loading = (meta, SnapshotLoader(), chunks)
+        self._loading = (meta, SnapshotLoader(packing), chunks)
 
     def load_slice(self, now_ms: Callable[[], float]) -> SnapshotMeta | None:
         """Load for a few milliseconds; return the metadata once the store is replaced."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Set
 from coord.node.settings import NodeSettings
 from coord.protocol import limits
 from coord.protocol.frames import WriteFrame
-from coord.protocol.requests import Compact, SetAlarm, WriteOp
+from coord.protocol.requests import Compact, LeaseKeepAlive, SetAlarm, WriteOp
 from coord.store.machine import Store
 from coord.store.once import INTERNAL_WRITER
 
@@ -17,6 +17,9 @@ _ALARM_SHARE = 64  # share of the history that is kept while a disk is full
 _BULKY_KEPT_MS = 60_000  # time for watches to read a revision that alone exceeds the history
 _SPACE_CHECK_MS = 1000.0
 _RESEND_MS = 1000.0  # when to repeat an alarm that was not applied yet
+
+NOTHING = LeaseKeepAlive(0)
+"""A write without any effect."""
 
 
 def internal_frame(op: WriteOp) -> WriteFrame:

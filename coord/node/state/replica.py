@@ -6,6 +6,7 @@ from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.applying import Applying
 from coord.node.state.chores import Chores
+from coord.node.state.packing import PackingPace
 from coord.node.state.saving import Saving
 from coord.process.clock import Clock
 from coord.protocol.ids import LogIndex
@@ -38,6 +39,7 @@ class Replica:
         self._consensus = consensus
         self._clock = clock
         self._report = report
+        self._packing = PackingPace(settings.packing)
         self._compact_mark = LogIndex(0)
         self._more_to_tidy = False
         self._changes = 0  # revisions at the last tidying of the store
@@ -45,7 +47,8 @@ class Replica:
     @property
     def is_busy(self) -> bool:
         """Whether there is more to do without new input."""
-        return self.applying.backlog or self.saving.can_go_on or self._more_to_tidy
+        has_chores = self._more_to_tidy or self._packing.steps > 0
+        return self.applying.backlog or self.saving.can_go_on or has_chores
 
     def apply(self, now_ms: float) -> None:
         """Apply a slice of the committed entries; a new leader serves once it has caught up."""
@@ -53,9 +56,12 @@ class Replica:
         replaced = applying.load_slice(self._clock.now_ms)
         if replaced is not None:
             self._report("store replaced", {"index": replaced.index})
-        applying.apply_slice(
-            settings.apply_slice_entries, settings.apply_slice_ops, self.time, now_ms
-        )
+        if consensus.committed:
+            began_ms = self._clock.now_ms()
+            applying.apply_slice(
+                settings.apply_slice_entries, settings.apply_slice_ops, self.time, now_ms
+            )
+            self.saving.replay.spent_ms += self._clock.now_ms() - began_ms
         if applying.applied_bytes > settings.log_bytes_in_memory // 2:
             # Compact only entries applied before the previous mark, and keep the others for
             # followers that are slightly behind.
@@ -73,9 +79,11 @@ class Replica:
         is_own = self.applying.term == self._consensus.standing.term
         return is_own and not self._consensus.committed
 
-    def tick(self) -> None:
+    def tick(self, now_ms: float) -> None:
         """Start a snapshot if one is due; checked only at ticks, so that it costs a put nothing."""
         applying = self.applying
+        self.saving.replay.tick(now_ms)
+        self._packing.tick(applying.store, now_ms)
         if self.saving.maybe_start(
             applying.store, applying.index, applying.term, applying.membership
         ):
@@ -83,13 +91,15 @@ class Replica:
         self._more_to_tidy = True
 
     def go_on(self) -> None:
-        """Save a slice of a snapshot, and free a slice of compacted history."""
+        """Save a slice of a snapshot, free a slice of compacted history, and pack some keys."""
         wanted, self._consensus.snapshot_wanted = self._consensus.snapshot_wanted, None
         if wanted is not None and (available := self.saving.want(wanted)) is not None:
             self._consensus.step(available)
         self.saving.go_on()
         if self._more_to_tidy:
             self._tidy()
+        if self._packing.steps:
+            self._packing.go_on(self.applying.store, self.time.reckon_ms(self._clock.now_ms()))
 
     def _tidy(self) -> None:
         """Free compacted history, faster than new entries can add to it."""
@@ -119,4 +129,4 @@ class Replica:
         committed = self._consensus.committed
         while committed and committed[0].index <= meta.index:
             committed.popleft()
-        self.applying.start_loading(meta, self._storage.open_snapshot())
+        self.applying.start_loading(meta, self._storage.open_snapshot(), self._settings.packing)

@@ -3,13 +3,18 @@
 The store returns its state at one revision in slices of one to two milliseconds. Each loop
 iteration passes at most one slice to the storage, which writes on its own thread. The speed is
 limited by the storage's backlog.
+
+Packed keys are copied as they are once all members can read that. If one turns out to be older, the
+snapshot is replaced by a plain one; until then, that member refuses the file.
 """
 
 from collections.abc import Iterator
 
 from coord.node.settings import NodeSettings
+from coord.node.state.replay_time import ReplayTime
 from coord.protocol.ids import LogIndex
 from coord.raft.messages import Membership, SnapshotAvailable, SnapshotMeta
+from coord.store.blocks import PACKED_MAGIC
 from coord.store.machine import Store
 from coord.wal.interfaces import SnapshotSaved, Storage
 
@@ -17,6 +22,7 @@ _BACKLOG_BYTES_MAX = 8 * 1024 * 1024  # slices passed to the storage and not yet
 _WORTHWHILE_BYTES = 8 * 1024 * 1024  # minimum space that a snapshot must free on a full disk
 _ALARM_SHARE = 8  # share of the reserve to keep free beside a snapshot while the disk is full
 _RETRY_LOG_BYTES = 8 * 1024 * 1024  # growth of the log before a failed snapshot is tried again
+_ENTRY_AGAIN_MS = 1_000.0
 
 
 class Saving:
@@ -27,9 +33,15 @@ class Saving:
     ) -> None:
         self.is_short_of_space = False
         """Whether to take snapshots early, because the log they replace takes more space."""
+        self.all_read_packed: bool | None = None
+        """Whether all members can load packed keys; None: not known."""
+        self.replay = ReplayTime(settings.snapshot_replay_ms)
         self._settings = settings
         self._storage = storage
         self._newest = newest
+        self._is_packed = newest is not None and _is_packed(storage)  # the newest
+        self._begun_packed = False
+        self._entry_at_ms = 0.0
         self._size_bytes = 0  # 0: unknown, as after a restart
         self._wanted_index = 0
         self._meta: SnapshotMeta | None = None
@@ -58,19 +70,37 @@ class Saving:
     def _newest_index(self) -> int:
         return self._newest.index if self._newest is not None else 0
 
+    @property
+    def _may_pack(self) -> bool:
+        """Whether the next snapshot may have packed keys; a silent member changes nothing."""
+        all_read = self._is_packed if self.all_read_packed is None else self.all_read_packed
+        return all_read and self._settings.packing.unpacked_keys > 0
+
+    @property
+    def _must_be_replaced(self) -> bool:
+        return self._is_packed and not self._may_pack
+
+    def entry_due(self, index: LogIndex, now_ms: float) -> bool:
+        """Whether to write any entry after `index`, because each snapshot needs a new index."""
+        if not self._must_be_replaced or index > self._newest_index or now_ms < self._entry_at_ms:
+            return False
+        self._entry_at_ms = now_ms + _ENTRY_AGAIN_MS
+        return True
+
     def want(self, min_index: LogIndex) -> SnapshotAvailable | None:
         """Request a snapshot at least as new as `min_index`, for a peer.
 
         Returns:
             The newest durable one if it is new enough; else None, and a new one is started.
         """
-        if self._newest is not None and self._newest.index >= min_index:
+        is_readable = not (self._is_packed and self.all_read_packed is False)
+        if self._newest is not None and self._newest.index >= min_index and is_readable:
             return SnapshotAvailable(self._newest, self._size_bytes)
         self._wanted_index = max(self._wanted_index, min_index)
         return None
 
     def maybe_start(self, store: Store, index: LogIndex, term: int, membership: Membership) -> bool:
-        """Start a snapshot if the log has grown enough or a peer needs one.
+        """Start a snapshot if the log is long enough, a peer needs one, or the format must change.
 
         Args:
             store: the state to save.
@@ -83,26 +113,41 @@ class Saving:
         if not self._is_due(store) or not self._fits(store):
             return False
         self._meta = SnapshotMeta(index, term, membership)
-        self._begun_bytes = store.footprint.snapshot_bytes
-        self._slices = store.snapshot(self._settings.snapshot_chunk_bytes)
+        self._begun_bytes = self._bytes_of(store)
+        self._begun_packed = self._may_pack and store.packed_count > 0
+        chunk_bytes = self._settings.snapshot_chunk_bytes
+        self._slices = store.snapshot(chunk_bytes, is_packed=self._begun_packed)
+        self.replay.restart()
         return True
+
+    def _bytes_of(self, store: Store) -> int:
+        footprint = store.footprint
+        return footprint.packed_snapshot_bytes if self._may_pack else footprint.snapshot_bytes
 
     def _is_due(self, store: Store) -> bool:
         if self._wanted_index > self._newest_index:
             return True
         log_bytes = self._storage.log_bytes
         is_early = log_bytes < self._retry_log_bytes
-        if is_early and 2 * store.footprint.snapshot_bytes > self._refused_bytes:
+        if is_early and 2 * self._bytes_of(store) > self._refused_bytes:
             return False
-        if log_bytes >= self._settings.snapshot_log_bytes:
+        if log_bytes >= self._settings.snapshot_log_bytes or self._has_wrong_format(store):
+            return True
+        if self.replay.is_due(store.footprint, self._may_pack):
             return True
         if not self.is_short_of_space:
             return False
-        return log_bytes >= store.footprint.snapshot_bytes + _WORTHWHILE_BYTES
+        return log_bytes >= self._bytes_of(store) + _WORTHWHILE_BYTES
+
+    def _has_wrong_format(self, store: Store) -> bool:
+        """Whether the newest snapshot must not be packed, or would load much faster if it were."""
+        if self._is_packed or not self._may_pack:
+            return self._must_be_replaced
+        return store.packed_count > self._settings.packing.unpacked_keys
 
     def _fits(self, store: Store) -> bool:
         """Whether there is enough space for a snapshot and the growth of the log meanwhile."""
-        size_bytes = store.footprint.snapshot_bytes
+        size_bytes = self._bytes_of(store)
         reserve_bytes = self._settings.disk_reserve_bytes
         if self.is_short_of_space:
             reserve_bytes //= _ALARM_SHARE  # the log it replaces is larger
@@ -138,6 +183,7 @@ class Saving:
             return
         self._retry_log_bytes = 0
         self._newest, self._size_bytes = saved.meta, saved.size_bytes
+        self._is_packed = self._begun_packed
 
     def abandon(self) -> None:
         """Abandon the current snapshot, because its store was replaced."""
@@ -150,4 +196,11 @@ class Saving:
     def replaced(self, meta: SnapshotMeta) -> None:
         """Note that a snapshot from the leader has replaced the state."""
         self._newest, self._size_bytes = meta, 0
+        self._is_packed = _is_packed(self._storage)
         self._wanted_index = 0
+        self.replay.restart()
+
+
+def _is_packed(storage: Storage) -> bool:
+    """Whether the newest durable snapshot has packed keys."""
+    return next(storage.open_snapshot(), b"").startswith(PACKED_MAGIC)

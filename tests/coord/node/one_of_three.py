@@ -26,6 +26,7 @@ from coord.raft.messages import (
     Vote,
     VoteReply,
 )
+from coord.store.packing import Packing
 from coord.testing.listener import RecordingListener
 from coord.testing.lone_node import InstantStorage
 from coord.version import VERSION
@@ -61,7 +62,7 @@ class RecordingPeers:
 class OneOfThree:
     """Node 1 of three."""
 
-    def __init__(self) -> None:
+    def __init__(self, packing: Packing | None = None) -> None:
         members = {number: (f"n{number}", f"tcp://h:{number}") for number in (1, 2, 3)}
         self.settings = NodeSettings(
             cluster=ClusterId(7),
@@ -69,6 +70,7 @@ class OneOfThree:
             name="n1",
             client_address="tcp://h:9",
             members=members,
+            packing=packing or Packing(),
         )
         self.peers, self.clients, self.clock = RecordingPeers(), RecordingListener(), ManualClock()
         self.storage = InstantStorage()
@@ -110,8 +112,8 @@ class Follower(OneOfThree):
 class Leader(OneOfThree):
     """Leads; the others answer everything, but new entries only while `accepts` is set."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, packing: Packing | None = None) -> None:
+        super().__init__(packing)
         self.accepts = True
         self.silent: set[int] = set()
         """Members that answer nothing."""

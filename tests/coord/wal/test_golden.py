@@ -1,4 +1,4 @@
-"""Golden files: the bytes on disk of format 1, so that no later build fails to read them.
+"""Golden files: the bytes on disk of each format, so that no later build fails to read them.
 
 A change here means that data directories in the field cannot be opened: a new format needs a new
 version number and new golden files beside these. Member lists have grown by a directory at their
@@ -33,6 +33,7 @@ from coord.wal.origin import Origin, decode_origin, encode_origin
 from coord.wal.record import Link
 from coord.wal.segment import decode_head, segment_name
 from coord.wal.snapshot import read_chunks, read_head
+from coord.wal.snapshot_files import SnapshotFiles
 from coord.wal.wal import Wal
 from coord.wal.watermark import Watermark, decode_watermark, encode_watermark
 
@@ -46,6 +47,7 @@ ORIGIN = Origin(
     True, "", False, "", 77,
 )  # fmt: skip
 WATERMARK = Watermark(LINK.log, segment=2, sequence=3, last_index=4)
+PACKED_CONTENT = b"coordsnp\x02 and the blocks"
 FILES = LogSettings(segment_bytes=4096, fill_bytes=512, reserve_bytes=0)
 
 
@@ -68,6 +70,13 @@ def a_snapshot() -> bytes:
     return raw_snapshot(AT, b"first chunk", b"second")
 
 
+def a_packed_snapshot() -> bytes:
+    disk = SimulatedDisk(seed=7)
+    mark = SnapshotFiles(disk, OWNER, None).save_chunk(AT, PACKED_CONTENT, last=True)
+    assert isinstance(mark, SnapshotMark)
+    return disk.peek(mark.name)
+
+
 def an_origin() -> bytes:
     return encode_origin(ORIGIN)
 
@@ -84,6 +93,7 @@ MAKERS: dict[str, Callable[[], bytes]] = {
     "record": a_record,
     "segment": a_segment,
     "snapshot": a_snapshot,
+    "packed-snapshot": a_packed_snapshot,
     "identity": an_identity,
     "origin": an_origin,
     "watermark": a_watermark,
@@ -92,6 +102,7 @@ MAKERS: dict[str, Callable[[], bytes]] = {
 
 WITH_MEMBERS = ("segment", "snapshot")
 EDITIONS = [("record", "-1"), ("identity", "-1"), ("origin", "-1-lineage"), ("watermark", "-1")]
+EDITIONS += [("packed-snapshot", "-2")]
 EDITIONS += [(name, "-1-directory") for name in WITH_MEMBERS]
 
 
@@ -139,6 +150,13 @@ def test_the_golden_snapshot_is_read(edition: str) -> None:
     file = disk.open("raw")
     assert read_head(file).meta == AT
     assert list(read_chunks(file)) == [b"first chunk", b"second"]
+
+
+def test_the_golden_snapshot_with_packed_keys_is_read_and_has_its_own_version() -> None:
+    disk, whole = SimulatedDisk(), golden("packed-snapshot", "-2")
+    disk.poke("raw", whole)
+    assert list(read_chunks(disk.open("raw"))) == [PACKED_CONTENT]
+    assert whole.startswith(b"coordsnp\x02\0\0\0"), "older members refuse it by this"
 
 
 def test_the_golden_identity_is_read() -> None:

@@ -2,6 +2,9 @@
 
 from coord.monitoring.histogram import Histogram, doubling
 from coord.node.membership.vitals import Vitals
+from coord.protocol.member_warnings import machine_warnings
+from coord.protocol.requests import MachineStatus, Put
+from coord.testing.feed import Feed
 
 MINUTE_MS = 60_000
 
@@ -66,3 +69,35 @@ def test_a_disk_that_completes_no_write_is_slow() -> None:
     vitals.note(1_000, 0)
     assert vitals.sync_ms() == 3_000
     assert vitals.slow_since_ms == 1_000
+
+
+def _grown(megabytes: list[int]) -> MachineStatus:
+    """Return the status after so many megabytes of keys were added in each minute."""
+    vitals, feed, value = Vitals(), Feed(), bytes(1_000_000)
+    for minute, count in enumerate(megabytes):
+        feed.many(*[Put(b"%d/%d" % (minute, number), value) for number in range(count)])
+        vitals.note_store(feed.store, minute * MINUTE_MS)
+    return vitals.describe(len(megabytes) * MINUTE_MS)
+
+
+def test_keys_that_grow_steadily_are_a_trend_and_a_burst_is_not() -> None:
+    assert round(_grown([6] * 8).keys_grow_bytes_s, -3) == 100_000
+    burst = _grown([0, 0, 0, 50, 0, 0, 0, 0])
+    assert (burst.keys_grow_bytes_s, burst.unpacked_keys) == (0, 50)
+    assert burst.store_bytes // 1_000_000 == 50
+
+
+def test_a_lack_of_memory_is_told_before_it_is_there() -> None:
+    def told(left_mib: int, grows_bytes_s: float = 0.0, unpacked_keys: int = 0) -> str:
+        machine = MachineStatus(
+            memory_bytes=800 << 20, memory_left_bytes=left_mib << 20, store_bytes=600 << 20,
+            keys_grow_bytes_s=grows_bytes_s, unpacked_keys=unpacked_keys,
+        )  # fmt: skip
+        return "".join(machine_warnings(machine, 0.0))
+
+    assert told(1_200) == told(1_200, 10_000) == told(-1, 1e9) == ""
+    assert "of the 2,000 MiB of memory it may take: enough for 3" in told(1_200, 100_000)
+    assert "a day would need 9,040 MiB" in told(1_200, 100_000)
+    assert "would need 1,400 MiB to load a snapshot" in told(200)
+    assert "--unpacked-keys (900,000 keys" in told(200, 0, 900_000)
+    assert "the system ends it" in told(50)

@@ -42,3 +42,10 @@ def test_this_process_has_files_and_memory(tmp_path: Path) -> None:
     assert told.data_dir == str(tmp_path)
     assert 0 < told.files_open < told.files_max
     assert told.memory_bytes > MIB
+
+
+def test_a_setting_lowers_what_is_left(tmp_path: Path) -> None:
+    most = Resources(tmp_path)().memory_bytes + 64 * MIB
+    told = Resources(tmp_path, most)()
+    assert told.memory_bytes + told.memory_left_bytes == most
+    assert Resources(tmp_path, MIB)().memory_left_bytes == 0

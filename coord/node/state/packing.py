@@ -1,0 +1,36 @@
+"""Gives the packing of keys its share of the loop's time, and knows which keys are idle."""
+
+from collections import deque
+
+from coord.store.machine import Store
+from coord.store.packing import Packing
+
+_SAMPLES = 30  # of the revision, during the time that a key must be idle
+_STEPS_MAX = 4  # per tick, of two milliseconds each
+
+
+class PackingPace:
+    """One step per tick, and more the further the unpacked keys exceed their limit."""
+
+    def __init__(self, packing: Packing) -> None:
+        self.steps = 0
+        """How many are left until the next tick."""
+        self._packing = packing
+        self._revisions: deque[tuple[float, int]] = deque()  # with the time at which each was seen
+        self._idle_revision = 0  # this one and all before are old enough
+
+    def tick(self, store: Store, now_ms: float) -> None:
+        """Allow the steps of one tick."""
+        packing, revisions = self._packing, self._revisions
+        if not revisions or now_ms - revisions[-1][0] >= packing.idle_ms / _SAMPLES:
+            revisions.append((now_ms, store.revision))
+        while revisions and now_ms - revisions[0][0] >= packing.idle_ms:
+            self._idle_revision = revisions.popleft()[1]
+        most = packing.unpacked_keys
+        excess = (store.key_count - store.packed_count) // most if most else 0
+        self.steps = min(max(excess, 1), _STEPS_MAX)
+
+    def go_on(self, store: Store, time_ms: int) -> None:
+        """Do one of the steps; `time_ms` is the cluster time."""
+        has_more = store.pack(self._packing, self._idle_revision + 1, time_ms)
+        self.steps = self.steps - 1 if has_more else 0

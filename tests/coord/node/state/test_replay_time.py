@@ -1,0 +1,32 @@
+"""When the time to replay the log makes a snapshot due."""
+
+import pytest
+
+from coord.node.state.replay_time import ReplayTime
+from coord.protocol.requests import Put
+from coord.testing.feed import Feed
+
+
+def _first_due_s(replay: ReplayTime, feed: Feed, busy_ms: float) -> int | None:
+    for second in range(1, 200):
+        replay.spent_ms += busy_ms
+        replay.tick(1000.0 * second)
+        if replay.is_due(feed.store.footprint, is_packed=False):
+            return second
+    return None
+
+
+@pytest.mark.parametrize(("limit_ms", "due_s"), [(1_000, 50), (0, None)])
+def test_a_small_store_is_saved_when_the_limit_is_reached(limit_ms: int, due_s: int | None) -> None:
+    assert _first_due_s(ReplayTime(limit_ms), Feed(), 20.0) == due_s
+
+
+def test_a_busy_member_with_a_large_store_waits_until_it_has_time() -> None:
+    feed, value = Feed(), bytes(1_000_000)
+    feed.many(*[Put(b"%d" % number, value) for number in range(150)])  # a second to save
+    assert _first_due_s(ReplayTime(1_000), feed, 900.0) == 27
+    after_a_burst = ReplayTime(1_000)
+    after_a_burst.spent_ms = 5_000
+    assert _first_due_s(after_a_burst, feed, 0.0) == 7
+    after_a_burst.restart()
+    assert _first_due_s(after_a_burst, feed, 0.0) is None
