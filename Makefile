@@ -8,7 +8,7 @@ TESTERS ?= 2
 PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
-.PHONY: help bytecode proto demo test check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-scale bench-profile
+.PHONY: help bytecode proto demo test check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
 .PHONY: bench-celery test-celery bench-growth bench-steady bench-jobs bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
 help: ## list all targets
@@ -106,6 +106,9 @@ bench-tls: $(VENV)/.stamp ## compare connections with and without TLS
 
 bench-memory: $(VENV)/.stamp ## measure memory, restart and longest pause with a million keys
 	$(BIN)/python -m tests.bench.memory_restart
+
+bench-ended: $(VENV)/.stamp ## measure memory, snapshots, restart and queries with ten million ended jobs
+	$(BIN)/python -m tests.bench.ended_jobs
 
 bench-scale: $(VENV)/.stamp ## measure puts for several sizes of store and cluster
 	$(BIN)/python -m tests.bench.scale
