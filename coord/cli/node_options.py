@@ -124,8 +124,8 @@ def tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def as_arguments(tuning: Mapping[str, object]) -> list[str]:
-    """Return the command line options of `serve` for a node."""
-    named = ((name, tuning[name.replace("-", "_")]) for name in _NAMES)
+    """Return the command line options of `serve` for a node; missing ones keep their defaults."""
+    named = ((name, tuning[key]) for name in _NAMES if (key := name.replace("-", "_")) in tuning)
     secured = (
         (f"{prefix}{name}", tuning.get(f"{prefix}{name}".replace("-", "_")))
         for prefix, _, _ in _PORTS
