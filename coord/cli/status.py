@@ -166,6 +166,9 @@ def _machine(answer: StatusReply) -> dict[str, Any]:
         "filesMax": machine.files_max,
         "memoryBytes": machine.memory_bytes,
         "memoryLeftBytes": machine.memory_left_bytes,
+        "storeBytes": machine.store_bytes,
+        "keysGrowBytesPerS": machine.keys_grow_bytes_s,
+        "unpackedKeys": machine.unpacked_keys,
         "troubles": [{"kind": kind, "sinceMs": ms} for kind, ms in machine.troubles],
         "peers": [
             {

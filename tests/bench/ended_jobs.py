@@ -31,8 +31,8 @@ from coord.store.machine import Store
 from coord.store.packing import Packing
 from coord.store.spans import prefix_end
 from coord.testing.feed import Feed
-from coord.testing.node_fleet import NodeFleet
 from coord.testing.local_cluster import wait_for
+from coord.testing.node_fleet import NodeFleet
 from coord.workers.console.job_times import read_job_times
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import search
