@@ -9,7 +9,7 @@ PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
 .PHONY: help bytecode proto demo test check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
-.PHONY: bench-celery test-celery bench-growth bench-steady bench-jobs bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
+.PHONY: bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
 help: ## list all targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 16
@@ -69,6 +69,9 @@ test-etcd: $(VENV)/.stamp ## check that etcd's clients lose nothing in bursts an
 
 test-kubernetes: $(VENV)/.stamp ## run Kubernetes' control plane on coord while members are killed
 	$(BIN)/python -m tests.bench.kubernetes
+
+bench-faults: $(VENV)/.stamp ## measure pauses under sick disks and links, beside etcd; needs root
+	$(BIN)/python -m tests.bench.sick_machines
 
 bench-recipes: $(VENV)/.stamp ## compare locks and queues with etcd's recipes
 	$(BIN)/python -m tests.bench.compare_recipes
