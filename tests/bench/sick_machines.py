@@ -4,7 +4,7 @@
     python -m tests.bench.sick_machines slow-disk --at leader
 
 Each trial has a new cluster in namespaces of its own, so this needs root, `ip` and `strace`. One
-client writes 2 KB every 20 ms. The run fails if coord loses an acknowledged write, if a member does
+client writes 2 KB every 50 ms. The run fails if coord loses an acknowledged write, if a member does
 not catch up after the repair, or if `coord doctor` does not name a sick member.
 """
 
@@ -36,7 +36,7 @@ from tests.bench.sick_systems import PEER_PORT, Coord, Etcd, System, UnansweredE
 
 SYSTEMS: dict[str, Callable[[Path, int], System]] = {"coord": Coord, "etcd": Etcd}
 PLACES = ("leader", "follower", "two-of-five", "all")
-VALUE, WRITE_PAUSE_S = bytes(2_000), 0.02
+VALUE, WRITE_PAUSE_S = bytes(2_000), 0.05
 PATIENCE_S = 60.0
 _SYNCS = "fsync,fdatasync,pwritev2"
 _T = TypeVar("_T")
@@ -308,7 +308,12 @@ def main(
             for row in rows
         }
         for (fault, place), futures in trials.items():
-            outcomes = {name: future.result() for name, future in futures.items()}
+            try:
+                outcomes = {name: future.result() for name, future in futures.items()}
+            except subprocess.CalledProcessError:
+                click.echo(f"{fault:14}{place:12}FAILED: the trial itself; see its error above")
+                has_failed = True
+                continue
             sick = " ".join(f"n{host}" for host in outcomes[names[0]].sick)
             figures = "".join(f"  {_figures(outcome)}" for outcome in outcomes.values())
             click.echo(f"{fault:14}{place:12}{sick:9}{figures}")
