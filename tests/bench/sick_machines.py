@@ -278,7 +278,7 @@ def _failures(name: str, place: str, outcome: Outcome) -> Iterator[str]:
 @click.argument("faults", nargs=-1, type=click.Choice(list(FAULTS)))
 @click.option("--at", "places", multiple=True, type=click.Choice(PLACES), default=PLACES)
 @click.option("--system", "names", multiple=True, type=click.Choice(list(SYSTEMS)))
-@click.option("--seconds", type=float, default=12.0, help="How long a fault is measured.")
+@click.option("--seconds", type=float, default=10.0, help="How long a fault is measured.")
 @click.option("--at-once", type=click.IntRange(1), default=2, help="Trials at the same time.")
 @click.option("--inside", type=click.Path(path_type=Path), hidden=True)
 def main(
@@ -287,6 +287,8 @@ def main(
 ) -> None:  # fmt: skip
     """Print a line for each fault and place, and below it the findings of `coord doctor`."""
     if inside is not None:
+        # The first process of a namespace gets only the signals that it handles.
+        signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(128 + number))
         outcome = _trial(inside, names[0], faults[0], places[0], seconds)
         click.echo(json.dumps(attrs.asdict(outcome)))
         return
