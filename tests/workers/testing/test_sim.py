@@ -78,7 +78,8 @@ def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch
 
 @pytest.mark.slow
 def test_a_steward_that_does_not_count_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Usage, "occupy", lambda *_: None)
+    for counting in ("promise", "occupy"):
+        monkeypatch.setattr(Usage, counting, lambda *_: None)
     assert "one too many under" in _first_failure("limited jobs", 8)
 
 

@@ -45,19 +45,20 @@ def _room_of_empty(rule: Any, admitted: int, bucket: Any) -> int | None:
 
 
 PLANTED = {
-    "whoever waits reserves slots": ((Lanes, "_wait", _reserve_at_once), "slots are idle"),
-    "nobody reserves a slot": ((Lanes, "_reserve", _nothing), "starves"),
-    "a lane keeps its turn": ((Lanes, "_begin_turn", _stay_in_front), "out of turn"),
-    "new tokens wake nobody": ((Attention, "call_at", _nothing), "slots are idle"),
-    "ended jobs stay counted": ((Usage, "release", _nothing), "slots are idle"),
-    "admitted jobs are not counted": ((usage, "room_of", _room_of_empty), "one too many"),
-    "a permit outlives a rival": ((Permits, "review", _nothing), "out of turn"),
+    "whoever waits reserves slots": ((Lanes, "_wait", _reserve_at_once), "slots are idle", 13),
+    "nobody reserves a slot": ((Lanes, "_reserve", _nothing), "starves", 7),
+    "a lane keeps its turn": ((Lanes, "_begin_turn", _stay_in_front), "out of turn", 4),
+    "new tokens wake nobody": ((Attention, "call_at", _nothing), "slots are idle", 6),
+    "ended jobs stay counted": ((Usage, "release", _nothing), "slots are idle", 4),
+    "admitted jobs are not counted": ((usage, "room_of", _room_of_empty), "one too many", 4),
+    "a permit outlives a rival": ((Permits, "review", _nothing), "out of turn", 5),
 }
+"""For each mistake: the change, what is then said, and a seed that shows it."""
 
 
 @pytest.mark.parametrize("mistake", PLANTED)
 def test_a_planted_mistake_is_noticed(mistake: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    change, complaint = PLANTED[mistake]
+    change, complaint, seed = PLANTED[mistake]
     monkeypatch.setattr(*change)
     with pytest.raises(Violation, match=complaint):
-        list(map(run_seed, range(4, 30)))
+        list(map(run_seed, range(seed, seed + 20)))
