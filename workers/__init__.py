@@ -28,6 +28,10 @@ __all__, __getattr__ = lazy_names(
             "ScheduleChanged SoftLimitExceeded StillFilling UnknownFunction UnknownGate "
             "UnknownJob UnknownPipeline UnknownSchedule WorkerStopping"
         ),
+        "coord.workers.flows.async_flow": "AsyncFlow",
+        "coord.workers.flows.errors": "Cancelled NotMendable StepFailed",
+        "coord.workers.flows.flow": "Flow",
+        "coord.workers.flows.store": "FlowStore FlowView",
         "coord.workers.gates.conditions": "AllOf AnyOf Ended JobThere QueueSize Signal Size Time",
         "coord.workers.gates.gate": "Gate GateState",
         "coord.workers.gates.store": "GateStore",
@@ -52,6 +56,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.steward.steward": "Steward",
         "coord.workers.steward.chore": "Chore Tenure Term",
         "coord.workers.testing.kit": "AsyncKit Kit",
+        "coord.workers.testing.kit_flows": "NotDeterministic",
         "coord.workers.testing.kit_world": "StillRunning Stuck",
         "coord.workers.testing.running_worker": "working",
         "coord.workers.worker.settings": "CrewSettings WorkerSettings",

@@ -35,6 +35,13 @@ from coord.workers.errors import UnknownJob as UnknownJob
 from coord.workers.errors import UnknownPipeline as UnknownPipeline
 from coord.workers.errors import UnknownSchedule as UnknownSchedule
 from coord.workers.errors import WorkerStopping as WorkerStopping
+from coord.workers.flows.async_flow import AsyncFlow as AsyncFlow
+from coord.workers.flows.errors import Cancelled as Cancelled
+from coord.workers.flows.errors import NotMendable as NotMendable
+from coord.workers.flows.errors import StepFailed as StepFailed
+from coord.workers.flows.flow import Flow as Flow
+from coord.workers.flows.store import FlowStore as FlowStore
+from coord.workers.flows.store import FlowView as FlowView
 from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
 from coord.workers.gates.conditions import Ended as Ended
@@ -86,6 +93,7 @@ from coord.workers.steward.chore import Term as Term
 from coord.workers.steward.steward import Steward as Steward
 from coord.workers.testing.kit import AsyncKit as AsyncKit
 from coord.workers.testing.kit import Kit as Kit
+from coord.workers.testing.kit_flows import NotDeterministic as NotDeterministic
 from coord.workers.testing.kit_world import StillRunning as StillRunning
 from coord.workers.testing.kit_world import Stuck as Stuck
 from coord.workers.testing.running_worker import working as working

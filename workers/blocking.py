@@ -7,6 +7,7 @@ Type checkers and editors use `blocking.pyi`, which `make api` creates.
 from coord.recipes.face import faces
 
 STORES = {
+    "FlowStore": "flows.store",
     "GateStore": "gates.store",
     "JobStore": "jobs.store",
     "LimitStore": "limits.store",

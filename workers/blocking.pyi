@@ -2,10 +2,12 @@
 
 import builtins
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any
 
 from coord.client.blocking import Client
 from coord.recipes.face import Face as Face
 from coord.recipes.parts.timer import Timer
+from coord.workers.flows.store import FlowView
 from coord.workers.gates.gate import Gate, GateState, Note
 from coord.workers.gates.reading import GateExplanation
 from coord.workers.jobs.finding import Found
@@ -29,6 +31,22 @@ from coord.workers.schedules.editing import Version
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Schedule, StartedId
 from coord.workers.schedules.store import Fired, Listed
+
+class FlowStore:
+    """The durable jobs of one space. To signal, wake and cancel them, see JobStore."""
+    def __init__(
+        self, client: Client | Face, /, places: Places | None = ..., timer: Timer | None = ...
+    ) -> None: ...
+    def view(self, job_id: JobId | str) -> FlowView:
+        """Return the journal of a job; it is empty if the job is not durable, or has ended well."""
+    def saved(self, job_id: JobId | str, kind: Any = ...) -> Any:
+        """Return the position that a job has last saved; None if it has none, or has ended."""
+    def ids(self, limit: int) -> Iterator[JobId]:
+        """Iterate over up to `limit` jobs that have a journal."""
+    def redo(self, job_id: JobId | str, step: str, *, by: str = ...) -> int:
+        """Forget the records from a step on, and let the job continue there."""
+    def answer(self, job_id: JobId | str, step: str, value: object, *, by: str = ...) -> str:
+        """Set the result of a step or a wait, and let the job continue."""
 
 class GateStore:
     """The gates of one space, accessed through one client."""
@@ -88,9 +106,13 @@ class JobStore:
         self, job_ids: Iterable[JobId], timeout_s: float | None = ...
     ) -> Iterator[builtins.list[Told]]:
         """Wait for many jobs; yield their endings in batches, as they become known."""
-    def cancel(self, job_id: JobId, reason: str = ...) -> State:
+    def cancel(self, job_id: JobId, reason: str = ..., *, now: bool = ..., by: str = ...) -> State:
         """Cancel a job: at once if it waits, by a stored request to its worker if it runs."""
-    def replay(self, job_id: JobId) -> None:
+    def wake(self, job_id: JobId, *, by: str = ...) -> State:
+        """Let a job that waits for a time go on now. If it runs, its next snooze ends at once."""
+    def signal(self, job_id: JobId | str, name: str, value: object = ..., *, by: str = ...) -> None:
+        """Send a signal to a durable function, for its next `wait` of this name."""
+    def replay(self, job_id: JobId, *, by: str = ...) -> None:
         """Return a dead job to its old place in the queue, with its attempts counted from 0."""
     def list(self, queue: str, state: State, limit: int = ..., after: str = ...) -> Page:
         """Return a page of a queue's jobs of one state, by priority and time of arrival."""

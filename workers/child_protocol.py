@@ -79,6 +79,13 @@ class Probe(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """Tell whether the event loop is blocked; the answer is Probed."""
 
 
+class Told(msgspec.Struct, frozen=True, array_like=True, tag=9):
+    """A message to a durable function; see `flows.messages`."""
+
+    run: int
+    body: bytes
+
+
 # --- from the child -----------------------------------------------------------------------------
 
 
@@ -173,6 +180,7 @@ class PutOff(msgspec.Struct, frozen=True, array_like=True, tag=15):
     after_ms: int
     log: str = ""
     rss_bytes: int = 0
+    progress: tuple[int, int, str] | None = None
 
 
 class Stopped(msgspec.Struct, frozen=True, array_like=True, tag=19):
@@ -189,6 +197,13 @@ class Checkpoint(msgspec.Struct, frozen=True, array_like=True, tag=20):
 
     run: int
     position: str
+
+
+class Asked(msgspec.Struct, frozen=True, array_like=True, tag=22):
+    """A message of a durable function; see `flows.messages`."""
+
+    run: int
+    body: bytes
 
 
 class Probed(msgspec.Struct, frozen=True, array_like=True, tag=21):
@@ -221,9 +236,9 @@ class Said(msgspec.Struct, frozen=True, array_like=True, tag=17):
     is_last: bool = False
 
 
-ToChild = Begin | Run | Cancel | Recall | TellLog | Stopping | Interrupt | Probe
+ToChild = Begin | Run | Cancel | Recall | TellLog | Stopping | Interrupt | Probe | Told
 Outcome = Finished | Failed | PutOff | Stopped
-FromChild = Loaded | NotLoaded | Report | Checkpoint | Outcome | Recalled | Said | Probed
+FromChild = Loaded | NotLoaded | Report | Checkpoint | Outcome | Recalled | Said | Probed | Asked
 
 _encoder = msgspec.msgpack.Encoder()
 to_child: msgspec.msgpack.Decoder[ToChild] = msgspec.msgpack.Decoder(ToChild)
@@ -288,6 +303,8 @@ Listen = Callable[[int, bytes, bool], None]
 class Tail:
     """The end of the output of any number of threads; one listener can follow it."""
 
+    _first = 0
+
     def __init__(self, bytes_max: int = LOG_BYTES_MAX) -> None:
         self._bytes_max = bytes_max
         self._kept = bytearray()
@@ -313,6 +330,7 @@ class Tail:
         """Return the output from byte `start` on; an ellipsis replaces what is no longer kept."""
         if not self._kept:
             return ""
+        start = max(start, self._first)
         with self._shortening:
             self._shorten()
             kept, first = bytes(self._kept[max(0, start - self._dropped) :]), self._dropped
@@ -341,6 +359,10 @@ class Tail:
                 self._asked = None
                 self._say(self._heard, is_last=True)
                 self._listen = None
+
+    def forget(self) -> None:
+        """Leave the output so far out of `text`; a listener is not affected."""
+        self._first = self.written
 
     def clear(self) -> None:
         """Delete everything."""

@@ -1,7 +1,7 @@
 """Predefined roles for jobs: the permissions of each kind of user in one space.
 
-All of them can read the whole space. Each function takes the prefix of the space, and the queues if
-the role can be restricted to some. `coord role add NAME --like ROLE` uses these roles.
+All but the signaller can read the whole space. Each function takes the prefix of the space, and
+the queues if the role can be restricted to some. `coord role add NAME --like ROLE` uses them.
 """
 
 from collections.abc import Sequence
@@ -40,6 +40,12 @@ def enqueuer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]
     return _writing(space, for_jobs)
 
 
+def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
+    """May send signals to durable functions, with queues only to those; may read nothing."""
+    starts = [f"{check_name('queue', name)}:".encode() for name in queues] or [b""]
+    return tuple(permission("write", Places(space).signals + each, prefix=True) for each in starts)
+
+
 def operator(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     """May edit schedules, gates, queues and limits, replay jobs, and give orders to workers.
 
@@ -64,7 +70,7 @@ def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
 
 def _check_no(queues: Sequence[str]) -> None:
     if queues:
-        detail = "only the role enqueuer can be restricted to queues"
+        detail = "only the roles enqueuer and signaller can be restricted to queues"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 

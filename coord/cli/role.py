@@ -45,12 +45,12 @@ def role() -> None:
 @role.command(name="add")
 @click.argument("name")
 @click.option(
-    "--like", metavar="KIND", help="A ready-made role: worker, enqueuer, operator or viewer."
+    "--like", metavar="KIND", help="A ready-made role; see above."
 )  # fmt: skip
 @click.option("--space", type=BYTES, help="With --like: prefix of the job space. Default: coord/.")
 @click.option(
     "--queue", "queues", multiple=True,
-    help="With --like enqueuer: only this queue. May be repeated."
+    help="With enqueuer or signaller: only this queue. May be repeated."
 )  # fmt: skip
 @with_client
 def add(
@@ -61,6 +61,7 @@ def add(
     \b
     worker    runs jobs
     enqueuer  enqueues jobs, starts pipelines, waits for results
+    signaller sends signals to durable functions, and reads nothing
     operator  edits schedules, gates, queues and limits, replays jobs
     viewer    sees everything, changes nothing
 

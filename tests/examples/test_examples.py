@@ -141,6 +141,31 @@ puts itself off: True
 to all: 2
 asked again: enough
 """,
+    "24_durable_functions.py": """\
+charged 17
+shipped 17, paid by 17
+reminded 5
+asked the boss about claim 8
+paid claim 8
+parsed 1690
+shipped
+delivered
+used search
+used calculate
+2 tools were used
+booked flight
+booked hotel
+cancelled hotel
+cancelled flight
+the card of ann is declined
+inserted 51 lines
+inserted 49 lines
+billed acme for 2026-01
+billed acme for 2026-02
+charged 18
+shipped 18, paid by 18
+['shipped 18, paid by 18', 'shipped 18, paid by 18']
+""",
     "30_any_language.py": """\
 put at revision > 1: True
 watched: plain/greeting hello
@@ -159,7 +184,7 @@ def test_an_example_prints_what_it_should_however_often_it_is_run(
         assert (ran.stdout, ran.stderr, ran.returncode) == (PRINTED[name], "", 0)
 
 
-@pytest.mark.parametrize("name", [name for name in PRINTED if name != "30_any_language.py"])
+@pytest.mark.parametrize("name", sorted(path.name for path in OLD_NAMES.glob("[0-9]*.py")))
 def test_an_example_that_imports_by_the_old_names_prints_the_same(
     name: str, environment: dict[str, str]
 ) -> None:

@@ -27,7 +27,7 @@ from coord.recipes.face import Face
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.app.arguments import Signature
 from coord.workers.app.call import Call, JobOptions, OptionChanges
-from coord.workers.app.context import Context
+from coord.workers.app.context import Context, Declaration, DurableContext, body_here
 from coord.workers.app.function import (
     Declaring,
     JobType,
@@ -36,16 +36,24 @@ from coord.workers.app.function import (
     check_function,
     name_of,
     place_of,
+    version_of,
 )
-from coord.workers.app.handle import AsyncJobHandle, JobHandle, JobResult, collected
+from coord.workers.app.handle import (
+    AsyncJobHandle,
+    JobHandle,
+    JobResult,
+    Reach,
+    collected,
+    results_of,
+)
 from coord.workers.app.hooks import Hooks
-from coord.workers.app.running import Runnable
+from coord.workers.app.running import Runnable, conducted
 from coord.workers.app.stages import with_hooks
 from coord.workers.errors import UnknownFunction
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
-from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
@@ -92,7 +100,9 @@ class Connections:
         entering = self._by_loop.get(loop)
         if entering is None:
             self._forget_closed()
+            body = body_here.set(None)  # the tasks of the client outlive a durable function
             entering = loop.create_task(self._enter(), name="connect the application")
+            body_here.reset(body)
             self._by_loop[loop] = entering
         try:
             return (await outlasting(entering)).store
@@ -216,9 +226,17 @@ class App:
         self, function: Callable[Concatenate[Context, P], Coroutine[Any, Any, R]], /
     ) -> "Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]": ...
     @overload
-    def job(
+    def job(  # type: ignore[overload-overlap]  # the first that fits is meant
         self, function: Callable[Concatenate[Context, P], R], /
     ) -> "Declared[P, R, Concatenate[Context, P], R]": ...
+    @overload
+    def job(
+        self, function: "Callable[Concatenate[workers.AsyncFlow, P], Coroutine[Any, Any, R]]", /
+    ) -> "Declared[P, R, Concatenate[workers.AsyncFlow, P], Coroutine[Any, Any, R]]": ...
+    @overload
+    def job(
+        self, function: "Callable[Concatenate[workers.Flow, P], R]", /
+    ) -> "Declared[P, R, Concatenate[workers.Flow, P], R]": ...
     @overload
     def job(
         self, function: Callable[P, Coroutine[Any, Any, R]], /
@@ -232,6 +250,7 @@ class App:
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
+        version: int | None = None,
         **options: Unpack[OptionChanges],
     ) -> Declaring: ...
     def job(  # type: ignore[misc]  # mypy does not see that **Any takes every Unpack
@@ -242,9 +261,12 @@ class App:
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
+        version: int | None = None,
         **options: Any,
     ) -> Any:
         """Declare a job function: `@app.job` or `@app.job(queue="mail")`.
+
+        A first parameter of type Flow or AsyncFlow makes it durable.
 
         Args:
             function: the function, if the decorator has no arguments.
@@ -253,6 +275,7 @@ class App:
                 default and the only choice for `async def`.
             no_retry_for: exception types, including their subclasses, after which the job is not
                 retried, like after `NoRetry`.
+            version: the version of a durable function, from 1; see `Flow.version`.
             options: see JobOptions.
 
         Raises:
@@ -275,9 +298,12 @@ class App:
             signature = Signature(job_name, function)
             place = place_of(job_name, function, run_in)
             is_async = inspect.iscoroutinefunction(function)
+            number = version_of(job_name, function, signature, version)
+            run = conducted(function, Declaration(self, number, hopeless)) if number else function
             self._runnables[job_name] = Runnable(
-                place, is_async, function, signature, self.hooks, self.timer, hopeless, given.limits
-            )
+                place, is_async, run, signature, self.hooks, self.timer, hopeless, given.limits,
+                number,
+            )  # fmt: skip
             self._origins[job_name] = origin
             job = self._jobs[job_name] = JobType(self, job_name, function, signature, given)
             return job
@@ -325,6 +351,8 @@ class App:
 
     async def enqueue_async(self, call: Call[R]) -> AsyncJobHandle[R]:
         """Enqueue a call; see `JobType.enqueue_async`."""
+        if body_here.get() is not None:
+            return (await self.enqueue_many_async([call]))[0]
         call = self._hooked(call)
         new = call.new_job(self.timer.now_unix_ms())
         store = await self.store()
@@ -335,6 +363,8 @@ class App:
 
     def enqueue(self, call: Call[R]) -> JobHandle[R]:
         """Enqueue a call, blocking."""
+        if body_here.get() is not None:
+            return self.enqueue_many([call])[0]
         return self._blocking(self.wait(self.enqueue_async(call)))
 
     async def enqueue_many_async(self, calls: Iterable[Call[Any]]) -> list[AsyncJobHandle[Any]]:
@@ -347,6 +377,8 @@ class App:
             DuplicateJob, NotDone, MaybeDone: as for `JobType.enqueue_async`.
         """
         hooked = [self._hooked(call) for call in calls]
+        if (body := self._body()) is not None:
+            return self._children(await body.enqueue_recorded_async(self._new(hooked)), hooked)
         now = self.timer.now_unix_ms()
         store = await self.store()
         ids = await store.enqueue_many(call.new_job(now) for call in hooked)
@@ -354,6 +386,10 @@ class App:
 
     def enqueue_many(self, calls: Iterable[Call[Any]]) -> list[JobHandle[Any]]:
         """Enqueue calls, blocking; see `enqueue_many_async`."""
+        if (body := self._body()) is not None:
+            hooked = [self._hooked(call) for call in calls]
+            children = self._children(body.enqueue_recorded(self._new(hooked)), hooked)
+            return [self._blocking(handle) for handle in children]
         return [self._blocking(handle) for handle in self.wait(self.enqueue_many_async(calls))]
 
     async def schedule_async(
@@ -429,7 +465,14 @@ class App:
         Raises:
             CoordError: during the iteration, if the cluster cannot be asked.
         """
-        store, given = await self.store(), list(handles)
+        given = list(handles)
+        if (body := self._body()) is not None:
+            ids = [handle.id for handle in given]
+            async for told in body.endings_recorded_async(ids, timeout_s, as_ended=as_ended):
+                for each in results_of(given, told):
+                    yield each
+            return
+        store = await self.store()
         found = collected(store, given, timeout_s=timeout_s, as_ended=as_ended, progress=progress)
         async with aclosing(found):
             async for some in found:
@@ -450,7 +493,13 @@ class App:
             Misuse: an event loop runs in this thread, which this call would stop.
         """
         refuse_to_stop_loop("app.results()", "`async for each in app.results_async(handles)`")
-        store, given = self.wait(self.store()), list(handles)
+        given = list(handles)
+        if (body := self._body()) is not None:
+            ids = [handle.id for handle in given]
+            for told in body.endings_recorded(ids, timeout_s, as_ended=as_ended):
+                yield from results_of(given, told)
+            return
+        store = self.wait(self.store())
         found = collected(store, given, timeout_s=timeout_s, as_ended=as_ended, progress=progress)
 
         async def more() -> list[JobResult[R]]:
@@ -471,7 +520,7 @@ class App:
             Misuse: the id is invalid.
         """
         parsed = job_id if isinstance(job_id, JobId) else JobId.parse(job_id)
-        return AsyncJobHandle(await self.store(), parsed)
+        return AsyncJobHandle(self.store if body_here.get() else await self.store(), parsed)
 
     def handle(self, job_id: JobId | str) -> JobHandle[Any]:
         """Return a blocking handle for any job id; see `handle_async`."""
@@ -485,6 +534,11 @@ class App:
     def jobs(self) -> "blocking.JobStore":
         """The job store, with blocking versions of all methods of JobStore."""
         return cast("blocking.JobStore", self._face(self.wait(self.store())))
+
+    @property
+    def flows(self) -> "blocking.FlowStore":
+        """The journals of durable functions, with blocking versions of all methods of FlowStore."""
+        return cast("blocking.FlowStore", self._facing(workers.FlowStore))
 
     @property
     def schedules(self) -> "blocking.ScheduleStore":
@@ -583,6 +637,22 @@ class App:
             call = cast("Call[R]", each.before_enqueue(call))
         return call
 
+    def _body(self) -> DurableContext | None:
+        """Return the durable function whose body is calling, if there is one."""
+        body = body_here.get()
+        if body is not None and body.app is not self:
+            detail = f"{body.name} must use the jobs of another application in a step"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        return body
+
+    def _new(self, calls: list[Call[Any]]) -> list[NewJob]:
+        now_unix_ms = self.timer.now_unix_ms()
+        return [call.new_job(now_unix_ms) for call in calls]
+
+    def _children(self, ids: list[JobId], calls: list[Call[Any]]) -> list[AsyncJobHandle[Any]]:
+        """Return handles that connect only when they are asked for more than the result."""
+        return [_handle(self.store, job_id, call) for job_id, call in zip(ids, calls, strict=True)]
+
     def _blocking(self, handle: AsyncJobHandle[R]) -> JobHandle[R]:
         return JobHandle(self.wait, handle)
 
@@ -619,7 +689,7 @@ def _error_types(given: object) -> tuple[type[BaseException], ...]:
     return found
 
 
-def _handle(store: JobStore, job_id: JobId, call: Call[R]) -> AsyncJobHandle[R]:
+def _handle(store: JobStore | Reach, job_id: JobId, call: Call[R]) -> AsyncJobHandle[R]:
     # With the policy "keep", it may be the handle of an earlier job with other options.
     unique = call.options.unique
     is_own = unique is None or unique.policy is not WhenTaken.KEEP

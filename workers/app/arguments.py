@@ -16,8 +16,9 @@ from typing import Any
 
 import msgspec
 
+from coord import workers
 from coord.errors import ErrorCode, Misuse
-from coord.workers.app.context import Context
+from coord.workers.app.context import Context, DurableContext
 from coord.workers.app.pydantic_types import is_of_pydantic, plain_form, validator_of
 from coord.workers.errors import BadArguments
 from coord.workers.jobs.job import JobId
@@ -144,7 +145,11 @@ class Signature:
         found = signature_of(function)
         self._hints = Hints(name, function, found)
         parameters = list(found.parameters.values())
-        self.takes_context = bool(parameters) and self._hints.means(parameters[0].name, Context)
+        self.flow = self._hints.flow(parameters[0].name) if parameters else None
+        """The class of its first parameter, if that makes it a durable function."""
+        self.takes_context = self.flow is not None or (
+            bool(parameters) and self._hints.means(parameters[0].name, Context)
+        )
         if self.takes_context:
             del parameters[0]
         for parameter in parameters:
@@ -304,6 +309,8 @@ class Signature:
             detail = f"*{parameter.name}: arguments of a job have names"
         elif parameter.default is _Kind.empty and self._hints.means(parameter.name, Context):
             detail = f"{parameter.name}: a context is the first parameter"
+        elif self._hints.flow(parameter.name):
+            detail = f"{parameter.name}: a flow is the first parameter"
         if detail:
             raise Misuse(f"job {self._name}: {detail}", ErrorCode.INVALID_OPTION)
 
@@ -392,6 +399,17 @@ class Hints:
             return isinstance(text, str) and text.rpartition(".")[2] == kind.__name__
         around = typing.get_origin(hint) in (typing.Union, types.UnionType, typing.Annotated)
         return hint is kind or (around and kind in typing.get_args(hint))
+
+    def flow(self, name: str) -> type[DurableContext] | None:
+        """Return the kind of flow that a hint is; None if it is anything else."""
+        try:
+            hint = self._resolve(name)
+        except Exception:  # noqa: BLE001 - as in `means`
+            written = self._written[name]
+            text = str(getattr(written, "__forward_arg__", written)).rpartition(".")[2]
+            hint = getattr(workers, text) if text in ("Flow", "AsyncFlow") else None
+        is_class = isinstance(hint, type) and not isinstance(hint, types.GenericAlias)
+        return hint if is_class and issubclass(hint, DurableContext) else None
 
     def _resolve(self, name: str) -> Any:
         if name not in self._written:

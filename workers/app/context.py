@@ -3,18 +3,22 @@
 import asyncio
 import contextvars
 import logging
-from collections.abc import Iterator, Sequence
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cached_property
-from typing import Any, Protocol
+from typing import Any, ClassVar, Protocol
 
 import msgspec
+from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.call import Call
 from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.waiting import Told
 
 
 class Retry(Exception):
@@ -40,7 +44,7 @@ class NoRetry(Exception):
 
 
 class Snooze(Exception):
-    """Run the job again after `after_ms`. This is not a failure, and no attempt is counted."""
+    """Run the job again after `after_ms`. This is no failure: attempts are counted anew."""
 
     def __init__(self, after_ms: int) -> None:
         check_whole("after_ms", after_ms, 0, TIME_MS_MAX)
@@ -71,6 +75,40 @@ class CancelSignal(Protocol):
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait up to `timeout` seconds until the job is asked to end; return whether it was."""
+        ...
+
+
+class Link(Protocol):
+    """What connects a durable function to its worker.
+
+    Attributes:
+        id, attempt: as in Context.
+        job: the job as stored.
+        hear: called with each message of the worker; for a `def`, on any thread.
+        is_over: whether the worker has interrupted this attempt.
+    """
+
+    id: str
+    attempt: int
+    job: Job
+    hear: Callable[[bytes], None] | None
+    is_over: bool
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the worker was told to stop."""
+        ...
+
+    def send(self, body: bytes) -> None:
+        """Send a message to the worker."""
+        ...
+
+    def wait(self, answered: threading.Event) -> None:
+        """Block until `hear` has set the event."""
+        ...
+
+    def forget_output(self) -> None:
+        """Drop the log of this attempt so far."""
         ...
 
 
@@ -145,6 +183,15 @@ class EnqueueHook(Protocol):
 
     def before_enqueue(self, call: Call[object]) -> Call[object]:
         """Return the call to enqueue."""
+
+
+class Linked(Running, Protocol):
+    """What a runner provides beside, for durable functions."""
+
+    @property
+    def link(self) -> Link:
+        """The link to the worker."""
+        ...
 
 
 class Context:
@@ -240,6 +287,57 @@ class Context:
         self._running.enqueue_when_done(new.queue, new.priority, new.job, stage)
 
 
+@frozen
+class Declaration:
+    """A durable function as declared: in which application, and with which options."""
+
+    app: object
+    version: int
+    no_retry_for: tuple[type[BaseException], ...]
+
+
+class DurableContext(Context):
+    """What an application needs of the context of a durable function; see `coord.workers.flows`.
+
+    Each kind of flow has either the blocking or the awaitable methods.
+    """
+
+    is_async: ClassVar[bool] = False
+    app: object
+
+    def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
+        """Run the function by calling `body`; for an async one, return a coroutine."""
+        raise NotImplementedError
+
+    def enqueue_recorded(self, jobs: Sequence[NewJob]) -> list[JobId]:
+        """Enqueue jobs, unless an earlier run has, and return their ids."""
+        raise self._other_kind()
+
+    async def enqueue_recorded_async(self, jobs: Sequence[NewJob]) -> list[JobId]:
+        """See `enqueue_recorded`."""
+        raise self._other_kind()
+
+    def endings_recorded(
+        self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
+    ) -> Iterator[list[Told]]:
+        """Like `JobStore.endings`, without a slot; in one batch and in order, unless `as_ended`."""
+        raise self._other_kind()
+
+    def endings_recorded_async(
+        self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
+    ) -> AsyncIterator[list[Told]]:
+        """See `endings_recorded`."""
+        raise self._other_kind()
+
+    def _other_kind(self) -> Misuse:
+        kind = "the methods that end in _async" if self.is_async else "the blocking methods"
+        return Misuse(f"{self.name} must use {kind}, or a step", ErrorCode.INVALID_OPTION)
+
+
+body_here: contextvars.ContextVar[DurableContext | None] = contextvars.ContextVar(
+    "body", default=None
+)
+"""The durable function whose body runs here; None in its steps, and in all other code."""
 _job_here: contextvars.ContextVar[Context | None] = contextvars.ContextVar("job", default=None)
 
 

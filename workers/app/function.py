@@ -20,11 +20,13 @@ from typing import (
 
 from attrs import frozen
 
+from coord import workers
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature, signature_of
 from coord.workers.app.call import Call, JobOptions, OptionChanges
 from coord.workers.app.context import Context
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
+from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.names import check_name
 
 P = ParamSpec("P")
@@ -152,6 +154,26 @@ def check_function(name: str, function: Callable[..., Any]) -> None:
         raise Misuse(f"job {name}: {detail}", ErrorCode.INVALID_OPTION)
 
 
+def version_of(
+    name: str, function: Callable[..., Any], signature: Signature, given: int | None
+) -> int:
+    """Return the version of a durable function; 0 for any other.
+
+    Raises:
+        Misuse: the version is invalid, or the kind of flow does not match the function.
+    """
+    detail = ""
+    if signature.flow is None and given is not None:
+        detail = "only durable functions have a version; their first parameter is a Flow"
+    elif signature.flow and signature.flow.is_async is not inspect.iscoroutinefunction(function):
+        detail = "an AsyncFlow is for an `async def`, a Flow for a `def`; decorators must be alike"
+    if detail:
+        raise Misuse(f"job {name}: {detail}", ErrorCode.INVALID_OPTION)
+    if given is not None:
+        check_whole("version", given, 1, 1_000_000)
+    return 0 if signature.flow is None else given or 1
+
+
 def place_of(name: str, function: Callable[..., Any], run_in: RunIn | None) -> RunIn:
     """Return where a function runs.
 
@@ -238,9 +260,17 @@ class Declaring(Protocol):
         self, function: Callable[Concatenate[Context, P], Coroutine[Any, Any, R]]
     ) -> "Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]": ...
     @overload
-    def __call__(
+    def __call__(  # type: ignore[overload-overlap]  # the first that fits is meant
         self, function: Callable[Concatenate[Context, P], R]
     ) -> "Declared[P, R, Concatenate[Context, P], R]": ...
+    @overload
+    def __call__(
+        self, function: "Callable[Concatenate[workers.AsyncFlow, P], Coroutine[Any, Any, R]]"
+    ) -> "Declared[P, R, Concatenate[workers.AsyncFlow, P], Coroutine[Any, Any, R]]": ...
+    @overload
+    def __call__(
+        self, function: "Callable[Concatenate[workers.Flow, P], R]"
+    ) -> "Declared[P, R, Concatenate[workers.Flow, P], R]": ...
     @overload
     def __call__(
         self, function: Callable[P, Coroutine[Any, Any, R]]

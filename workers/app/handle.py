@@ -1,7 +1,7 @@
 """Handles of jobs: their state and result, of one or of many, and cancelling them."""
 
 import sys
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Generic, TypeVar
 
@@ -9,28 +9,30 @@ import msgspec
 from attrs import frozen
 
 from coord.client.event_loop import refuse_to_stop_loop
-from coord.errors import CoordError
+from coord.errors import CoordError, ErrorCode, Misuse
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.recipes.progress import Progress
-from coord.workers.app.arguments import from_plain
-from coord.workers.app.context import said_to_wait
+from coord.workers.app.arguments import from_plain, to_plain
+from coord.workers.app.context import body_here, said_to_wait
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
-from coord.workers.jobs.finding import Found, find_surely
+from coord.workers.jobs.finding import Found, find, find_surely
 from coord.workers.jobs.job import Ending, JobId
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.waiting import time_limit
+from coord.workers.jobs.waiting import Told, time_limit
 
 R = TypeVar("R")
 T = TypeVar("T")
+Reach = Callable[[], Awaitable[JobStore]]
+"""Returns a job store, which it may have to connect first."""
 
 
 class AsyncJobHandle(Generic[R]):
     """One job, for asyncio. `JobHandle` is the same, blocking."""
 
     def __init__(
-        self, store: JobStore, job_id: JobId, returns: Any = Any, *, is_kept: bool = True
+        self, store: JobStore | Reach, job_id: JobId, returns: Any = Any, *, is_kept: bool = True
     ) -> None:
         self._store = store
         self.returns = returns  #: the annotated return type of its function
@@ -43,23 +45,26 @@ class AsyncJobHandle(Generic[R]):
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
-        return await find_surely(self._store.site, self.id)
+        return await find_surely((await self._reached()).site, self.id)
 
     async def wait(self, timeout_s: float | None = None) -> Ending:
         """Wait until the job has ended, for at most `timeout_s` seconds, and return its ending.
 
         A job that waits for another one occupies its slot meanwhile, so always give it a time
-        limit.
+        limit. The body of a durable function needs neither.
 
         Raises:
             TimeoutError: the job has not ended; it continues.
             UnknownJob: the job is unknown, or no longer known.
             NotKept: the ending of this job is not stored.
         """
+        if (body := body_here.get()) is not None:
+            return _only([told async for told in body.endings_recorded_async([self.id], timeout_s)])
+        store = await self._reached()
         with said_to_wait(str(self.id), timeout_s):
             async with time_limit(timeout_s, f"job {self.id} has not ended"):
                 try:
-                    return await self._store.wait(self.id)
+                    return await store.wait(self.id)
                 except UnknownJob as error:
                     raise missing(self, error) from None
 
@@ -73,18 +78,53 @@ class AsyncJobHandle(Generic[R]):
         result: R = result_of(self.id, await self.wait(timeout_s), self.returns)
         return result
 
-    async def cancel(self, reason: str = "") -> State:
+    async def cancel(self, reason: str = "", *, now: bool = False) -> State:
         """Cancel the job; see `JobStore.cancel`."""
-        return await self._store.cancel(self.id, reason)
+        return await (await self._reached()).cancel(self.id, reason, now=now)
+
+    async def signal(self, name: str, value: object = None, *, by: str = "") -> None:
+        """Send a signal to a durable function; see `JobStore.signal`.
+
+        Raises:
+            Misuse: also in the body of a durable function, where each replay would send it again.
+        """
+        _refuse_in_a_body()
+        try:
+            plain = to_plain(value)
+        except (TypeError, ValueError, OverflowError, RecursionError) as error:
+            detail = f"signal {name} cannot be kept: {error}"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+        await (await self._reached()).signal(self.id, name, plain, by=by)
 
     async def progress(self) -> Progress | None:
-        """Return the last progress report of the job; None if it has none or is not running."""
-        key = self._store.places.progress + str(self.id).encode()
-        kv = only(await self._store.client.get(key))
+        """Return the last progress report of a job that runs or snoozes; None if there is none."""
+        store = await self._reached()
+        kv = only(await store.client.get(store.places.progress + str(self.id).encode()))
+        if kv is None:
+            found = await find(store.site, self.id)
+            job = found.job if found is not None and found.ending is None else None
+            return Progress(*job.progress) if job is not None and job.progress else None
         try:
-            return msgspec.json.decode(kv.value, type=Progress) if kv else None
+            return msgspec.json.decode(kv.value, type=Progress)
         except UNREADABLE:
             return None
+
+    async def _reached(self) -> JobStore:
+        return await self._store() if callable(self._store) else self._store
+
+
+def _only(batches: list[list[Told]]) -> Ending:
+    """Return the ending of the one job in some batches, or raise why there is none."""
+    (((_, end),),) = batches
+    if isinstance(end, Exception):
+        raise end
+    return end
+
+
+def _refuse_in_a_body() -> None:
+    if body_here.get() is not None:
+        detail = "each replay would send this signal again; send it in a step"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
 class JobHandle(Generic[R]):
@@ -111,6 +151,8 @@ class JobHandle(Generic[R]):
             Misuse: an event loop runs in this thread, which this call would stop.
         """
         self._refuse_to_stop_loop("wait")
+        if (body := body_here.get()) is not None:
+            return _only(list(body.endings_recorded([self.id], timeout_s)))
         ending: Ending = self._wait(self._handle.wait(timeout_s))
         return ending
 
@@ -121,13 +163,18 @@ class JobHandle(Generic[R]):
             Misuse: an event loop runs in this thread, which this call would stop.
         """
         self._refuse_to_stop_loop("result")
-        result: R = self._wait(self._handle.result(timeout_s))
+        result: R = result_of(self.id, self.wait(timeout_s), self.returns)
         return result
 
-    def cancel(self, reason: str = "") -> State:
+    def cancel(self, reason: str = "", *, now: bool = False) -> State:
         """See AsyncJobHandle.cancel."""
-        state: State = self._wait(self._handle.cancel(reason))
+        state: State = self._wait(self._handle.cancel(reason, now=now))
         return state
+
+    def signal(self, name: str, value: object = None, *, by: str = "") -> None:
+        """See AsyncJobHandle.signal."""
+        _refuse_in_a_body()
+        self._wait(self._handle.signal(name, value, by=by))
 
     def progress(self) -> Progress | None:
         """See AsyncJobHandle.progress."""
@@ -234,6 +281,13 @@ async def collected(
                 following += 1
             if in_order:
                 yield in_order
+
+
+def results_of(
+    handles: Sequence[JobHandle[Any] | AsyncJobHandle[Any]], told: list[Told]
+) -> list[JobResult[Any]]:
+    """Return the results of those handles whose endings are told."""
+    return [_result(handles[number], end) for number, end in told]
 
 
 def _result(

@@ -6,6 +6,7 @@ import inspect
 import re
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import ExitStack
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -14,11 +15,18 @@ from attrs import frozen
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.arguments import Signature
 from coord.workers.app.call import Call, options_like
-from coord.workers.app.context import Context, NoRetry, Running, part_of
+from coord.workers.app.context import (
+    Context,
+    Declaration,
+    DurableContext,
+    NoRetry,
+    Running,
+    part_of,
+)
 from coord.workers.app.hooks import Hooks, seeing_calls
 from coord.workers.app.pydantic_types import validator_of
 from coord.workers.jobs.functions import Parameters
-from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.job import Job, JobId, own_args
 
 _HASH_CHARS = 8
 _ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+")
@@ -34,6 +42,7 @@ class Runnable:
         is_async: whether a call returns a coroutine.
         no_retry_for: exception types after which the job is not retried.
         limits: the limits it is declared with, as names or templates.
+        version: the version of a durable function; 0 for any other.
     """
 
     run_in: str
@@ -44,11 +53,13 @@ class Runnable:
     _timer: Timer
     no_retry_for: tuple[type[BaseException], ...] = ()
     limits: tuple[str, ...] = ()
+    version: int = 0
 
     @property
     def parameters(self) -> Parameters:
         """Its parameters, as workers publish them."""
-        return msgspec.structs.replace(told(self._signature.parameters), limits=self.limits)
+        found = told(self._signature.parameters)
+        return msgspec.structs.replace(found, limits=self.limits, version=self.version)
 
     def call(self, running: Running, args: Mapping[str, object]) -> object:
         """Call the function within the hooks; for an async function, return the coroutine.
@@ -57,8 +68,9 @@ class Runnable:
             BadArguments: the arguments do not match; the function was not called.
             NoRetry: a hook has refused the job; the function was not called.
         """
-        positional, named = self._signature.unpack(args)
-        context = Context(running, self._timer, self._hooks)
+        flow = self._signature.flow
+        positional, named = self._signature.unpack(own_args(dict(args)) if flow else args)
+        context = (flow or Context)(running, self._timer, self._hooks)
         if self._hooks and (job := running.unhooked) is not None:
             _before_enqueue(self._hooks, context, job)
         if self._signature.takes_context:
@@ -106,6 +118,15 @@ class Runnable:
         return result
 
 
+def conducted(function: Callable[..., object], declared: Declaration) -> Callable[..., object]:
+    """Return a function that has its flow run a durable function."""
+
+    def conduct(flow: DurableContext, /, *args: object, **kwargs: object) -> object:
+        return flow.conduct(declared, partial(function, flow, *args, **kwargs))
+
+    return conduct
+
+
 def _before_enqueue(hooks: Iterable[Hooks], context: Context, job: Job) -> None:
     """Show hooks a job made outside the application, which they can still refuse or tag."""
     hooks = seeing_calls(hooks)
@@ -119,7 +140,7 @@ def _before_enqueue(hooks: Iterable[Hooks], context: Context, job: Job) -> None:
         group="" if job.is_staged else job.group,
     )
     # A copy, because the function's arguments may have passed the hooks in a template.
-    call: Call[object] = Call(job.name, copy.deepcopy(job.args), options, checked=True)
+    call: Call[object] = Call(job.name, copy.deepcopy(own_args(job.args)), options, checked=True)
     try:
         for each in hooks:
             call = each.before_enqueue(call)

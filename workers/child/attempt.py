@@ -10,6 +10,8 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Coroutine, Mapping
+from contextlib import AbstractContextManager, nullcontext
+from functools import cached_property
 from typing import Protocol
 
 import msgspec
@@ -20,6 +22,7 @@ from coord.errors import ErrorCode, error_from
 from coord.workers.app.app import App
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.context import NoRetry, Retry, Snooze
+from coord.workers.child.capture import current
 from coord.workers.child.exception_text import (
     ANSWER_S,
     NoAnswer,
@@ -30,6 +33,7 @@ from coord.workers.child.exception_text import (
 )
 from coord.workers.child.process import end_copy, rss_bytes
 from coord.workers.child_protocol import (
+    Asked,
     Cancel,
     Checkpoint,
     Failed,
@@ -64,7 +68,7 @@ _PLAIN = (type(None), bool, int, str)
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
 
-Send = Callable[[Report | Checkpoint], None]
+Send = Callable[[Report | Checkpoint | Asked], None]
 
 
 class CancelFlag(threading.Event):
@@ -87,6 +91,67 @@ class CancelFlag(threading.Event):
         return super().wait(timeout) and self.is_set()
 
 
+class Pipe(Protocol):
+    """How a durable function that blocks its thread talks to the worker."""
+
+    def guarded(self) -> AbstractContextManager[None]:
+        """Return a context in which no interruption can cut a message in two."""
+        ...
+
+    def wait(self, answered: threading.Event) -> None:
+        """Return when the event is set; answers must be passed on meanwhile."""
+        ...
+
+
+class FlowLink:
+    """See `coord.workers.app.context.Link`."""
+
+    def __init__(self, context: "JobContext", run: int, job: Job, send: Send) -> None:
+        self.id, self.attempt, self.job = context.id, context.attempt, job
+        self.hear: Callable[[bytes], None] | None = None
+        self.is_over = False
+        self._context = context
+        self._run = run
+        self._send = send
+        self._is_cut = False
+        self._answered: threading.Event | None = None
+
+    @property
+    def is_stopping(self) -> bool:
+        """See Link."""
+        return bool(self._context.stopping)
+
+    def send(self, body: bytes) -> None:
+        """See Link."""
+        pipe = self._context.pipe
+        with nullcontext() if pipe is None else pipe.guarded():
+            self._send(Asked(self._run, body))
+
+    def wait(self, answered: threading.Event) -> None:
+        """See Link."""
+        pipe, self._answered = self._context.pipe, answered
+        if not self._is_cut:
+            (threading.Event.wait if pipe is None else pipe.wait)(answered)
+        if self._is_cut:
+            raise WorkerStopping
+
+    def forget_output(self) -> None:
+        """See Link."""
+        if (tail := current.get()) is not None:
+            tail.forget()
+
+    def tell(self, body: bytes) -> None:
+        """Pass a message of the worker to the function, if that still runs."""
+        if (hear := self.hear) is not None:
+            hear(body)
+
+    def cut(self) -> None:
+        """End the function at its next call, because no more answers will come."""
+        self.is_over = self._is_cut = True
+        if self._answered is not None:
+            self._answered.set()
+
+
 class JobContext:
     """The context of one attempt.
 
@@ -101,7 +166,10 @@ class JobContext:
         cancel_reason: the reason given for the cancellation.
         stopping: true once the worker was told to stop.
         position: the last checkpoint as JSON; "" if there is none.
+        pipe: set by runners that have no other thread to receive answers.
     """
+
+    pipe: Pipe | None = None
 
     def __init__(self, run: Run, job: Job, send: Send, stopping: CancelFlag | None = None) -> None:
         self.id = run.id
@@ -144,6 +212,17 @@ class JobContext:
             raise error_from(ErrorCode.INVALID_OPTION, detail)
         self.position = encoded.decode()
         self._send(Checkpoint(self._run, self.position))
+
+    @cached_property
+    def link(self) -> FlowLink:
+        """See Linked."""
+        return FlowLink(self, self._run, self._job, self._send)
+
+    @property
+    def last_report(self) -> tuple[int, int, str] | None:
+        """The last progress that the job has reported, even if that was not sent."""
+        last = self._reports.last
+        return None if last is None else (last.done, last.total, last.message)
 
     @property
     def unhooked(self) -> Job | None:
@@ -199,6 +278,8 @@ def _too_much(detail: str, code: ErrorCode) -> Exception:
 class Reports:
     """Sends the reports of one attempt at a limited rate; the last is sent if the job runs on."""
 
+    last: Report | None = None
+
     def __init__(self, run: int, send: Send) -> None:
         self._run = run
         self._send = send
@@ -209,7 +290,7 @@ class Reports:
 
     def report(self, done: int, total: int, message: str) -> None:
         """Send this report now, or the newest one a little later."""
-        report = Report(self._run, done, total, message)
+        report = self.last = Report(self._run, done, total, message)
         now_s = time.monotonic()
         with self._lock:
             if now_s < self._next_s:
@@ -330,6 +411,7 @@ class Attempt:
             self.context.cancel_reason = asked.reason
         else:
             self.interruption = SoftLimitExceeded if asked.is_overdue else WorkerStopping
+        self.context.link.is_over = True
         self.context.cancelled.set()
 
     def raise_interruption(self) -> None:
@@ -437,8 +519,8 @@ class Attempt:
 
     def put_off(self, after_ms: int) -> PutOff:
         """Return the outcome of a job that asked to be run later."""
-        rss_bytes = self._rss_bytes()
-        return PutOff(self.run.run, self._took_us(), after_ms, self.tail.text(), rss_bytes)
+        log, progress = self.tail.text(), self.context.last_report
+        return PutOff(self.run.run, self._took_us(), after_ms, log, self._rss_bytes(), progress)
 
     def tell_log(self, asked: TellLog, send: Callable[[Said], None]) -> None:
         """Send the output of the job once there is any beyond `asked.beyond`; see `TellLog`."""

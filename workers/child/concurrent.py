@@ -42,6 +42,7 @@ from coord.workers.child_protocol import (
     Tail,
     TellLog,
     ToChild,
+    Told,
     sendable,
 )
 
@@ -160,6 +161,9 @@ class ConcurrentRunner:
         for message in messages or ():
             if isinstance(message, Run):
                 self._start(message)
+            elif isinstance(message, Told):
+                if message.run in self._running:
+                    self._running[message.run][0].context.link.tell(message.body)
             elif isinstance(message, Cancel | Interrupt):
                 self._cancel(message)
             elif isinstance(message, TellLog):

@@ -127,4 +127,8 @@ _IMPORTING = (
     load.__file__,
     os.path.join(os.path.dirname(__file__), "__main__.py"),
 )
-_OURS = (os.path.dirname(__file__) + os.sep, os.path.dirname(hooks.__file__) + os.sep)
+_PACKAGE = os.path.dirname(os.path.dirname(hooks.__file__))
+_OURS = (
+    os.path.dirname(__file__) + os.sep,
+    *(os.path.join(_PACKAGE, folder, "") for folder in ("app", "flows")),
+)

@@ -8,10 +8,12 @@ may handle alarms themselves.
 
 import asyncio
 import contextvars
+import select
 import signal
 import threading
 from collections import deque
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from types import FrameType
 from typing import Any, TypeVar
 
@@ -38,6 +40,7 @@ from coord.workers.child_protocol import (
     Stopping,
     TellLog,
     ToChild,
+    Told,
 )
 from coord.workers.errors import SoftLimitExceeded
 
@@ -75,6 +78,9 @@ class SequentialRunner:
         self._stopping = CancelFlag()
         self._is_in_job = False
         self._thread = threading.get_ident()
+        self._deferred: list[Callable[[int, None], None]] | None = None
+        """The handlers of signals that came while a message must not be cut in two."""
+        self._readable = select.poll()
 
     def serve(self) -> None:
         """Run jobs until the channel is closed and all that arrived have been run."""
@@ -98,6 +104,8 @@ class SequentialRunner:
                     self._last = message.run
                 elif isinstance(message, Cancel | Interrupt):
                     self._cancel(message)
+                elif isinstance(message, Told):
+                    self._tell(message)
                 elif isinstance(message, Stopping):
                     self._stopping.set()
                 elif isinstance(message, TellLog):
@@ -111,6 +119,36 @@ class SequentialRunner:
                     self._waiting.clear()
         for answer in answers:
             self._channel.send(answer)
+
+    def _tell(self, told: Told) -> None:
+        running = self._running
+        if running is not None and running.run.run == told.run:
+            running.context.link.tell(told.body)
+
+    def wait(self, answered: threading.Event) -> None:
+        """See Pipe. This thread reads, as the listener would start too late."""
+        self._listener.end()
+        try:
+            self._readable.register(self._channel.fileno(), select.POLLIN)
+            while not (answered.is_set() or self._closed):
+                self._readable.poll()
+                with self.guarded():
+                    self._take(self._channel.read())
+            if self._closed and self._running is not None:
+                self._running.context.link.cut()
+        finally:
+            self._listener.begin()
+
+    @contextmanager
+    def guarded(self) -> Iterator[None]:
+        """See Pipe."""
+        deferred = self._deferred = []
+        try:
+            yield
+        finally:
+            self._deferred = None
+        for handle in deferred:
+            handle(0, None)
 
     def _tell_log(self, asked: TellLog) -> None:
         running = self._running
@@ -162,6 +200,7 @@ class SequentialRunner:
             )
         except NotRunnable as error:
             return not_runnable(run, error)
+        attempt.context.pipe = self
         with self._guard:
             self._running = attempt
             asked = self._asked.pop(run.run, None)
@@ -202,11 +241,15 @@ class SequentialRunner:
             self._is_in_job = False
 
     def _on_interrupt(self, number: int, frame: FrameType | None) -> None:
-        if self._is_in_job and self._running is not None:
+        if self._deferred is not None:
+            self._deferred.append(self._on_interrupt)
+        elif self._is_in_job and self._running is not None:
             self._running.raise_interruption()
 
     def _on_alarm(self, number: int, frame: FrameType | None) -> None:
-        if self._alarm_armed:
+        if self._deferred is not None:
+            self._deferred.append(self._on_alarm)
+        elif self._alarm_armed:
             self._alarm_armed = False
             raise SoftLimitExceeded
 

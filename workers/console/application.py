@@ -7,6 +7,7 @@ from starlette.applications import Starlette
 from coord.workers.console import (
     calendar,
     celery,
+    flows,
     gates,
     jobs,
     live,
@@ -23,7 +24,7 @@ from coord.workers.console.static_files import file_routes
 
 API = (
     session, live, overview, jobs, queues, celery, schedules, calendar, gates, pipelines,
-    workers,
+    workers, flows,
 )  # fmt: skip
 
 

@@ -13,6 +13,7 @@ from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.workers.app.handle import AsyncJobHandle
 from coord.workers.app.json_form import as_json
 from coord.workers.console.console import Console, console_of
+from coord.workers.console.flows import journal_of
 from coord.workers.console.redaction import redacted
 from coord.workers.console.responses import (
     event_stream,
@@ -23,6 +24,7 @@ from coord.workers.console.responses import (
     server_event,
 )
 from coord.workers.jobs.cancelling import CHUNK_JOBS, WAITING, drop
+from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.finding import Found, find_all, find_surely
 from coord.workers.jobs.job import JobId
@@ -151,6 +153,7 @@ async def show_job(request: Request) -> dict[str, Any]:
         "attempts": as_json(attempts_of(found)),
         "progress": as_json(progress),
         "waits_for": as_json(waits.reasons),
+        "journal": await journal_of(console, job_id, full=full),
         "is_cut": is_cut,
         "stage": waits.stage,
         "pipeline": None if waits.pipeline is None else explanation_json(waits.pipeline),
@@ -212,9 +215,9 @@ def _change(action: Action) -> Callable[[Request], Awaitable[dict[str, Any]]]:
 async def _change_job(console: Console, action: Action, job_id: JobId, reason: str) -> None:
     jobs = console.jobs
     if action == "retry":
-        await jobs.replay(job_id)
+        await jobs.replay(job_id, by=console.user)
     elif action == "cancel":
-        state = await jobs.cancel(job_id, reason or f"by {console.user}")
+        state = await jobs.cancel(job_id, reason or f"by {console.user}", by=console.user)
         if state not in (State.CANCELLED, State.HELD):
             raise Refused(f"the job has already ended: {state.value}")
     else:
@@ -260,7 +263,7 @@ def _row(found: Found) -> dict[str, Any]:
         "tags": list(found.tags),
         "args": _line(found.args or {}),
         "created_unix_ms": found.created_unix_ms,
-        "due_unix_ms": job.due_unix_ms if job and found.state is State.LATER else 0,
+        "due_unix_ms": job.due_unix_ms % UNIX_MS_MAX if job and found.state is State.LATER else 0,
         "ended_unix_ms": ending.ended_unix_ms if ending else 0,
         "why": why_in_short(found),
     }

@@ -30,6 +30,10 @@ _ACTIONS: dict[str, Callable[[Places], Iterable[bytes]]] = {
     "schedules": lambda at: (at.schedules,),
     "schedules/run": lambda at: (SchedulePlaces(at).states, at.queues, at.uniques),
     "gates": lambda at: (at.gates, at.queues),
+    "jobs/signal": lambda at: (at.signals,),
+    "jobs/wake": lambda at: (at.space,),  # a running job is written under its worker's lease
+    "jobs/redo": lambda at: (at.flows, at.queues, at.due),
+    "jobs/answer": lambda at: (at.flows, at.queues, at.due),
     "pipelines": lambda at: (at.pipelines,),
     # An order is written under the worker's lease, which also holds its jobs. The cluster requires
     # permission for all keys of a lease.

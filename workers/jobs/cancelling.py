@@ -6,6 +6,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.requests import TxnOp, TxnReply
 from coord.recipes.errors import Contended
+from coord.workers.jobs.durable import AT_ONCE, FlowKeys
 from coord.workers.jobs.finding import Found, find_surely
 from coord.workers.jobs.functions import wanted_by
 from coord.workers.jobs.job import Ending, JobId
@@ -13,19 +14,25 @@ from coord.workers.jobs.listing import every_job
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, Move, State
 from coord.workers.jobs.transitions import ask_to_end, end_waiting, tell_no_more
+from coord.workers.jobs.waking import act, resuming
 
 WAITING = (State.READY, State.LATER, State.PARKED)
 """The states of a job that has not ended and is not held by a worker."""
 
 
-async def cancel(site: Site, job_id: JobId, reason: str) -> State:
+async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: str = "") -> State:
     """Cancel a job; see `JobStore.cancel`."""
     for _ in range(TRIES_MAX):
         found = await find_surely(site, job_id)
         if found.state in ENDED:
             return found.state
+        if found.job is not None and found.job.is_durable and not now:
+            move = await undoing(site, found, reason, by)
+            if (await site.client.txn(move.compare, move.ops)).succeeded:
+                return State.HELD
+            continue
         if found.state is State.HELD:
-            move = ask_to_end(site.places, job_id, found.kv, reason)
+            move = ask_to_end(site.places, job_id, found.kv, AT_ONCE * now + reason)
             if (await site.client.txn(move.compare, move.ops)).succeeded:
                 return State.HELD
             continue
@@ -33,6 +40,15 @@ async def cancel(site: Site, job_id: JobId, reason: str) -> State:
         if await take(site, move):
             return State.CANCELLED
     raise Contended
+
+
+async def undoing(site: Site, found: Found, reason: str, by: str = "") -> Move:
+    """Return the step that asks a started durable function to undo its work, and wakes it."""
+    asking = FlowKeys(site.places, found.id).asking_to_undo(act(site, reason, by))
+    if found.state is State.HELD:  # its key changes now and then, so only the claim is compared
+        return Move((ops.created(found.kv.key, "==", found.kv.create_revision),), (asking,))
+    move = await resuming(site, found)
+    return Move(move.compare, (*move.ops, asking))
 
 
 async def cancelled(site: Site, found: Found, reason: str) -> Move:
@@ -116,6 +132,11 @@ async def drop(site: Site, chunk: Sequence[Found]) -> int:
             if error.code is not ErrorCode.LEASE_NOT_FOUND:
                 raise
             site.leases.forget()
+        except Misuse as error:
+            # A durable function and one of its children cannot end in the same transaction.
+            if error.code is not ErrorCode.DUPLICATE_KEY or len(chunk) == 1:
+                raise
+            return sum([await drop(site, [found]) for found in chunk])
     raise Contended
 
 
@@ -135,4 +156,6 @@ async def _dropping(site: Site, found: Found) -> Move:
         keys.append(at.done + item)
         if found.job is not None and found.job.group and not found.job.is_staged:
             keys.append(site.places.group_ended(found.job.group) + str(found.id).encode())
-    return Move((unchanged,), tuple(ops.delete(key) for key in keys))
+    is_durable = found.job is not None and found.job.is_durable
+    journal = FlowKeys(site.places, found.id).forgetting() if is_durable else ()
+    return Move((unchanged,), (*map(ops.delete, keys), *journal))

@@ -23,9 +23,10 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.cancelling import WAITING, cancelled
 from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.debounce import can_join, debounced, is_debounced, join
+from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable
 from coord.workers.jobs.finding import Found, find, find_surely, range_replies
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JobId, rank
 from coord.workers.jobs.keys import QueuePlaces
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
@@ -33,7 +34,7 @@ from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import Move, State
 from coord.workers.jobs.transitions import DueKind, assign, due_delete, queue_limit
 from coord.workers.jobs.transitions import enqueue as enqueue_step
-from coord.workers.jobs.transitions import replay as replay_step
+from coord.workers.jobs.waking import act, resuming
 
 _POLICIES = tuple(WhenTaken)
 CHUNK_BYTES = 1_000_000  # per transaction; REQUEST_BYTES_MAX leaves room for the rest
@@ -114,7 +115,11 @@ def enqueuing(site: Site, new: NewJob) -> Move:
     if new.wait_max_ms or new.when_taken is WhenTaken.DEBOUNCE:
         check_debounce(new.when_taken, new.wait_max_ms, has_window=job.unique_until_unix_ms > 0)
         job = debounced(job, new.wait_max_ms) if job.unique else job
-    return enqueue_step(site.places, new.queue, new.priority, job, site.timer.now_unix_ms())
+    move = enqueue_step(site.places, new.queue, new.priority, job, site.timer.now_unix_ms())
+    if not new.note:
+        return move
+    noting = ops.put(new.note + f"{new.queue}:{rank(new.priority)}".encode(), same_sequence=True)
+    return Move((*move.compare, *new.guards), (*move.ops, noting))
 
 
 def obstacles(site: Site, new: NewJob) -> list[TxnOp]:
@@ -163,7 +168,7 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
     found = await find(site, has_it)
     if new.when_taken is WhenTaken.DEBOUNCE and found and found.job and is_debounced(found.job):
         return await _debounce(site, new, taken, found)
-    if found is None or found.job is None or found.state not in WAITING:
+    if found is None or found.job is None or found.state not in WAITING or found.job.is_durable:
         held_since = await site.client.get(taken.key)
         if not held_since.kvs:
             return None  # it has ended in the meantime, and its key is free
@@ -175,7 +180,8 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: Found) -> J
     """Join the job that has the key if it is sure to run again; otherwise enqueue the next one."""
     assert found.job is not None
     # A job that was lost with its worker may have no attempt left.
-    if found.state not in WAITING or found.kv.claims or found.cancel_reason is not None:
+    is_running = found.state not in WAITING or found.job.is_durable
+    if is_running or found.kv.claims or found.cancel_reason is not None:
         return await _take_key(site, new, taken, Move((), (ops.delete(taken.key),)))
     job = debounced(new.job, new.wait_max_ms, found.job)
     has_same_id = (found.id.queue, found.id.priority) == (new.queue, new.priority)
@@ -396,7 +402,7 @@ def _size_bytes(move: Move) -> int:
     return len(put.key) + len(put.value) + _OP_BYTES * len(move.ops)
 
 
-async def replay(site: Site, job_id: JobId) -> None:
+async def replay(site: Site, job_id: JobId, by: str = "") -> None:
     """Put a dead job back into its queue; see `JobStore.replay`."""
     for _ in range(TRIES_MAX):
         found = await find_surely(site, job_id)
@@ -404,8 +410,8 @@ async def replay(site: Site, job_id: JobId) -> None:
             raise NotReplayable(
                 f"job {job_id} is {found.state.value}; only dead jobs can be replayed"
             )
-        limit = await site.client.get(site.places.queue(job_id.queue).limit)
-        move = replay_step(site.places, job_id, found.kv, found.job, queue_limited=bool(limit.kvs))
-        if (await site.client.txn(move.compare, move.ops)).succeeded:
+        move, keys = await resuming(site, found), FlowKeys(site.places, job_id)
+        noted = [keys.noting(act(site, "retry", by))] if found.job.is_durable else []
+        if (await site.client.txn(move.compare, (*move.ops, *noted))).succeeded:
             return
     raise Contended

@@ -15,7 +15,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import ClaimReply, Range, RangeReply, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
 from coord.workers.jobs.errors import UnknownJob
-from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job
+from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job, own_args
 from coord.workers.jobs.keys import QueuePlaces
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
@@ -60,7 +60,7 @@ class Found:
     def args(self) -> dict[str, object] | None:
         """The arguments by name, in plain form; None if they are not kept. See `Ending.args`."""
         known = self.job or self.ending
-        return known.args if known else None
+        return own_args(known.args) if known and known.args is not None else None
 
     @property
     def tags(self) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from functools import cached_property
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import FLOW, Job
 
 VERSION = 1
 _HASH_CHARS = 16
@@ -26,6 +26,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         extra: whether it accepts any other name.
         types: a hash of the types of its arguments.
         limits: the limits it is declared with, as names or templates of arguments.
+        version: the version of a durable function; 0 for any other.
     """
 
     required: tuple[str, ...] = ()
@@ -33,6 +34,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     extra: bool = False
     types: str = ""
     limits: tuple[str, ...] = ()
+    version: int = 0
 
     def fault(self, args: Collection[str]) -> str:
         """Return why it cannot be called with arguments of these names; "" if it can."""
@@ -40,7 +42,11 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
             if name not in args:
                 return f"missing a required argument: {name!r}"
         for name in args:
-            if not (self.extra or name in self.required or name in self.optional):
+            if name.startswith(FLOW):
+                needed = name.partition(".")[2] or "1"
+                if not needed.isdecimal() or int(needed) > self.version:
+                    return f"it was started by version {needed} of a durable function"
+            elif not (self.extra or name in self.required or name in self.optional):
                 return f"got an unexpected argument {name!r}"
         return ""
 

@@ -10,7 +10,7 @@ import msgspec
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.names import PIPELINE_GROUPS, check_name
+from coord.workers.jobs.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.states import State
 
 
@@ -91,6 +91,7 @@ HISTORY_MAX = 10  # attempts stored in full; older ones are only counted
 ARGS_KEPT_BYTES_MAX = 16 * 1024  # in an ending, which stays in the memory of every member
 RESULT_BYTES_MAX = VALUE_BYTES_MAX - 1024  # the rest is for the names and times in its ending
 DAY_MS = 86_400_000
+FLOW = "@flow"  # starts the names of the arguments that mark a durable job; see `durable`
 GROUP_TTL_MS = DAY_MS  # how long a job without a stored ending remains counted in its group
 
 
@@ -159,6 +160,21 @@ class Backoff(msgspec.Struct, frozen=True, omit_defaults=True):
     jitter: float = 0.2
 
 
+def wait_ms(backoff: Backoff, attempt: int, draw: Callable[[], float]) -> int:
+    """Return how long to wait after failed attempt `attempt`, counted from 1.
+
+    The fraction `jitter` of the wait is random, so that jobs that failed together are not retried
+    together.
+    """
+    assert attempt >= 1
+    try:
+        full_ms = min(backoff.base_ms * backoff.factor ** (attempt - 1), backoff.max_ms)
+    except OverflowError:
+        full_ms = backoff.max_ms
+    jitter = min(max(backoff.jitter, 0.0), 1.0)
+    return max(0, round(full_ms * (1 - jitter * draw())))
+
+
 class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
     """A failed attempt: where, when, why, and the end of its output."""
 
@@ -168,6 +184,18 @@ class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
     started_unix_ms: int = 0
     ended_unix_ms: int = 0
     log: str = ""
+
+
+class JournalLine(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A call of a durable function, or an act of a user, as it is shown and kept in the ending."""
+
+    name: str
+    status: str
+    started_unix_ms: int = 0
+    took_ms: int = 0
+    attempts: int = 0
+    by: str = ""
+    note: str = ""
 
 
 class Job(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -190,7 +218,7 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
         limits: names of the limits it is under.
         group: the group it belongs to, such as a pipeline's stage; "" for none.
         feeds: later stages of its pipeline to which it may add jobs.
-        tries: attempts recorded here; the store counts those lost with a worker (claims).
+        tries: attempts since its last progress, less those that the store counts (claims).
         snoozes: how often it asked to be run later.
         history: the last failed or interrupted attempts, oldest first.
         checked: whether its arguments match the function as known to the program that enqueued it.
@@ -199,6 +227,8 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
         position: its last checkpoint as JSON; "" for none.
         needs_hooks: whether it was made outside the application, such as by the steward, so that
             its worker must show it to `before_enqueue`.
+        progress: its last report before it asked to be run later: done, total and message.
+        signals: the names of the signals that wake it.
     """
 
     name: str
@@ -225,6 +255,18 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
     started_unix_ms: int = 0
     position: str = ""
     needs_hooks: bool = False
+    progress: tuple[int, int, str] | None = None
+    signals: tuple[str, ...] = ()
+
+    @property
+    def is_durable(self) -> bool:
+        """Whether a durable function has started it, so that it may have a journal."""
+        return FLOW in self.args
+
+    @property
+    def has_parent(self) -> bool:
+        """Whether a durable function has enqueued it, and its group keeps its ending for that."""
+        return self.group.startswith(FLOW_GROUPS)
 
     @property
     def was_started(self) -> bool:
@@ -258,7 +300,7 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield all details by name in plain form, so that `dict(job)` is ready for JSON."""
         shown: dict[str, Any] = plain_value(self)
-        shown.update(args=plain_value(self.args), history=_details(self.history))
+        shown.update(args=plain_value(own_args(self.args)), history=_details(self.history))
         yield from shown.items()
 
 
@@ -283,6 +325,7 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
         args: the arguments as JSON shows them, shortened beyond ARGS_KEPT_BYTES_MAX. None if the
             job itself is kept, as a dead one is, or if the result leaves no room.
         limits, group, snoozes: see Job; stored with the arguments.
+        journal: the last calls of a durable function.
     """
 
     state: State
@@ -303,6 +346,7 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
     limits: tuple[str, ...] = ()
     group: str = ""
     snoozes: int = 0
+    journal: tuple[JournalLine, ...] = ()
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield all details by name in plain form, so that `dict(ending)` is ready for JSON."""
@@ -314,6 +358,7 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
             tags=list(self.tags),
             limits=list(self.limits),
             history=_details(self.history),
+            journal=_details(self.journal),
         )
         yield from shown.items()
 
@@ -355,6 +400,13 @@ def decode_job(value: bytes) -> Job | None:
         return None
 
 
+def own_args(args: dict[str, object]) -> dict[str, object]:
+    """Return the arguments of a job without the mark of a durable one."""
+    if FLOW not in args:
+        return args
+    return {name: value for name, value in args.items() if not name.startswith(FLOW)}
+
+
 def is_json(found: object) -> bool:
     """Tell whether JSON can represent a value; bytes, nan and infinities need msgpack."""
     if isinstance(found, float):
@@ -366,7 +418,7 @@ def is_json(found: object) -> bool:
     return not isinstance(found, bytes | bytearray | memoryview)
 
 
-def _details(attempts: Iterable[Attempt]) -> list[dict[str, Any]]:
+def _details(attempts: Iterable[Attempt | JournalLine]) -> list[dict[str, Any]]:
     return [msgspec.structs.asdict(attempt) for attempt in attempts]
 
 
@@ -389,12 +441,13 @@ def encode_ending(ending: Ending) -> bytes:
 
 def encode_record(ending: Ending, job: Job) -> bytes:
     """Return an ending as stored in place of its job, with what people look for in the job."""
+    args = own_args(job.args)
     record = msgspec.structs.replace(
-        ending, args=job.args, limits=job.limits, group=job.group, snoozes=job.snoozes
+        ending, args=args, limits=job.limits, group=job.group, snoozes=job.snoozes
     )
     value = _json_or_nothing(record)
     if not 0 < len(value) <= ARGS_KEPT_BYTES_MAX:
-        value = _json.encode(msgspec.structs.replace(record, args=_shortened(job.args)))
+        value = _json.encode(msgspec.structs.replace(record, args=_shortened(args)))
     return value if len(value) <= VALUE_BYTES_MAX else encode_ending(ending)
 
 

@@ -31,12 +31,20 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/GROUP/open/ID        a job of the group that has not ended
     group/GROUP/ended/ID       a job of the group that has ended          value: Ending
     group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job
+    flow/ID/record/NAME        a call of a durable function               value: Record
+    flow/ID/note/NAME/N/CHILD  a job that such a call has enqueued, until the call is recorded
+    flow/ID/act/SEQ            what a user has done to the job            value: Act
+    flow/ID/dead               the job has died since its last run
+    signal/ID/NAME/SEQ         a signal that no wait has taken            value: SentSignal
+    awaited/ID                 the jobs that a durable function has last waited for
+    cancel/undo/ID             a request to cancel one, and to undo its work   value: Act
     progress/ID                progress of a running job, under its worker's lease
     worker/NAME                a living worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
     order/NAME                 an order to a living worker
     stacks/NAME                the stacks of its jobs, written on request under its lease
     steward/                   the election of the steward
+    waker/                     the election of the worker that wakes durable functions
     schedule/, pipeline/, gate/  see `schedules`, `pipelines`, `gates` in `coord.workers`
 """
 
@@ -229,6 +237,26 @@ class Places:
     def groups(self) -> bytes:
         """The prefix of all groups."""
         return self.space + b"group/"
+
+    @property
+    def flows(self) -> bytes:
+        """The prefix of the journals of durable functions."""
+        return self.space + b"flow/"
+
+    @property
+    def signals(self) -> bytes:
+        """The prefix of the signals to durable functions."""
+        return self.space + b"signal/"
+
+    @property
+    def awaited(self) -> bytes:
+        """The prefix of the lists of jobs that durable functions wait for."""
+        return self.space + b"awaited/"
+
+    @property
+    def waker(self) -> bytes:
+        """The prefix of the election of the worker that wakes durable functions."""
+        return self.space + b"waker/"
 
     @property
     def progress(self) -> bytes:

@@ -5,6 +5,7 @@ from enum import Enum
 import msgspec
 
 from coord.errors import ErrorCode, error_from
+from coord.protocol.requests import Compare
 from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job
 
@@ -19,13 +20,20 @@ class WhenTaken(Enum):
 
 
 class NewJob(msgspec.Struct, frozen=True):
-    """A job for `enqueue_many`; see `JobStore.enqueue` for the fields."""
+    """A job for `enqueue_many`; see `JobStore.enqueue` for the first fields.
+
+    Attributes:
+        note: a prefix under which its transaction also writes its id; b"" for none.
+        guards: further conditions of that transaction.
+    """
 
     queue: str
     job: Job
     priority: int = PRIORITY_DEFAULT
     when_taken: WhenTaken = WhenTaken.REJECT
     wait_max_ms: int = 0
+    note: bytes = b""
+    guards: tuple[Compare, ...] = ()
 
 
 def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> None:

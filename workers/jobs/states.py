@@ -27,7 +27,7 @@ class State(Enum):
 class Step(Enum):
     """The steps between states."""
 
-    FALL_DUE = "fall due"  #: its due time has come
+    FALL_DUE = "fall due"  #: its due time has come, or it is woken
     ADMIT = "admit"  #: its limits admit it
     PARK = "park"  #: its queue has come under a limit
     CLAIM = "claim"  #: a worker claims it

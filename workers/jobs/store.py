@@ -12,7 +12,7 @@ from functools import cache, partial
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs import cancelling, enqueueing, finding, listing, queues, waiting
+from coord.workers.jobs import cancelling, enqueueing, finding, listing, queues, waiting, waking
 from coord.workers.jobs import cancelling as purging
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Ending, Job, JobId
@@ -143,26 +143,66 @@ class JobStore:
         """
         return collect(self._waits, list(job_ids), timeout_s)
 
-    async def cancel(self, job_id: JobId, reason: str = "") -> State:
+    async def cancel(
+        self, job_id: JobId, reason: str = "", *, now: bool = False, by: str = ""
+    ) -> State:
         """Cancel a job: at once if it waits, by a stored request to its worker if it runs.
 
+        A durable function that has started is woken, and undoes its work first.
+
+        Args:
+            job_id: the job.
+            reason: the cause in its ending.
+            now: end a durable function like any other job, without its undos.
+            by: who cancels a durable function; by default, the user of the cluster or the process.
+
         Returns:
-            CANCELLED if it is cancelled now, HELD if its worker was asked, or the state in which it
+            CANCELLED if it is cancelled now, HELD if a worker was asked, or the state in which it
             had already ended.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
-        return await cancelling.cancel(self.site, job_id, reason)
+        return await cancelling.cancel(self.site, job_id, reason, now, by)
 
-    async def replay(self, job_id: JobId) -> None:
+    async def wake(self, job_id: JobId, *, by: str = "") -> State:
+        """Let a job that waits for a time go on now. If it runs, its next snooze ends at once.
+
+        A durable function is replayed; its sleeps keep their ends. For `by`, see `cancel`.
+
+        Returns:
+            READY if it was woken, else its state.
+
+        Raises:
+            UnknownJob: the job is unknown, or no longer known.
+        """
+        return await waking.wake(self.site, job_id, by)
+
+    async def signal(
+        self, job_id: JobId | str, name: str, value: object = None, *, by: str = ""
+    ) -> None:
+        """Send a signal to a durable function, for its next `wait` of this name.
+
+        For `by`, see `cancel`. A user who may not read the job is not told that it has ended.
+
+        Raises:
+            UnknownJob: the job is unknown, or no longer known.
+            Refused: it has ended and is not dead, or 10,000 signals already wait for it.
+            Misuse: the name is invalid, or the value cannot be kept.
+            MaybeDone: it may have been sent; a repetition would be a second signal.
+        """
+        await waking.signal(self.site, JobId.parse(job_id), name, value, by)
+
+    async def replay(self, job_id: JobId, *, by: str = "") -> None:
         """Return a dead job to its old place in the queue, with its attempts counted from 0.
+
+        A durable function continues where it has failed. For `by`, see `cancel`.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
             NotReplayable: it is not dead.
         """
-        await enqueueing.replay(self.site, job_id)
+        await enqueueing.replay(self.site, job_id, by)
 
     async def list(self, queue: str, state: State, limit: int = LIST_JOBS, after: str = "") -> Page:
         """Return a page of a queue's jobs of one state, by priority and time of arrival.

@@ -14,6 +14,7 @@ from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, CompareResult, CompareTarget, DeleteRange, Put, TxnOp
+from coord.workers.jobs.durable import FlowKeys, started_anew
 from coord.workers.jobs.functions import Wanted, wanted_by
 from coord.workers.jobs.job import (
     Attempt,
@@ -320,6 +321,8 @@ def fall_due(places: Places, due: Due, kv: KeyValue, job: Job, *, queue_limited:
             queue has come under one since.
     """
     steps = into_line(places, due.job, job, queue_limited=queue_limited, value=kv.value)
+    if due.unix_ms != job.due_unix_ms:  # woken early by another entry than its own
+        steps.append(due_delete(places, job.due_unix_ms, due.job, DueKind.RUN))
     return Move(
         (
             ops.modified(kv.key, "==", kv.mod_revision),
@@ -327,6 +330,31 @@ def fall_due(places: Places, due: Due, kv: KeyValue, job: Job, *, queue_limited:
         ),
         (ops.delete(kv.key), ops.delete(due.key), *steps),
     )
+
+
+def wake(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limited: bool) -> Move:
+    """Return the step of a job that goes on before its time; see `fall_due` for the arguments."""
+    woken = msgspec.structs.replace(job, due_unix_ms=0, signals=())
+    return Move(
+        (
+            ops.modified(kv.key, "==", kv.mod_revision),
+            *still_unlimited(places, job_id.queue, queue_limited=queue_limited),
+        ),
+        (
+            ops.delete(kv.key),
+            due_delete(places, job.due_unix_ms, job_id, DueKind.RUN),
+            *into_line(places, job_id, woken, queue_limited=queue_limited),
+        ),
+    )
+
+
+def nudge(held: KeyValue) -> Move:
+    """Return the step after which a running job cannot snooze, but returns to its queue instead.
+
+    It only raises the version of the claimed key.
+    """
+    touch = ops.put(held.key, ignore_value=True, ignore_lease=True)
+    return Move((ops.created(held.key, "==", held.create_revision),), (touch,))
 
 
 def admit(places: Places, job_id: JobId, kv: KeyValue, job: Job, rules: Mapping[str, int]) -> Move:
@@ -398,10 +426,9 @@ def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limit
     steps = into_line(places, job_id, fresh, queue_limited=queue_limited)
     if job.group:
         name = str(job_id).encode()
-        steps += [
-            ops.put(places.group_open(job.group) + name),
-            ops.delete(places.group_ended(job.group) + name),
-        ]
+        ended = places.group_ended(job.group) + name
+        reopening: list[TxnOp] = [ops.put(places.group_open(job.group) + name), ops.delete(ended)]
+        steps += [ops.txn([ops.exists(ended)], reopening)] if job.has_parent else reopening
     return Move(
         (
             ops.modified(kv.key, "==", kv.mod_revision),
@@ -468,7 +495,18 @@ def end_steps(
         steps.append(ops.delete(places.unique(job.unique) + name))
     if job.expires_unix_ms:
         steps.append(due_delete(places, job.expires_unix_ms, job_id, DueKind.EXPIRE))
-    if job.group:
+    if job.is_durable:
+        keys = FlowKeys(places, job_id)
+        steps += keys.dying() if ending.state is State.DEAD else keys.forgetting()
+        job = started_anew(job)  # as its group may keep it
+    if not job.group:
+        return steps
+    if job.has_parent:
+        # The parent deletes its group when it no longer needs the endings.
+        opened = places.group_open(job.group) + name
+        kept = ops.put(places.group_ended(job.group) + name, encode_ending(ending))
+        steps.append(ops.txn([ops.exists(opened)], [kept, ops.delete(opened)]))
+    else:
         # Endings of pipeline jobs are deleted with the pipeline, those of dead jobs when they are
         # replayed or purged.
         own = 0 if job.is_staged or ending.state is State.DEAD else lease
@@ -494,8 +532,11 @@ def retry(
 def snooze(
     places: Places, job_id: JobId, job: Job, worker: str, token: int, attempt: int, due_ms: int
 ) -> Move:
-    """Return the step that lets a job wait until `due_ms` (Unix); no attempt is counted."""
-    snoozed = msgspec.structs.replace(job, tries=attempt - 1, snoozes=job.snoozes + 1)
+    """Return the step that lets a job wait until `due_ms` (Unix).
+
+    It has not failed, so its attempts are counted anew, whichever `attempt` this was.
+    """
+    snoozed = msgspec.structs.replace(job, tries=0, snoozes=job.snoozes + 1)
     return put_off(places, job_id, snoozed, worker, token, due_ms)
 
 

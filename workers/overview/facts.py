@@ -16,6 +16,8 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import due_unix_ms
 from coord.workers.limits.store import LimitStore, LimitView
 from coord.workers.overview.cluster_facts import ClusterFacts, find_cluster_facts
+from coord.workers.overview.finding import Finding
+from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.looking import look, look_at_members
 from coord.workers.overview.values import Member, Overview
 
@@ -63,6 +65,7 @@ class Facts:
         read_ms: durations of linearizable reads, sorted.
         counts: number of keys by place.
         cluster: facts about the members.
+        flows: what is wrong with durable functions.
     """
 
     unix_ms: int
@@ -76,6 +79,7 @@ class Facts:
     read_ms: tuple[float, ...] = ()
     counts: dict[str, int] = field(factory=dict)
     cluster: ClusterFacts = field(factory=ClusterFacts)
+    flows: tuple[Finding, ...] = ()
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -106,6 +110,7 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
             read_ms=read_ms,
             counts=await _counts(store),
             cluster=cluster,
+            flows=await find_flow_findings(store),
         )
     except CoordError as error:
         trouble = str(error) or type(error).__name__

@@ -33,6 +33,7 @@ def findings(facts: Facts) -> list[Finding]:
         found += [error(unrun.about, unrun.text) for unrun in facts.overview.unrun]
         found += _schedules(facts, facts.overview)
         found += _limits(facts)
+        found += facts.flows
     order = list(Severity)
     return sorted(found, key=lambda finding: order.index(finding.severity))
 

@@ -7,6 +7,7 @@ import msgspec
 from coord.workers.errors import UnknownGate, UnknownJob, UnknownPipeline
 from coord.workers.gates.conditions import time_text
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.finding import Found, find
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.queues import view
@@ -93,6 +94,8 @@ async def _reasons(store: PipelineStore, found: Found) -> AsyncIterator[Reason]:
     if found.state is State.LATER and found.job is not None:
         due = found.job.due_unix_ms
         words = f"it waits for {time_text(due)}, now {time_text(now_unix_ms)}"
+        if due == UNIX_MS_MAX:
+            words = "it waits for a signal or for other jobs, without a time limit"
         yield Reason("time", words, now_unix_ms, due)
     client, places, left = store.site.client, store.site.places, None
     if found.state is State.PARKED and found.job is not None:

@@ -30,7 +30,8 @@ def joined(own: Job, job: Job, stage: str = "") -> Job:
             new job has a due time, which is not possible for a job that waits for a stage.
     """
     if not stage or group_ends_in(own.group, stage):
-        return msgspec.structs.replace(job, group=own.group, feeds=own.feeds)
+        group = "" if own.has_parent else own.group
+        return msgspec.structs.replace(job, group=group, feeds=own.feeds)
     family = stage_of(own.group)
     if family is None:
         raise _wrong(f"job {own.name!r} is in no pipeline, so it cannot add to stage {stage!r}")

@@ -26,7 +26,7 @@ from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer
-from coord.workers.jobs.cancelling import WAITING, cancelled
+from coord.workers.jobs.cancelling import WAITING, cancelled, undoing
 from coord.workers.jobs.finding import find
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.site import Site
@@ -239,7 +239,9 @@ async def cancel_standing(
     found = await find(site, job_id)
     if found is None or found.job is None:
         return move
-    if found.state is JobState.HELD:
+    if found.job.is_durable and found.ending is None:
+        more = await undoing(site, found, WHY, "its schedule")
+    elif found.state is JobState.HELD:
         more = ask_to_end(term.places, job_id, found.kv, WHY)
     elif found.state in WAITING:
         more = await cancelled(site, found, WHY)

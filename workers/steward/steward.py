@@ -10,6 +10,7 @@ The caller provides the session, and starts another steward when that is lost.
 import asyncio
 import contextlib
 from collections.abc import Sequence
+from typing import Literal
 
 import structlog
 
@@ -43,6 +44,8 @@ class Steward:
         timer: Timer,
         chores: Sequence[Chore],
         name: str = "",
+        *,
+        office: Literal["steward", "waker"] = "steward",
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -53,6 +56,7 @@ class Steward:
             timer: the clock for pauses.
             chores: the work to do while in office.
             name: name of this process, for people.
+            office: which election to stand in.
         """
         self._client = client
         self._session = session
@@ -60,7 +64,8 @@ class Steward:
         self._timer = timer
         self._chores = tuple(chores)
         self._name = name
-        self._election = Election(client, places.steward)
+        self._election = Election(client, places.steward if office == "steward" else places.waker)
+        self._office = office
         self.is_in_office = False
         """Whether it was elected and is doing the chores."""
 
@@ -83,7 +88,7 @@ class Steward:
                         await while_kept(self._session, pause.wait())
 
     async def _serve(self, office: Leadership) -> None:
-        log.info("became steward", worker=self._name, token=office.token)
+        log.info(f"became {self._office}", worker=self._name, token=office.token)
         term = Tenure(self._client, self._places, office)
         working = asyncio.create_task(self._work(term))
         self.is_in_office = True
@@ -94,7 +99,7 @@ class Steward:
             term.lost.set()
             working.cancel()
             await asyncio.gather(working, return_exceptions=True)
-            log.info("is no longer steward", worker=self._name, token=office.token)
+            log.info(f"is no longer {self._office}", worker=self._name, token=office.token)
             # After the chores have stopped, so that they do not run beside the successor's.
             with contextlib.suppress(CoordError, TimeoutError):
                 async with asyncio.timeout(RESIGN_TIMEOUT_S):

@@ -6,6 +6,7 @@ attempt.
 """
 
 import asyncio
+import contextvars
 from collections.abc import Awaitable, Callable, Iterable
 
 import msgspec
@@ -127,7 +128,8 @@ class InlineChannel(Channel):
 
     def send(self, message: FromChild) -> None:
         """See Channel."""
-        self.answers.call_soon(self._hear, message)
+        # The worker must not run in the context of the job.
+        contextvars.Context().run(self.answers.call_soon, self._hear, message)
 
     def listen(self, take: Callable[[list[ToChild] | None], None]) -> None:
         """See Channel."""
@@ -154,7 +156,8 @@ class InlineRunner(ConcurrentRunner):
 
     def cancel_all(self) -> None:
         """Cancel all running coroutines."""
-        for _, task in self._running.values():
+        for attempt, task in self._running.values():
+            attempt.context.link.cut()
             task.cancel()
 
     def _after_error(self, attempt: Attempt, outcome: Outcome) -> Outcome:

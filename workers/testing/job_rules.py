@@ -171,7 +171,7 @@ class JobRules:
         for event, spot in changes:
             if event.kind is not EventKind.PUT:
                 continue
-            if spot.kind is Kind.HELD:
+            if spot.kind is Kind.HELD and event.cause is Cause.CLAIMED:
                 entry.holders.append(spot.of)
             if spot.kind is not Kind.DONE:
                 continue
@@ -198,7 +198,10 @@ class JobRules:
             Kind.GROUP_OPEN: {job.group} if job.group and not is_over else set(),
             Kind.GROUP_ENDED: {job.group} if job.group and is_over else set(),
         }
-        if state is Gone.GONE and not job.is_staged:
+        if job.has_parent:  # its parent deletes the group when it ends, or saves a position
+            if not found[Kind.GROUP_OPEN] and not found[Kind.GROUP_ENDED]:
+                del wanted[Kind.GROUP_OPEN], wanted[Kind.GROUP_ENDED]
+        elif state is Gone.GONE and not job.is_staged:
             del wanted[Kind.GROUP_ENDED]  # stored for a while, like the ending
         elif job.is_staged and was_over and is_over:
             del wanted[Kind.GROUP_ENDED]  # deleted when its stage runs anew

@@ -92,7 +92,14 @@ class Kit(_Common):
     Methods that wait, such as `handle.result()`, first run everything that can run.
     """
 
-    def __init__(self, app: App, *, start: str = START, patience_s: float = PATIENCE_S) -> None:
+    def __init__(
+        self,
+        app: App,
+        *,
+        start: str = START,
+        patience_s: float = PATIENCE_S,
+        check_flows: bool = True,
+    ) -> None:
         """Prepare the kit.
 
         Args:
@@ -100,16 +107,25 @@ class Kit(_Common):
             start: the initial time in ISO 8601 format, in UTC unless it has an offset.
             patience_s: how many real seconds a coroutine job may wait for something outside the
                 kit.
+            check_flows: whether to check that durable functions do the same at each replay. Each
+                one that returns is then replayed once more.
         """
         self._app = app
         self._start = start
         self._patience_s = patience_s
+        self._check_flows = check_flows
         self._leaving = ExitStack()
 
     def __enter__(self) -> Self:
         refuse_in_a_loop()
         self._driver = Driver(self._nest)
-        self._world = KitWorld(self._app, self._start, self._patience_s, self._driver.place)
+        self._world = KitWorld(
+            self._app,
+            self._start,
+            self._patience_s,
+            self._driver.place,
+            check_flows=self._check_flows,
+        )
         self._portal = KitPortal(self._wait_for)
         with ExitStack() as stack:
             stack.callback(self._world.close)
@@ -127,6 +143,7 @@ class Kit(_Common):
 
         Raises:
             StillRunning: a coroutine job is waiting, and nothing has happened for `patience_s`.
+            NotDeterministic: a durable function would not do the same at each replay.
         """
         self._driver.drive(self._world.run())
 
@@ -199,15 +216,25 @@ class AsyncKit(_Common):
     Nothing runs by itself: call `await kit.run()` before awaiting a result.
     """
 
-    def __init__(self, app: App, *, start: str = START, patience_s: float = PATIENCE_S) -> None:
+    def __init__(
+        self,
+        app: App,
+        *,
+        start: str = START,
+        patience_s: float = PATIENCE_S,
+        check_flows: bool = True,
+    ) -> None:
         """Prepare; see `Kit`."""
         self._app = app
         self._start = start
         self._patience_s = patience_s
+        self._check_flows = check_flows
         self._leaving = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
-        self._world = KitWorld(self._app, self._start, self._patience_s)
+        self._world = KitWorld(
+            self._app, self._start, self._patience_s, check_flows=self._check_flows
+        )
         portal = KitPortal(waiting_in(asyncio.get_running_loop()))
         async with AsyncExitStack() as stack:
             stack.callback(self._world.close)

@@ -6,8 +6,10 @@ blocking methods of the application. These methods continue the loop on behalf o
 
 import asyncio
 import contextvars
+import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar
 
 import attrs
@@ -44,9 +46,21 @@ class Driver:
     async def place(self, attempt: Attempt) -> object:
         """Stop the loop and call a function then; see InlineChildPool."""
         answer: asyncio.Future[Callable[[], object]] = self._loop.create_future()
+        attempt.context.pipe = self
         self._calls.append(_Call(attempt, contextvars.copy_context(), answer))
         _finish(self._stops[-1])
         return (await answer)()
+
+    def guarded(self) -> AbstractContextManager[None]:
+        """See Pipe."""
+        return nullcontext()
+
+    def wait(self, answered: threading.Event) -> None:
+        """See Pipe. The loop goes on for the few iterations that the worker needs."""
+        while not answered.is_set():
+            turn: asyncio.Future[None] = self._loop.create_future()
+            turn.set_result(None)
+            self._turn(turn)
 
     def drive(self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine to its end, and the functions called meanwhile.
@@ -80,7 +94,7 @@ class Driver:
         self._loop.run_until_complete(self._loop.shutdown_asyncgens())
         self._loop.close()
 
-    def _turn(self, task: asyncio.Task[Any]) -> None:
+    def _turn(self, task: asyncio.Future[Any]) -> None:
         """Run the loop until a task has ended or a function must be called."""
         stop: asyncio.Future[None] = self._loop.create_future()
         task.add_done_callback(lambda _: _finish(stop))

@@ -11,13 +11,15 @@ from coord.workers.app.app import App
 from coord.workers.app.running import Runnable
 from coord.workers.child.attempt import CancelFlag, JobContext
 from coord.workers.errors import WorkerStopping
+from coord.workers.flows.base import Inspector, inspector_here
 from coord.workers.jobs.functions import Parameters
 
 
 class KitFunctions:
     """See `coord.workers.child.attempt.Functions`."""
 
-    def __init__(self, app: App, timer: Timer) -> None:
+    def __init__(self, app: App, timer: Timer, inspector: Inspector | None = None) -> None:
+        self._inspector = inspector
         self._app = app
         self._timer = timer
         self._failures: dict[str, deque[BaseException]] = {}
@@ -33,10 +35,8 @@ class KitFunctions:
         found = self._app.find(name)
         if found is None:
             return None
-        failures = self._failures.get(name, deque())
-        return KitFunction(
-            attrs.evolve(found, timer=self._timer), failures, self._stops.get(name, deque())
-        )
+        failures, stops = self._failures.get(name, deque()), self._stops.get(name, deque())
+        return KitFunction(attrs.evolve(found, timer=self._timer), failures, stops, self._inspector)
 
     def fail_next(self, name: str, error: BaseException, times: int) -> None:
         """Let the next attempts of a job function raise `error` instead of running.
@@ -60,6 +60,7 @@ class KitFunction:
     _runnable: Runnable
     _failures: deque[BaseException]
     _stops: deque[int] = attrs.Factory(deque)
+    _inspector: Inspector | None = None
 
     @property
     def run_in(self) -> str:
@@ -82,6 +83,7 @@ class KitFunction:
             raise self._failures.popleft()
         if self._stops:
             _stop_after(context, self._stops.popleft())
+        inspector_here.set(self._inspector)
         return self._runnable.call(context, args)
 
 

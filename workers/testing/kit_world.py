@@ -19,6 +19,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.times import parse_time
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChildPool, Place
+from coord.workers.testing.kit_flows import FlowInspector
 from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.testing.kit_reach import CLOSED
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
@@ -44,7 +45,15 @@ class Stuck(TimeoutError):
 class KitWorld:
     """The implementation of both kits."""
 
-    def __init__(self, app: App, start: str, patience_s: float, place: Place | None = None) -> None:
+    def __init__(
+        self,
+        app: App,
+        start: str,
+        patience_s: float,
+        place: Place | None = None,
+        *,
+        check_flows: bool = True,
+    ) -> None:
         """Create a world, in which nothing runs yet.
 
         Args:
@@ -52,13 +61,15 @@ class KitWorld:
             start: the initial time in ISO 8601 format, in UTC unless it has an offset.
             patience_s: how many real seconds a coroutine may wait without a request to the store.
             place: runs functions other than coroutines; None for threads.
+            check_flows: whether to check that durable functions do the same at each replay.
         """
         self.app = app
         self.cluster = LocalCluster()
         self.timer = HandTimer(parse_time(start))
         self.client = _CountingClient(self.cluster)
         self.store = JobStore(self.client, app.places, self.timer)
-        self.functions = KitFunctions(app, self.timer)
+        self._inspector = FlowInspector()
+        self.functions = KitFunctions(app, self.timer, self._inspector if check_flows else None)
         self.nested = 0
         """Number of jobs that wait for the world to continue on their behalf."""
         self._resting = 0
@@ -137,6 +148,7 @@ class KitWorld:
             yield
         finally:
             await self._end()
+        self._inspector.raise_faults()
 
     async def _start(self) -> None:
         queues = {job.default_options.queue for job in map(self.app.job_type, self.app.names)}

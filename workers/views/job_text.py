@@ -5,8 +5,17 @@ from collections.abc import Iterator
 from typing import Any
 
 from coord.workers.gates.conditions import time_text
+from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.finding import Found
-from coord.workers.jobs.job import Attempt, Ending, Job, headline, plain_result, plain_value
+from coord.workers.jobs.job import (
+    Attempt,
+    Ending,
+    Job,
+    headline,
+    own_args,
+    plain_result,
+    plain_value,
+)
 from coord.workers.jobs.states import State
 
 LINE_CHARS = 60
@@ -63,7 +72,8 @@ def job_lines(found: Found) -> Iterator[str]:
     ending, job = found.ending, found.job
     history = ending.history if ending else job.history if job else ()
     for attempt in history:
-        yield f"attempt {attempt.number} on {attempt.worker or '?'}: {headline(attempt.cause)}"
+        cause = headline(attempt.cause) or "it asked to be run later"
+        yield f"attempt {attempt.number} on {attempt.worker or '?'}: {cause}"
 
 
 def attempts_of(found: Found) -> tuple[Attempt, ...]:
@@ -88,7 +98,7 @@ def attempts_of(found: Found) -> tuple[Attempt, ...]:
 
 def _call_lines(known: Job | Ending) -> Iterator[str]:
     if known.args is not None:
-        yield f"args      {json.dumps(plain_value(known.args), ensure_ascii=False)}"
+        yield f"args      {json.dumps(plain_value(own_args(known.args)), ensure_ascii=False)}"
     if known.limits:
         yield f"limits    {' '.join(known.limits)}"
     if known.group:
@@ -102,7 +112,7 @@ def _standing_lines(job: Job) -> Iterator[str]:
         yield f"position  {job.position}"
     if job.total_limit_ms and job.started_unix_ms:
         yield f"overdue   {when(job.overdue_unix_ms(job.started_unix_ms))}"
-    if job.due_unix_ms:
+    if 0 < job.due_unix_ms < UNIX_MS_MAX:
         yield f"due       {when(job.due_unix_ms)}"
     if job.expires_unix_ms:
         yield f"expires   {when(job.expires_unix_ms)}"
@@ -129,7 +139,10 @@ def _remark(found: Found) -> str:
     if found.job is None:
         return "is no job"
     if found.state is State.LATER:
-        return f"due {when(found.job.due_unix_ms)}"
+        due_unix_ms, signals = found.job.due_unix_ms, ", ".join(found.job.signals)
+        due = f"due {when(due_unix_ms)}" if due_unix_ms < UNIX_MS_MAX else ""
+        awaited = _short(f"waits for {signals}") if signals else ""
+        return "; ".join(filter(None, (awaited, due))) or "waits for other jobs"
     if found.state is State.PARKED:
         return f"behind {' '.join(found.job.limits)}"
     if found.job.history:

@@ -27,6 +27,7 @@ from coord.workers.child_protocol import (
     Said,
     Stopping,
     TellLog,
+    Told,
 )
 from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.functions import KnownFunctions
@@ -93,6 +94,10 @@ class PoolOwner(Protocol):
 
     def reported(self, held: HeldJob, report: Report) -> None:
         """Called when a job has reported its progress."""
+        ...
+
+    def asked(self, held: HeldJob, body: bytes) -> None:
+        """Called with a message of a durable function; `answer` replies."""
         ...
 
     def said(self, held: HeldJob, said: Said) -> None:
@@ -296,6 +301,16 @@ class ChildPool:
         if child is not None:
             child.send([TellLog(held.run, beyond)])
 
+    def answer(self, held: HeldJob, body: bytes) -> None:
+        """Send a message to a durable function, if it runs."""
+        if (child := self._child_of(held)) is not None:
+            child.send([Told(held.run, body)])
+
+    def kill_for(self, held: HeldJob, cause: str) -> None:
+        """Kill the child that runs a job; `owner.ended` is called, and other jobs are returned."""
+        if (child := self._child_of(held)) is not None:
+            self._kill_for(child, held, cause)
+
     def take_back(self) -> None:
         """Take back jobs that wait behind a long one; `owner.returned` is called with them.
 
@@ -452,6 +467,11 @@ class ChildPool:
         """See ChildOwner."""
         if self.owner is not None:
             self.owner.reported(held, report)
+
+    def asked(self, held: HeldJob, body: bytes) -> None:
+        """See ChildOwner."""
+        if self.owner is not None:
+            self.owner.asked(held, body)
 
     def said(self, held: HeldJob, said: Said) -> None:
         """See ChildOwner."""

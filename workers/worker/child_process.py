@@ -16,6 +16,7 @@ import structlog
 from coord.client.outlasting import outlasting
 from coord.process.echo import Echo
 from coord.workers.child_protocol import (
+    Asked,
     Begin,
     Checkpoint,
     Failed,
@@ -111,6 +112,10 @@ class ChildOwner(Protocol):
 
     def reported(self, held: HeldJob, report: Report) -> None:
         """A job has reported its progress."""
+        ...
+
+    def asked(self, held: HeldJob, body: bytes) -> None:
+        """A durable function has sent a message."""
         ...
 
     def said(self, held: HeldJob, said: Said) -> None:
@@ -332,7 +337,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self.busy_since_s = asyncio.get_running_loop().time()
             self.words.clear()
             self._owner.answered(self, held, message)
-        elif isinstance(message, Report | Said | Checkpoint):
+        elif isinstance(message, Asked | Report | Said | Checkpoint):
             if message.run in self.assigned:
                 self._take_news(self.assigned[message.run], message)
         elif isinstance(message, Probed):
@@ -348,8 +353,10 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif isinstance(message, NotLoaded):
             self.not_loaded = message.why
 
-    def _take_news(self, held: HeldJob, news: Report | Said | Checkpoint) -> None:
-        if isinstance(news, Report):
+    def _take_news(self, held: HeldJob, news: Asked | Report | Said | Checkpoint) -> None:
+        if isinstance(news, Asked):
+            self._owner.asked(held, news.body)
+        elif isinstance(news, Report):
             self._owner.reported(held, news)
         elif isinstance(news, Said):
             self._owner.said(held, news)

@@ -19,13 +19,15 @@ from attrs import define, evolve
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.protocol.limits import REQUEST_BYTES_MAX
-from coord.protocol.requests import Put, RangeReply, Reply, Txn, TxnOp, TxnReply
+from coord.protocol.requests import Compare, Put, RangeReply, Reply, Txn, TxnOp, TxnReply
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.workers.child_protocol import Spawned
+from coord.workers.flows.messages import Sleep
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.functions import Wanted
 from coord.workers.jobs.job import Job, decode_ending, decode_job
 from coord.workers.jobs.keys import Places
@@ -55,6 +57,7 @@ from coord.workers.worker.held_job import (
     Verdict,
     bury,
     cancelled,
+    claim_of,
 )
 from coord.workers.worker.joining import join
 from coord.workers.worker.pipeline_stops import stop_by
@@ -263,7 +266,12 @@ class Committer:
         has_admitted = passing.answered(reply.replies)
         replies = iter(reply.replies)
         for entry in batch.entries:
-            self._owner.settled(entry.held, entry.verdict, settled(next(replies), entry.held))
+            how = settled(answer := next(replies), entry.held)
+            if how is Settled.STALE and _is_woken(answer, entry.held):
+                entry.held.attempt = 1 if isinstance(entry.verdict, Snooze) else entry.held.attempt
+                self._entries.append(_Entry(entry.held, PutBack()))
+            else:
+                self._owner.settled(entry.held, entry.verdict, how)
         hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in batch.entries)
         for source, limit in batch.claims:
             self._owner.fetched(source, source.claimed(next(replies), limit, hides=hides))
@@ -307,7 +315,9 @@ class Committer:
         if error.code is ErrorCode.REPLY_TOO_LARGE and not self._narrow:
             self._narrow = True
             return
-        log.error("refused", worker=self._worker, jobs=len(batch.entries), error=str(error))
+        # A durable function and one of its children cannot end in the same transaction.
+        if error.code is not ErrorCode.DUPLICATE_KEY or len(batch.entries) == 1:
+            log.error("refused", worker=self._worker, jobs=len(batch.entries), error=str(error))
         if len(batch.entries) == 1:
             entry = self._entries[0]
             cause = f"the store refused its outcome: {error}"
@@ -396,9 +406,9 @@ def _storable(
             cause = f"the result cannot be kept: {error}"
             verdict = bury(held, cause, worker, now_unix_ms)
     forgetful = msgspec.structs.replace(held.job, history=())
-    as_new = msgspec.structs.replace(forgetful, position="", started_unix_ms=0)
+    as_new = msgspec.structs.replace(forgetful, position="", started_unix_ms=0, progress=None)
     for job in (_without_logs(held.job), forgetful, as_new):
-        lighter = HeldJob(held.id, held.kv, job, held.attempt)
+        lighter = HeldJob(held.id, held.kv, job, held.attempt, flow=held.flow)
         try:
             return _fitting(places, worker, lighter, _without_log(verdict, job), lease, now_unix_ms)
         except Misuse:
@@ -419,17 +429,29 @@ def settled(reply: Reply, held: HeldJob) -> Settled:
         if isinstance(answer, TxnReply) and answer.succeeded:
             return Settled.CANCELLED
         for kv in answer.kvs if isinstance(answer, RangeReply) else ():
-            if _is_ours(kv.value, held):
+            if kv.key != held.kv.key and _is_ours(kv.value, held):
                 ending = decode_ending(kv.value)
                 is_cancelled = ending is not None and ending.state is State.CANCELLED
                 return Settled.CANCELLED if is_cancelled else Settled.DONE
     return Settled.STALE
 
 
+def _is_woken(reply: Reply, held: HeldJob) -> bool:
+    """Tell whether a job could not wait although it is still held, as a signal has come for it."""
+    assert isinstance(reply, TxnReply)
+    kvs = (kv for answer in reply.replies if isinstance(answer, RangeReply) for kv in answer.kvs)
+    return any(claim_of(kv) == claim_of(held.kv) for kv in kvs)
+
+
 def size_bytes(settlement: Txn) -> int:
     """Return the approximate size of a verdict's transaction in a request."""
-    puts = (step for step in settlement.success if isinstance(step, Put))
-    return _KEYS_BYTES + sum(len(put.value) for put in puts)
+    size = _KEYS_BYTES
+    for step in settlement.success:
+        if type(step) is Put:
+            size += len(step.value)
+        elif type(step) is Txn and not step.failure:
+            size += size_bytes(step) - _KEYS_BYTES
+    return size
 
 
 def _fitting(
@@ -445,7 +467,7 @@ def _fitting(
     return verdict, found
 
 
-def _split(places: Places, held: HeldJob, settlement: Txn) -> tuple[list[Put], Txn]:
+def _split(places: Places, held: HeldJob, settlement: Txn) -> tuple[list[TxnOp], Txn]:
     """Return what must be written ahead of a verdict, under the same conditions, and the rest.
 
     A group has a copy of each ending, and a request has no room for a large result twice. The copy
@@ -457,6 +479,11 @@ def _split(places: Places, held: HeldJob, settlement: Txn) -> tuple[list[Put], T
         if isinstance(step, Put) and step.key == key and len(step.value) > TWICE_BYTES_MAX:
             steps[at] = ops.put(key, lease=step.lease, ignore_value=True)
             return [step], Txn(settlement.compare, tuple(steps), settlement.failure)
+        if isinstance(step, Txn) and held.job.has_parent:  # the copy has a condition of its own
+            ahead, steps[at] = _split(places, held, step)
+            if ahead:
+                rest = Txn(settlement.compare, tuple(steps), settlement.failure)
+                return [ops.txn(step.compare, ahead)], rest
     return [], settlement
 
 
@@ -473,10 +500,13 @@ def _transaction(
         move = put_back(places, held.id, job, worker, held.token, held.attempt)
     else:
         move = _waiting(places, worker, held, verdict, now_unix_ms)
-        # If the cancellation of the job was requested, it ends instead.
-        end = cancelled(held, worker, now_unix_ms)
-        ended = end_held(places, held.id, held.job, worker, end.ending, lease).nested()
-        otherwise = (ops.get(at.later + item), ops.get(at.done + item), ended)
+        otherwise = (ops.get(at.later + item), ops.get(at.done + item))
+        if not held.job.is_durable:  # which must run to be cancelled
+            # If the cancellation of the job was requested, it ends instead.
+            end = cancelled(held, worker, now_unix_ms)
+            ended = end_held(places, held.id, held.job, worker, end.ending, lease)
+            otherwise += (ops.txn((*ended.compare, ops.exists(places.cancel(held.id))), ended.ops),)
+        otherwise += (ops.get(held.kv.key, keys_only=True),)
     return Txn(move.compare, move.ops, otherwise)
 
 
@@ -493,7 +523,23 @@ def _waiting(
         return retry(
             places, held.id, held.job, worker, held.token, verdict.attempt, verdict.due_unix_ms
         )
-    return snooze(places, held.id, held.job, worker, held.token, held.attempt, verdict.due_unix_ms)
+    return _snoozing(places, worker, held, verdict.due_unix_ms)
+
+
+def _snoozing(places: Places, worker: str, held: HeldJob, due_unix_ms: int) -> Move:
+    """Return the step of a snooze; it fails if anything has come that would wake the job."""
+    job, flow, version = held.job, held.flow, max(held.kv.version, 1)
+    unwoken: list[Compare] = []
+    more: list[TxnOp] = []
+    if flow is not None:
+        keys, sleep = FlowKeys(places, held.id), flow.left.sleep or Sleep()
+        job, version = msgspec.structs.replace(job, signals=sleep.signals), version + flow.rewrites
+        unwoken = [ops.missing(keys.signals_named(name), prefix=True) for name in sleep.signals]
+        unwoken += [] if sleep.knows_cancel else [ops.missing(keys.undo)]
+        more = [keys.awaiting(sleep.jobs)]
+    unwoken.append(ops.version(held.kv.key, "<", version + 1))
+    move = snooze(places, held.id, job, worker, held.token, held.attempt, due_unix_ms)
+    return Move((*move.compare, *unwoken), (*move.ops, *more))
 
 
 def _ending(places: Places, worker: str, held: HeldJob, verdict: End, lease: int) -> Move:
@@ -515,7 +561,7 @@ def _spawning(places: Places, spawned: Spawned, group: str, now_unix_ms: int) ->
     """
     job = decode_job(spawned.value)
     assert job is not None, "a child encoded it"
-    if job.group != group:
+    if job.group and job.group != group:
         return adding(places, spawned.queue, spawned.priority, job)
     queue, priority = spawned.queue, spawned.priority
     limits = (*job.limits, queue_limit(queue))
@@ -533,9 +579,8 @@ def _is_ours(value: bytes, held: HeldJob) -> bool:
 
 
 def _only_result(verdict: End) -> End:
-    return evolve(
-        verdict, ending=msgspec.structs.replace(verdict.ending, log="", history=(), tags=())
-    )
+    ending = msgspec.structs.replace(verdict.ending, log="", history=(), tags=(), journal=())
+    return evolve(verdict, ending=ending)
 
 
 def _without_logs(job: Job) -> Job:

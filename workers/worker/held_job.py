@@ -13,8 +13,11 @@ from attrs import Factory, define, frozen
 
 from coord.protocol.model import KeyValue
 from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff, Spawned, Stopped
+from coord.workers.flows.recorder import Conduct
+from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.functions import Wanted
-from coord.workers.jobs.job import Attempt, Backoff, Ending, Job, JobId
+from coord.workers.jobs.job import Attempt, Ending, Job, JobId
+from coord.workers.jobs.job import wait_ms as wait_ms
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
 
@@ -25,6 +28,8 @@ Draw = Callable[[], float]
 """Returns a random number from 0 to 1."""
 LOST = "its worker was lost"
 INTERRUPTED = "interrupted, because its worker stopped; not counted"
+SNOOZE_LOG_CHARS_MAX = 4_000  # every member keeps it for as long as the job sleeps
+SKEW_MS_MAX = 1_000
 _NOTHING = msgspec.Raw(b"null")
 
 
@@ -53,6 +58,7 @@ class HeldJob:
         is_overdue: whether it was interrupted at its total limit.
         position: its last checkpoint under this claim, as JSON; "" if there is none.
         stage: the stage of its pipeline, once the worker has read whether that stops.
+        flow: what the worker knows about it as a durable function; None for other jobs.
     """
 
     id: JobId
@@ -69,14 +75,36 @@ class HeldJob:
     is_overdue: bool = False
     position: str = ""
     stage: StageRun | None = None
+    flow: Conduct | None = None
 
     def keep_progress(self) -> None:
-        """Put its first start and last checkpoint into a job that may run again."""
+        """Put its first start and last checkpoint into a job that may run again.
+
+        After a new checkpoint, its attempts are counted anew.
+        """
+        if self.position and self.position != self.job.position:
+            self.attempt = 1
         self.job = msgspec.structs.replace(
             self.job,
             started_unix_ms=self.job.started_unix_ms or self.started_unix_ms,
             position=self.position or self.job.position,
         )
+
+    def keep_words(self, outcome: PutOff, worker: str, now_unix_ms: int) -> None:
+        """Put the log and the progress of a run into a job that snoozes.
+
+        Runs in a row share one entry of the history, which has no cause.
+        """
+        job, log, started_unix_ms = self.job, outcome.log, self.started_unix_ms
+        if outcome.progress is not None:
+            job = msgspec.structs.replace(job, progress=outcome.progress)
+        if log and job.history and not (last := job.history[-1]).cause:
+            log, started_unix_ms = last.log + log, last.started_unix_ms
+            job = msgspec.structs.replace(job, history=job.history[:-1])
+        if log:
+            log = log[-SNOOZE_LOG_CHARS_MAX:]
+            job = job.with_run(Attempt(self.attempt, "", worker, started_unix_ms, now_unix_ms, log))
+        self.job = job
 
     def keep_losses(self) -> None:
         """Put the attempts that were lost with their workers into the history of the job."""
@@ -97,7 +125,7 @@ class HeldJob:
     @property
     def losses(self) -> int:
         """How many workers were lost while they held the job, since its last recorded attempt."""
-        return self.kv.claims - 1
+        return min(self.kv.claims, self.attempt) - 1
 
 
 @frozen
@@ -166,6 +194,8 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
         return cancelled(held, worker, now_unix_ms, outcome.log)
     if isinstance(outcome, Stopped) or (held.is_interrupted and isinstance(outcome, Failed)):
         return interrupted(held, worker, now_unix_ms, outcome.log)
+    if held.flow is not None and (sleep := held.flow.left.sleep) and not held.is_overdue:
+        return Snooze(_end_of_sleep(held, sleep.due_unix_ms or UNIX_MS_MAX, now_unix_ms))
     verdict: Snooze | Retry
     if isinstance(outcome, PutOff):
         verdict, cause = Snooze(now_unix_ms + max(0, outcome.after_ms)), "it asked to be run later"
@@ -182,6 +212,16 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
         cause = f"total limit of {held.job.total_limit_ms} ms {how}\n{cause}"
         return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, outcome.log))
     return verdict
+
+
+def _end_of_sleep(held: HeldJob, due_unix_ms: int, now_unix_ms: int) -> int:
+    """Return when a durable function is woken if nothing comes earlier."""
+    job = held.job
+    due_unix_ms = min(due_unix_ms, job.overdue_unix_ms(held.started_unix_ms) or UNIX_MS_MAX)
+    if now_unix_ms < due_unix_ms <= job.due_unix_ms:
+        # The steward's clock is ahead of this one, and would wake it again at once.
+        return job.due_unix_ms + min(due_unix_ms - now_unix_ms, SKEW_MS_MAX)
+    return due_unix_ms
 
 
 def interrupted(held: HeldJob, worker: str, now_unix_ms: int, log: str = "") -> PutBack:
@@ -262,6 +302,7 @@ def _ending(
         tags=job.tags,
         log=log,
         history=job.history,
+        journal=() if held.flow is None else held.flow.left.lines,
     )
 
 
@@ -269,18 +310,3 @@ def _came_to_nothing(
     held: HeldJob, cause: str, worker: str, now_unix_ms: int, log: str = ""
 ) -> Attempt:
     return Attempt(held.attempt, cause, worker, held.started_unix_ms, now_unix_ms, log)
-
-
-def wait_ms(backoff: Backoff, attempt: int, draw: Draw) -> int:
-    """Return how long to wait after failed attempt `attempt`, counted from 1.
-
-    The fraction `jitter` of the wait is random, so that jobs that failed together are not retried
-    together.
-    """
-    assert attempt >= 1
-    try:
-        full_ms = min(backoff.base_ms * backoff.factor ** (attempt - 1), backoff.max_ms)
-    except OverflowError:
-        full_ms = backoff.max_ms
-    jitter = min(max(backoff.jitter, 0.0), 1.0)
-    return max(0, round(full_ms * (1 - jitter * draw())))

@@ -9,7 +9,8 @@ have some time to clean up, and return to the queue.
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Coroutine, Sequence
+from functools import partial
 from itertools import takewhile
 
 import structlog
@@ -23,10 +24,15 @@ from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.recipes.progress import Reporter
-from coord.workers.child_protocol import Failed, Finished, Outcome, Report, Said
+from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff, Report, Said
+from coord.workers.flows.recorder import Recorder
+from coord.workers.flows.waker import WakeChore
 from coord.workers.gates.chore import GateChore
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.durable import AT_ONCE, UNDO, decode_act, mark_of
 from coord.workers.jobs.job import Job, JobId, decode_job
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.handover import Handover
 from coord.workers.pipelines.chore import PipelineChore
@@ -41,12 +47,14 @@ from coord.workers.worker.held_job import (
     NO_JOB,
     Claim,
     Draw,
+    End,
     HeldJob,
     Leave,
     PutBack,
     Settled,
     Verdict,
     before_start,
+    bury,
     claim_of,
     interrupted,
     judge,
@@ -103,6 +111,8 @@ class WorkerSession:
         handover = Handover(client, places, timer, self._permits.requests)
         self._committer = Committer(client, session, places, settings.name, timer, self, handover)
         self._reporter = Reporter(client, session, places.progress, by=settings.name)
+        self._recorder = Recorder(JobStore(client, places, timer), pool, self._spawn)
+        self._has_flows = asyncio.Event()
         self._cancels = Cancels(client, places)
         self._stops = PipelineStops(client, places, self._held.values(), self._checked, self._end)
         self._log_feeds = LogFeeds(client, places, settings.name, self._tell_log)
@@ -159,13 +169,16 @@ class WorkerSession:
                 permits = group.create_task(self._permits.keep())
                 lost = group.create_task(self._fail_when_lost())
                 steward = group.create_task(self._stand_for_steward())
+                waker = group.create_task(self._stand_for_waker())
                 orders = group.create_task(registration.follow_orders())
                 saying = group.create_task(registration.keep())
                 self._fetcher.open(group)
                 self._committer.open(group)
                 await shutdown.at_least(Urgency.DRAIN)
                 await self._wind_up(shutdown)
-                for task in (following, stops, feeding, permits, lost, steward, orders, saying):
+                for task in (following, stops, feeding, permits, lost, orders, saying):
+                    task.cancel()
+                for task in (steward, waker):
                     task.cancel()
         except BaseExceptionGroup as failures:
             if failures.subgroup(SessionLost) is not None:
@@ -190,6 +203,22 @@ class WorkerSession:
                 all_chores(self._timer), self._name,
             )  # fmt: skip
             await self._steward.run()
+
+    async def _stand_for_waker(self) -> None:
+        self._look_for_flows()
+        await self._has_flows.wait()
+        await Steward(
+            self._client, self._session, self._places, self._timer,
+            [WakeChore(self._timer)], self._name, office="waker",
+        ).run()  # fmt: skip
+
+    def _look_for_flows(self) -> None:
+        if any(each.version for each in self._pool.known.functions.values()):
+            self._has_flows.set()
+
+    def _spawn(self, work: Coroutine[object, object, None]) -> None:
+        assert self._group is not None
+        join(self._group, work)
 
     async def _fail_when_lost(self) -> None:
         await self._session.lost.wait()
@@ -233,6 +262,9 @@ class WorkerSession:
             held.cancel_reason = fetched.cancels.get(str(job_id))
         if self._cancels.requests.keys and (wish := self._cancels.reason(job_id)) is not None:
             held.cancel_reason = wish
+        if held.cancel_reason is not None and self._may_undo(held, held.cancel_reason):
+            self._undo(held, held.cancel_reason)
+            held.cancel_reason = None
         if job.group and job.is_staged and self._claiming:
             self._stops.check(held)
         else:
@@ -291,6 +323,7 @@ class WorkerSession:
 
     def room(self) -> None:
         """See PoolOwner."""
+        self._look_for_flows()
         self._fetcher.look_for_left()
         self._fetcher.look_for_room()
         self._give()
@@ -308,6 +341,10 @@ class WorkerSession:
         self._tally.time(held, now_unix_ms)
         if not isinstance(outcome, Finished):
             held.keep_progress()
+            if isinstance(outcome, PutOff):
+                held.keep_words(outcome, self._name, now_unix_ms)
+            if held.flow is not None and held.flow.left.cancelled is not None:
+                held.cancel_reason = held.flow.left.cancelled
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
         self._settle(held, verdict)
         self._give_soon()
@@ -316,6 +353,10 @@ class WorkerSession:
         """See PoolOwner."""
         self._reported.add(str(held.id))
         self._reporter.report(str(held.id), report.done, report.total, report.message)
+
+    def asked(self, held: HeldJob, body: bytes) -> None:
+        """See PoolOwner."""
+        self._recorder.hear(held, body)
 
     def returned(self, jobs: Sequence[HeldJob]) -> None:
         """See PoolOwner: returned jobs are the first in the backlog."""
@@ -351,9 +392,20 @@ class WorkerSession:
     def _settle(self, held: HeldJob, verdict: Verdict) -> None:
         """Send a verdict; the slot of the job is free from now on."""
         self._settling += 1
-        self._committer.settle(held, verdict)
+        if held.flow is None:
+            self._committer.settle(held, verdict)
+        else:
+            is_done = isinstance(verdict, End) and verdict.ending.state is State.DONE
+            then = partial(self._settle_recorded, held, verdict, is_done=is_done)
+            self._recorder.after_writes(held, then, is_done=is_done)
         if held.stage is not None:
             self._stops.note(held, verdict)
+
+    def _settle_recorded(self, held: HeldJob, verdict: Verdict, *, is_done: bool) -> None:
+        """Send the verdict on a durable function, unless the store has refused its records."""
+        if held.flow is not None and held.flow.refusal and not is_done:
+            verdict = bury(held, held.flow.refusal, self._name, self._timer.now_unix_ms())
+        self._committer.settle(held, verdict)
 
     def _give_soon(self) -> None:
         """Give waiting jobs to children at the end of this loop iteration, after all answers."""
@@ -388,9 +440,29 @@ class WorkerSession:
     def _cancel(self, job: str, reason: str) -> None:
         # Only the newest claim counts: the verdicts on earlier claims of the same job are already
         # on their way.
-        found = [held for held in self._held.values() if str(held.id) == job]
-        if found:
+        found = [held for held in self._held.values() if held.id == job.removeprefix(UNDO)]
+        if not found:
+            return
+        if job.startswith(UNDO):
+            act = decode_act(reason.encode())
+            self._recorder.tell_cancel(found[-1], act.what if act else "")
+        elif self._may_undo(found[-1], reason):
+            self._undo(found[-1], reason)
+        else:
             self._end(found[-1], reason)
+
+    def _version(self, held: HeldJob) -> int:
+        """Return the version of a job's function in this worker; 0 unless it is durable."""
+        parameters = self._pool.known.functions.get(held.job.name)
+        return 0 if parameters is None else parameters.version
+
+    def _may_undo(self, held: HeldJob, reason: str) -> bool:
+        """Tell whether a request to end a job means that it must undo its work first."""
+        has_begun = held.job.is_durable or (held.run > 0 and self._version(held) > 0)
+        return has_begun and not reason.startswith(AT_ONCE)
+
+    def _undo(self, held: HeldJob, reason: str) -> None:
+        self._recorder.cancel(held, mark_of(held.job, self._version(held) or 1), reason)
 
     def _end(self, held: HeldJob, reason: str) -> None:
         if held.cancel_reason is not None:
@@ -448,6 +520,7 @@ class WorkerSession:
         await self._fetcher.close()
         with contextlib.suppress(TimeoutError, CoordError):
             async with asyncio.timeout(self._settings.hand_back_s):
+                await self._recorder.quiet()
                 await self._committer.quiet()
         for job in sorted(str(held.id) for held in self._held.values()):
             log.warning("not returned; returns when the lease expires", worker=self._name, job=job)

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 import click
 
 from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.job_flows import answer, flows_of, redo, signal, wake
 from coord.cli.jobs.job_logs import logs
 from coord.cli.jobs.job_reasons import reasons
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
@@ -14,11 +15,13 @@ from coord.cli.jobs.redrawing import shown, watch_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.jobs.cancelling import WAITING
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.finding import Found, find_surely
+from coord.workers.jobs.durable import mark_of
+from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import first_jobs
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
+from coord.workers.views.flow_text import journal_json, journal_lines
 from coord.workers.views.job_text import (
     JOB_COLUMNS,
     job_json,
@@ -50,7 +53,11 @@ def job() -> None:
     """
 
 
+job.add_command(answer)
 job.add_command(logs)
+job.add_command(redo)
+job.add_command(signal)
+job.add_command(wake)
 job.add_command(submit)
 job.add_command(wait)
 
@@ -62,18 +69,22 @@ job.add_command(wait)
 async def show(store: JobStore, form: Format, job_id: JobId) -> None:
     """Print all details of a job: state, arguments, attempts, progress, result.
 
+    For a durable function also its journal, and what it waits for.
+
     \b
     Example:
         coord job show mail:5000000000000012a0000
     """
-    found = await find_surely(store.site, job_id)
+    view = await flows_of(store).view(job_id)
+    found = view.found
     if form is Format.JSON:
-        print_json(job_json(found))
+        journal = journal_json(view)
+        print_json(job_json(found) | ({"journal": journal} if journal else {}))
         return
     if form is Format.TABLE:
         print_table(JOB_COLUMNS, [job_row(found)])
         return
-    for line in job_lines(found):
+    for line in (*job_lines(found), *journal_lines(view)):
         click.echo(line)
     async for line in reasons(store, found):
         click.echo(line)
@@ -90,6 +101,11 @@ async def show(store: JobStore, form: Format, job_id: JobId) -> None:
 )
 @click.option("--name", help="Only jobs of this function.")
 @click.option("--tag", help="Only jobs with this tag.")
+@click.option(
+    "--version",
+    type=click.IntRange(1),
+    help="Only durable jobs that this version of their function has started.",
+)
 @click.option(
     "--limit",
     type=click.IntRange(1),
@@ -108,6 +124,7 @@ async def list_(
     states: Sequence[str],
     name: str | None,
     tag: str | None,
+    version: int | None,
     limit: int,
     ids: bool,
     watch: bool,
@@ -123,6 +140,9 @@ async def list_(
     wanted = [state for state in _ORDER if not states or state.value in states]
 
     def is_wanted(found: Found) -> bool:
+        job = found.job
+        if version and not (job and job.is_durable and mark_of(job).version == version):
+            return False
         return (not name or found.name == name) and (not tag or tag in found.tags)
 
     async def show_all() -> None:
@@ -144,6 +164,7 @@ async def list_(
     "--all-of", "queue", metavar="QUEUE", help="Cancel all unfinished jobs of this queue."
 )
 @click.option("--reason", default="", help="Reason to record.")
+@click.option("--now", is_flag=True, help="End durable functions without undoing their work.")
 @YES
 @write_out()
 @with_job_store
@@ -153,12 +174,13 @@ async def cancel(
     job_ids: Sequence[JobId],
     queue: str | None,
     reason: str,
+    now: bool,
     yes: bool,
 ) -> None:
     """Cancel jobs: waiting jobs at once, running jobs by a request to their workers.
 
     Prints each id with its state: cancelled, held (its worker was asked to stop it), or its earlier
-    final state.
+    final state. A durable function first undoes its work.
 
     \b
     Example:
@@ -174,7 +196,7 @@ async def cancel(
         confirm(f"cancel {len(wanted)} jobs of {queue}", yes)
 
     async def cancel_one(job_id: JobId) -> None:
-        _print_state(job_id, await store.cancel(job_id, reason), form)
+        _print_state(job_id, await store.cancel(job_id, reason, now=now), form)
 
     await with_each(wanted, cancel_one)
 

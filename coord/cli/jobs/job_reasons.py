@@ -14,7 +14,7 @@ from coord.workers.worker_registry import left_as, why_unrun
 
 async def reasons(store: JobStore, found: Found) -> AsyncIterator[str]:
     """Yield a line for each reason why a job waits, or its progress."""
-    if found.state is State.HELD:
+    if found.state is State.HELD or (found.job and found.job.progress):
         progress = await AsyncJobHandle[object](store, found.id).progress()
         if progress is not None:
             of = f" of {progress.total}" if progress.total else ""
@@ -43,7 +43,7 @@ async def reasons(store: JobStore, found: Found) -> AsyncIterator[str]:
 
 
 def _own(state: State, job: Job) -> list[str]:
-    if state is State.LATER:
+    if state is State.LATER and not (job.is_durable and not job.tries):  # its journal tells
         return [f"its start time, {when(job.due_unix_ms)}"]
     if state is State.PARKED and job.limits:
         return [f"its limits: {' '.join(job.limits)}"]

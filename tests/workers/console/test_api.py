@@ -6,6 +6,9 @@ import pytest
 
 from coord.celery.keys import Keys, space_prefix
 from coord.client import ops
+from coord.workers.flows.records import Kind, Record, Status, encode_record
+from coord.workers.flows.steps import encode_value
+from coord.workers.jobs.durable import Mark, marked
 from coord.workers.jobs.job import Ending, Job
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
@@ -224,3 +227,24 @@ def test_the_queues_of_celery_applications_are_listed(browser: Browser) -> None:
     finally:
         browser.call(lambda: browser.jobs.client.txn(success=[ops.delete(declared)]))
     assert (queue["name"], queue["ready"]) == ("mail", 0)
+
+
+def test_a_durable_function_is_shown_and_mended(browser: Browser) -> None:
+    (job_id,) = enqueue(browser, marked(Job("order", due_unix_ms=1 << 42), Mark(1, 0, 1)))
+    records = {
+        "log_in#1": Record(Kind.STEP, Status.DONE, 1, value=encode_value({"token": "1234"})),
+        "@wait.packed#1": Record(Kind.SIGNAL, Status.WAITING, 2),
+    }
+    prefix = browser.jobs.places.flows + f"{job_id}/record/0/".encode()
+    puts = [ops.put(prefix + name.encode(), encode_record(each)) for name, each in records.items()]
+    browser.call(lambda: browser.jobs.client.txn(success=puts))
+    path = f"/api/jobs/{job_id}"
+    step, wait = browser.get(path)["journal"]["rows"]
+    assert (step["value"], wait["signal"]) == ({"token": "(hidden)"}, "packed")
+    browser.post(f"{path}/signal", signal="packed", value=True)
+    assert browser.post(f"{path}/wake") == {"state": "ready"}
+    assert browser.post(f"{path}/answer", step="packed", value=False) == {"step": "@wait.packed#1"}
+    assert browser.post(f"{path}/redo", step="log_in") == {"forgotten": 2}
+    journal = browser.get(path)["journal"]
+    assert [row["name"].split()[0] for row in journal["rows"]] == ["wake", "answer", "redo"]
+    assert journal["signals"] == {"packed": 1}

@@ -3,10 +3,12 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { progressText } from "./overview.js";
-import { absoluteTime, actionButton, badge, emptyText, jsonText, link, pageHeader, section } from "./components.js";
+import { absoluteTime, actionButton, badge, emptyText, jsonText, link, pageHeader, section, table } from "./components.js";
 import { formatDuration } from "./format.js";
 
 const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete" };
+const NEVER_UNIX_MS = Date.UTC(9999, 0);
+const typed = new Map(); // the values in the fields of a journal, by job and row
 let log = { id: "", source: null, text: "", attempt: 0 };
 
 export const topic = "jobs";
@@ -28,6 +30,7 @@ export function view(job, route, { refresh, go, draw }) {
     h("p", { class: "quiet" }, job.id, " in ", link(`/jobs?queue=${job.queue}`, `queue ${job.queue}`), job.tags.map((tag) => [" · ", tag])),
     cause ? h("section", { class: "failed" }, h("h2", null, job.state === "dead" ? "Why it died" : "The last error"), h("pre", null, cause)) : null,
     currentState(job),
+    job.journal ? journal(job, refresh) : null,
     section("Timeline", timeline(job)),
     job.state === "held" ? section("Live log", liveLog(job, draw)) : null,
     job.attempts.length ? section("Attempts", h("ol", { class: "attempts" }, job.attempts.map((each) => attempt(each, cause)))) : null,
@@ -53,13 +56,51 @@ function currentState(job) {
     job.pipeline ? h("p", null, "It belongs to stage ", job.stage, " of pipeline ", link(`/pipelines/${job.pipeline.id}`, job.pipeline.name)) : null);
 }
 
+/** The calls of a durable function, with what a person can do about each. */
+function journal(job, refresh) {
+  const path = `/api/jobs/${encodeURIComponent(job.id)}`;
+  const isIdle = ["later", "dead"].includes(job.state);
+  const actions = (row) => {
+    const key = `${job.id} ${row.name}`, value = () => parsed(typed.get(key) ?? "");
+    const send = row.signal
+      ? actionButton("Send", `${path}/signal`, () => ({ signal: row.signal, value: value() }), { then: refresh })
+      : isIdle && row.can_answer ? actionButton("Answer", `${path}/answer`, () => ({ step: row.name, value: value() }), { then: refresh }) : null;
+    const field = { "aria-label": `Value for ${row.name}`, placeholder: "JSON or text", oninput: (event) => typed.set(key, event.target.value) };
+    const question = `Forget ${row.name} and all later records, and run their steps again?`;
+    return [send ? [h("input", field), " ", send, " "] : null,
+      isIdle && row.source ? actionButton("Redo", `${path}/redo`, { step: row.name }, { question, then: refresh }) : null];
+  };
+  const remarks = (row) => [row.value === null ? "" : JSON.stringify(row.value), row.by && `by ${row.by}`,
+    row.attempts > 1 ? `${row.attempts} attempts` : "", row.note].filter(Boolean).join("; ");
+  const rows = job.journal.rows.map((row, index) => ({ ...row, index }));
+  return section("Journal",
+    h("ul", { class: "reasons" }, job.journal.waits.map((text) => h("li", null, text))),
+    table(`The last ${rows.length} calls and acts`, [
+      ["Call", (row) => [row.name, " ", h("small", null, row.source)]],
+      ["State", (row) => badge(row.status)],
+      ["Started", (row) => absoluteTime(row.started_unix_ms)],
+      ["Result", remarks],
+      ["", actions],
+    ], rows, (row) => `${row.index} ${row.name}`),
+    job.state === "later" ? actionButton("Wake now", `${path}/wake`, {}, { then: refresh }) : null);
+}
+
+/** A value as typed: JSON, or else the text itself. */
+function parsed(text) {
+  try {
+    return JSON.parse(text || "null");
+  } catch {
+    return text;
+  }
+}
+
 function timeline(job) {
   const steps = [[job.created_unix_ms, "enqueued"]];
   for (const each of job.attempts) {
     steps.push([each.started_unix_ms, `attempt ${each.number} began${each.worker ? ` on ${each.worker}` : ""}`]);
     if (each.ended_unix_ms) steps.push([each.ended_unix_ms, `attempt ${each.number} ended after ${formatDuration(each.ended_unix_ms - each.started_unix_ms)}`]);
   }
-  if (job.job?.due_unix_ms && job.state === "later") steps.push([job.job.due_unix_ms, "due"]);
+  if (job.job?.due_unix_ms < NEVER_UNIX_MS && job.state === "later") steps.push([job.job.due_unix_ms, "due"]);
   if (job.ending) steps.push([job.ending.ended_unix_ms, job.state]);
   return h("ol", { class: "timeline" }, steps.filter(([at]) => at).map(([at, what]) => h("li", null, absoluteTime(at), " ", what)));
 }
@@ -96,6 +137,7 @@ function liveLog(job, draw) {
 
 /** Close the log when another page is opened. */
 export function leave() {
+  typed.clear();
   log.source?.close();
   log = { id: "", source: null, text: "", attempt: 0 };
 }

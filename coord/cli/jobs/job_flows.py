@@ -1,0 +1,122 @@
+"""`coord job signal`, `wake`, `redo` and `answer`: letting durable functions go on."""
+
+from collections.abc import Sequence
+
+import click
+import msgspec
+
+from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.job_store import JOB_ID, with_job_store
+from coord.cli.output import Format, print_json, write_out
+from coord.workers.flows.store import FlowStore
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.store import JobStore
+
+_BY = click.option("--by", default="", help="Who does it. [default: the user]")
+
+
+def _value(text: str | None) -> object:
+    """Return a value as typed: JSON, or else the text itself."""
+    try:
+        return None if text is None else msgspec.json.decode(text)
+    except (msgspec.DecodeError, UnicodeError):
+        return text
+
+
+def flows_of(store: JobStore) -> FlowStore:
+    """Return the journals of the same space."""
+    return FlowStore(store.client, store.places, store.site.timer)
+
+
+def _print(form: Format, job_id: JobId, text: str, **details: object) -> None:
+    if form is Format.JSON:
+        print_json({"id": str(job_id), **details})
+    else:
+        click.echo(f"{job_id} {text}")
+
+
+@click.command(name="signal")
+@click.argument("job_id", type=JOB_ID, metavar="ID")
+@click.argument("name")
+@click.argument("value", required=False)
+@_BY
+@write_out()
+@with_job_store
+async def signal(
+    store: JobStore, form: Format, job_id: JobId, name: str, value: str | None, by: str
+) -> None:
+    """Send a signal to a durable function, for its next `flow.wait(NAME)`.
+
+    VALUE is JSON, or else text; without one, it is null.
+
+    \b
+    Example:
+        coord job signal orders:5000000000000012a0000 approved true
+    """
+    await store.signal(job_id, name, _value(value), by=by)
+    _print(form, job_id, f"was sent {name}", signal=name)
+
+
+@click.command(name="wake")
+@click.argument("job_ids", type=JOB_ID, nargs=-1, required=True, metavar="ID...")
+@_BY
+@write_out()
+@with_job_store
+async def wake(store: JobStore, form: Format, job_ids: Sequence[JobId], by: str) -> None:
+    """Run jobs now that wait for a time. Prints each id with its state.
+
+    A durable function is replayed, and its sleeps keep their ends; to end one, use `answer`.
+
+    \b
+    Example:
+        coord job wake mail:5000000000000012a0000
+    """
+    for job_id in job_ids:
+        state = (await store.wake(job_id, by=by)).value
+        _print(form, job_id, state, state=state)
+
+
+@click.command(name="redo")
+@click.argument("job_id", type=JOB_ID, metavar="ID")
+@click.option("--from", "step", required=True, metavar="STEP", help="As `show` names it.")
+@_BY
+@YES
+@write_out()
+@with_job_store
+async def redo(store: JobStore, form: Format, job_id: JobId, step: str, by: str, yes: bool) -> None:
+    """Forget the records of a durable function from a step on, and continue there.
+
+    These steps run again, and nothing is undone. Without a count, STEP is the first of its name.
+
+    \b
+    Example:
+        coord job redo orders:5000000000000012a0000 --from 'ship#1'
+    """
+    flows = flows_of(store)
+    count = len((await flows.view(job_id)).following(step))
+    confirm(f"forget {count} records of {job_id}, and run their steps again", yes)
+    count = await flows.redo(job_id, step, by=by)
+    _print(form, job_id, f"continues without {count} records", forgotten=count)
+
+
+@click.command(name="answer")
+@click.argument("job_id", type=JOB_ID, metavar="ID")
+@click.argument("step")
+@click.argument("value", required=False)
+@_BY
+@write_out()
+@with_job_store
+async def answer(
+    store: JobStore, form: Format, job_id: JobId, step: str, value: str | None, by: str
+) -> None:
+    """Set the result of a step, wait or sleep of a durable function, and continue after it.
+
+    VALUE is JSON, or else text; without one, it is null. Without a count, STEP is the last of its
+    name.
+
+    \b
+    Example:
+        coord job answer orders:5000000000000012a0000 ship "DHL 5"
+    """
+    name = await flows_of(store).answer(job_id, step, _value(value), by=by)
+    _print(form, job_id, f"continues after {name}", step=name)

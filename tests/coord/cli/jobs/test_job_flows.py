@@ -1,0 +1,86 @@
+"""A person finds out why a durable function is stuck, and lets it go on."""
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from coord.workers import App, Flow, Kit, State
+from coord.workers.overview.flow_findings import flow_findings
+
+
+class Shop:
+    """An order whose shipping is broken, in a kit whose store the commands use."""
+
+    def __init__(self) -> None:
+        self.app, self.effects = App(), list[str]()
+
+        def charge() -> dict[str, str]:
+            self.effects.append("charge")
+            return {"id": "pay_8"}
+
+        def ship() -> str:
+            raise ConnectionError("no carrier")
+
+        @self.app.job(attempts_max=1)
+        def fulfil(flow: Flow) -> str:
+            flow.step(charge)
+            return flow.step(ship) if flow.wait("packed", bool) else "refunded"
+
+        self.fulfil = fulfil
+
+
+@pytest.fixture
+def shop() -> Shop:
+    return Shop()
+
+
+@pytest.fixture
+def kit(shop: Shop, coord_command: Any) -> Iterator[Kit]:
+    with Kit(shop.app) as entered:
+        coord_command.cluster = entered._world.cluster
+        yield entered
+
+
+def test_show_names_the_commands_that_help(shop: Shop, kit: Kit, coord_command: Any) -> None:
+    def told() -> list[str]:
+        return [each.text for each in flow_findings(shop.app.flows.view(job), kit.now_unix_ms)]
+
+    handle = shop.fulfil.enqueue()
+    job = handle.id
+    kit.advance(days=2)
+    shown = coord_command("job", "show", job).stdout
+    assert '{"id": "pay_8"}' in shown
+    assert f"waits for signal 'packed': coord job signal {job} packed VALUE" in shown
+    assert "9999" not in shown
+    assert "@flow" not in shown
+    assert "for a signal, without a time limit: @wait.packed#1" in told()[0]
+    assert "waits for packed" in coord_command("job", "list", "--version", "1").stdout
+    assert coord_command("job", "list", "--version", "2").stdout == ""
+
+    coord_command("job", "signal", job, "packed", "true", "--by", "ann")
+    kit.run()
+    shown = coord_command("job", "show", job).stdout
+    assert "true; by ann" in shown
+    assert "ConnectionError: no carrier" in shown
+    assert f"coord job answer {job} 'ship#1' VALUE" in shown
+    assert told()[0].startswith("fulfil has stopped at ship#1 at test_job_flows.py:")
+
+    assert coord_command("job", "answer", job, "ship", "DHL 5", "--by", "bob").exit_code == 0
+    assert (handle.result(), shop.effects) == ("DHL 5", ["charge"])
+    rows = json.loads(coord_command("job", "show", job, "-w", "json").stdout)["journal"]["rows"]
+    assert {(row["name"], row["by"]) for row in rows} >= {("answer ship#1", "bob")}
+
+
+def test_redo_asks_first(shop: Shop, kit: Kit, coord_command: Any) -> None:
+    handle = shop.fulfil.enqueue()
+    kit.run()
+    redo = ("job", "redo", handle.id, "--from", "charge")
+    assert "this would forget 2 records" in coord_command(*redo).stderr
+    assert coord_command(*redo, "--yes").stdout == f"{handle.id} continues without 2 records\n"
+    kit.run()
+    assert shop.effects == ["charge", "charge"]
+    assert coord_command("job", "wake", handle.id).stdout == f"{handle.id} ready\n"
+    coord_command("job", "cancel", handle.id, "--now")
+    assert handle.status().state is State.CANCELLED

@@ -1,0 +1,46 @@
+"""What durable functions store stays readable, and their names and keys stay the same."""
+
+import hashlib
+
+from coord.workers import App, Flow, Kit
+from coord.workers.flows.records import Kind, Record, Status, decode_record, encode_record
+from coord.workers.flows.steps import digest_of
+from coord.workers.jobs.durable import FlowKeys, Mark, SentSignal, decode_signal, mark_of, marked
+from coord.workers.jobs.job import Job, JobId, decode_job, encode_job
+from coord.workers.jobs.keys import Places
+
+
+def test_records_signals_and_marks() -> None:
+    record = Record(
+        Kind.UNDO, Status.WAITING, 1, 2, 3, "a.py:4", b"d", 5, b"\x06", 7, "e", "k", "b"
+    )
+    stored = (
+        b"\x9f\x08\x03\x01\x02\x03\xa6a.py:4\xc4\x01d\x05\xc4\x01\x06\x07\xa1e\xa1k\xa1b\xa0\xc2"
+    )
+    assert (encode_record(record), decode_record(stored)) == (stored, record)
+    assert decode_signal(b"\x93\xc4\x01\xc3\xa3ann\x09") == SentSignal(b"\xc3", "ann", 9)
+    job = b'{"name":"f","args":{"@flow":[1,2,3],"@flow.3":null},"checked":true}'
+    assert encode_job(marked(Job("f"), Mark(1, 2, 3))) == job
+    assert mark_of(decode_job(job) or Job("")) == Mark(1, 2, 3)
+
+
+def test_the_names_of_families_and_the_hashes_of_arguments() -> None:
+    keys = FlowKeys(Places(), JobId("q", "5" + "0" * 20))
+    assert keys.family("0") == "@flow.aee116488a33a2ced538f456.0"
+    assert digest_of(((1, {"b", "a"}), {"to": "ann"})).hex() == "1a298dd2b0328786"
+
+
+def test_the_key_of_a_step() -> None:
+    app = App()
+
+    def tell(flow: Flow) -> str:
+        return flow.key
+
+    @app.job
+    def order(flow: Flow) -> str:
+        return flow.step(tell, flow)
+
+    with Kit(app):
+        handle = order.enqueue()
+        said = f"{handle.id}/{handle.status().created_unix_ms}/0/0/tell#1"
+        assert handle.result() == hashlib.sha256(said.encode()).hexdigest()[:32]

@@ -1,0 +1,138 @@
+"""A new release continues old jobs; what cannot continue is named, and can be mended."""
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from coord.workers import Kit, NotMendable, State
+from coord.workers.views.flow_text import journal_lines
+from tests.workers.flows.both import Shop, do
+
+
+class Release:
+    """A durable function that is replaced while its job sleeps."""
+
+    def __init__(self, shop: Shop, kit: Kit) -> None:
+        self.shop, self.kit = shop, kit
+
+    def deploy(self, body: Any, **options: Any) -> Any:
+        self.shop.app._jobs.pop("order", None)
+        return self.shop.durable(body, "order", **options)
+
+    def across(self, old: Any, new: Any, **options: Any) -> Any:
+        handle = self.deploy(old).enqueue()
+        self.kit.run()
+        self.deploy(new, **options)
+        self.kit.advance(seconds=1)
+        return handle
+
+    def shown(self, handle: Any) -> str:
+        return "\n".join(journal_lines(self.shop.app.flows.view(handle.id)))
+
+    def calling(self, *steps: str) -> Any:
+        """Return a body with steps written as "key:argument"."""
+
+        async def body(flow: Any) -> Any:
+            results = []
+            for key, _, argument in (step.partition(":") for step in steps):
+                options = flow.options(key=key.rstrip("!"), strict=key.endswith("!"))
+                results.append(await do(options.step(self.shop.note, argument or key)))
+            await do(flow.sleep(seconds=1))
+            return results
+
+        return body
+
+
+@pytest.fixture
+def release(shop: Shop) -> Any:
+    with Kit(shop.app, check_flows=False) as kit:
+        yield Release(shop, kit)
+
+
+@pytest.mark.parametrize(
+    ("new", "results", "run_later"),
+    [
+        ("a new b", "a new b", "new"),
+        ("b", "b", ""),
+        ("b a", "b a", ""),
+        ("renamed b", "renamed b", "renamed"),
+        ("a:first a b", "a a b", "a"),
+    ],
+    ids=["added", "removed", "moved", "renamed", "put before"],
+)
+def test_steps_are_found_by_name(release: Release, new: str, results: str, run_later: str) -> None:
+    handle = release.across(release.calling("a", "b"), release.calling(*new.split()))
+    assert handle.result() == results.split()
+    assert release.shop.effects == ["a", "b", *run_later.split()]
+    assert ("other arguments" in release.shown(handle)) == (":" in new)
+
+
+def test_a_strict_step_stops_the_job_and_names_the_command(release: Release) -> None:
+    handle = release.across(release.calling("a", "b"), release.calling("a", "b!:other"))
+    assert handle.wait().cause.endswith(f"coord job redo {handle.id} --from 'b#1'")
+    assert release.shop.app.flows.redo(handle.id, "b#1", by="ann") == 2
+    release.kit.advance(seconds=1)
+    assert (handle.result(), release.shop.effects) == (["a", "other"], ["a", "b", "other"])
+    assert ("redo from b#1", "ann") in [(line.name, line.by) for line in handle.wait().journal]
+
+
+@pytest.mark.parametrize("mended_by", ["the old release", "an answer"])
+def test_a_result_of_another_type_waits(release: Release, mended_by: str) -> None:
+    def count() -> int:
+        raise AssertionError
+
+    async def new(flow: Any) -> Any:
+        return await do(flow.step(count))
+
+    handle = release.across(release.calling("count"), new)
+    assert handle.status().state is State.LATER
+    assert "this release cannot read its value" in release.shown(handle)
+    if mended_by == "an answer":
+        assert release.shop.app.flows.answer(handle.id, "count", 5) == "count#1"
+        assert handle.result() == 5
+    else:
+        release.deploy(release.calling("count"))
+        release.kit.advance(seconds=2)
+        assert handle.result() == ["count"]
+
+
+def test_a_job_keeps_its_first_version_and_is_left_to_its_highest(release: Release) -> None:
+    async def tell(flow: Any) -> Any:
+        await do(flow.sleep(seconds=1))
+        await do(flow.sleep(seconds=1))
+        return flow.version
+
+    old = release.across(tell, tell, version=2)
+    release.deploy(tell)
+    release.kit.advance(seconds=1)
+    assert old.status().state is State.PARKED
+    new = release.deploy(tell, version=2).enqueue()
+    release.kit.advance(seconds=2)
+    assert (old.result(), new.result()) == (1, 2)
+
+
+def test_a_plain_function_of_the_same_name_leaves_a_started_job_alone(release: Release) -> None:
+    app, handle = release.shop.app, release.deploy(release.calling("a")).enqueue()
+    release.kit.run()
+    # An older program drops the fields that it does not know.
+    kv = handle.status().kv
+    known = {k: v for k, v in msgspec.json.decode(kv.value).items() if k != "started_unix_ms"}
+    release.kit.client.put(kv.key, msgspec.json.encode(known))
+    del app._jobs["order"]
+    app.job(name="order")(lambda **_: release.shop.note("damage"))
+    release.kit.advance(seconds=1)
+    assert handle.status().state is State.PARKED
+    release.deploy(release.calling("a"))
+    assert handle.result() == release.shop.effects == ["a"]
+
+
+def test_what_cannot_be_mended_is_refused(release: Release) -> None:
+    flows, handle = release.shop.app.flows, release.deploy(release.calling("a")).enqueue()
+    release.kit.run()
+    with pytest.raises(NotMendable, match="has no record 'b'; there are: a#1, @sleep#1"):
+        flows.redo(handle.id, "b")
+    flows.answer(handle.id, "sleep", None)
+    assert handle.result() == ["a"]
+    with pytest.raises(NotMendable, match="is done, and has no records left"):
+        flows.answer(handle.id, "a", 1)

@@ -1,0 +1,174 @@
+"""Tasks of an async durable function keep their names and their order at each replay."""
+
+import asyncio
+from typing import Any
+
+from coord.workers import App, AsyncFlow, Kit, NoRetry, State
+from tests.workers.flows.both import SECOND
+
+
+def test_the_function_is_left_only_when_all_tasks_wait() -> None:
+    app, effects = App(), list[str]()
+
+    async def note(what: str) -> str:
+        effects.append(what)
+        return what
+
+    async def chain(flow: AsyncFlow, name: str, seconds: int) -> str:
+        await asyncio.to_thread(int)  # something that is no call of the flow
+        await flow.step(note, f"{name} begins")
+        await flow.sleep(seconds=seconds)
+        return await flow.step(note, f"{name} ends")
+
+    @app.job
+    async def both(flow: AsyncFlow) -> list[str]:
+        async with asyncio.TaskGroup() as group:
+            slow = group.create_task(chain(flow, "slow", 2))
+            fast = group.create_task(asyncio.wait_for(chain(flow, "fast", 1), 60))
+        return [slow.result(), fast.result()]
+
+    with Kit(app) as kit:
+        handle = both.enqueue()
+        kit.run()
+        assert sorted(effects) == ["fast begins", "slow begins"]
+        assert sorted(app.flows.view(handle.id).records) == [
+            "0/chain#1/@sleep#1", "0/chain#1/note#1",
+            "0/wait_for#1/@sleep#1", "0/wait_for#1/note#1",
+        ]  # fmt: skip
+        kit.advance(seconds=2)
+        assert handle.result() == ["slow ends", "fast ends"]
+        assert effects[2:] == ["fast ends", "slow ends"]
+
+
+def test_a_race_has_the_same_winner_after_the_loser_could_have_won_too() -> None:
+    app, winners = App(), set[str]()
+
+    @app.job
+    async def race(flow: AsyncFlow) -> None:
+        tasks = {
+            asyncio.create_task(flow.sleep(hours=1)): "time",
+            asyncio.create_task(flow.wait("go")): "signal",
+        }
+        done, pending = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        winners.update(tasks[task] for task in done)
+        await flow.sleep(hours=2)
+        await asyncio.gather(*pending)
+        await flow.sleep(hours=1)
+
+    with Kit(app) as kit:
+        handle = race.enqueue()
+        kit.run()
+        handle.signal("go")
+        kit.advance(hours=3)
+        assert (handle.result(), winners) == (None, {"signal"})
+
+
+def test_a_call_that_timed_out_is_not_run_by_the_replay() -> None:
+    app, effects = App(), list[str]()
+
+    async def hang() -> None:
+        effects.append("hang")
+        await asyncio.Event().wait()
+
+    @app.job
+    async def impatient(flow: AsyncFlow) -> str:
+        try:
+            async with asyncio.timeout(None) as limit:
+                expire = limit.reschedule
+                if effects:  # the replay
+                    asyncio.get_running_loop().call_soon(expire, 0)
+                await flow.step(begin_and_hang, expire)
+        except TimeoutError:
+            await flow.sleep(seconds=1)
+            return "gave up"
+        return "answered"
+
+    async def begin_and_hang(expire: Any) -> None:
+        expire(0)
+        await hang()
+
+    with Kit(app) as kit:
+        handle = impatient.enqueue()
+        kit.advance(seconds=1)
+        assert (handle.result(), effects) == ("gave up", ["hang"])
+
+
+def test_a_coroutine_is_cancelled_at_the_limit_of_its_step() -> None:
+    app = App()
+
+    async def hang() -> None:
+        await asyncio.Event().wait()
+
+    @app.job(backoff=SECOND)
+    async def limited(flow: AsyncFlow) -> None:
+        await flow.options(hard_limit_ms=1, attempts_max=2).step(hang)
+
+    with Kit(app) as kit:
+        handle = limited.enqueue()
+        kit.advance(seconds=1)
+        assert "2 attempts: TimeoutError: hard limit of 1 ms exceeded" in handle.wait().cause
+
+
+def test_tasks_that_are_mixed_up_end_the_job_with_advice() -> None:
+    app, names = App(), ["a", "b"]
+
+    async def chain(flow: AsyncFlow, name: str) -> None:
+        await flow.step(str.upper, name)
+
+    @app.job
+    async def mixed(flow: AsyncFlow) -> None:
+        await asyncio.gather(*(chain(flow, name) for name in names))
+        await flow.sleep(seconds=1)
+
+    with Kit(app) as kit:
+        handle = mixed.enqueue()
+        kit.run()
+        names.reverse()
+        kit.advance(seconds=1)
+        assert handle.wait().cause.startswith("chain#1/upper#1 at test_tasks.py:")
+        assert "give as_completed tasks" in handle.wait().cause
+
+
+def test_a_step_that_outlives_the_failure_of_another_is_undone() -> None:
+    app, effects, failed = App(), list[str](), asyncio.Event()
+
+    async def refuse() -> None:
+        raise NoRetry
+
+    async def book() -> None:
+        await failed.wait()
+        effects.append("booked")
+
+    async def booking(flow: AsyncFlow) -> None:
+        await flow.step(book)
+        flow.undo(effects.append, "undone")
+        await flow.step(effects.append, "went on")
+
+    @app.job
+    async def trip(flow: AsyncFlow) -> None:
+        try:
+            await asyncio.gather(booking(flow), flow.step(refuse))
+        finally:
+            failed.set()
+
+    with Kit(app):
+        assert trip.enqueue().wait().state is State.DEAD
+        assert effects == ["booked", "undone"]
+
+
+def test_two_waits_of_one_name_get_a_signal_each_and_are_cancelled_together() -> None:
+    app, seen = App(), list[Any]()
+
+    @app.job
+    async def listen(flow: AsyncFlow) -> None:
+        waits = (flow.wait("word", int) for _ in range(4))
+        seen[:] = await asyncio.gather(*waits, return_exceptions=True)
+
+    with Kit(app) as kit:
+        handle = listen.enqueue()
+        handle.signal("word", 1)
+        handle.signal("word", 2)
+        kit.run()
+        handle.cancel()
+        assert handle.wait().state is State.CANCELLED
+        assert sorted(map(repr, seen)) == ["1", "2", "Cancelled('')", "Cancelled('')"]

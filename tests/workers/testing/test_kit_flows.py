@@ -1,0 +1,72 @@
+"""The kit finds durable functions that would not do the same at each replay."""
+
+import inspect
+import itertools
+import random
+import uuid
+from datetime import UTC, datetime
+from time import time
+from typing import Any
+
+import pytest
+
+from coord.workers import Kit, NotDeterministic
+from tests.workers.flows.both import Shop, do
+
+pytestmark = pytest.mark.parametrize("is_async", [False, True])
+
+
+@pytest.mark.parametrize(
+    ("ask", "source"),
+    [
+        (lambda: random.random() < 2, "chance"),
+        (lambda: random.choice([1]), "chance"),
+        (lambda: uuid.uuid4(), "chance"),
+        (lambda: time() > 0, "the clock"),
+        (lambda: datetime.now(UTC), "the clock"),
+    ],
+)
+def test_the_clock_and_chance_are_found_by_line(is_async: bool, ask: Any, source: str) -> None:
+    shop = Shop(is_async=is_async)
+
+    async def careful(flow: Any) -> None:
+        flow.log.warning("logging asks the clock, too")
+        await do(flow.options(key="ask").step(ask))
+        flow.now(), flow.uuid(), flow.random.random()
+
+    async def careless(flow: Any) -> None:
+        if ask():
+            await do(flow.step(shop.note, 1))
+
+    with Kit(shop.app) as kit:
+        assert shop.durable(careful).enqueue().result() is None
+        shop.durable(careless).enqueue()
+        line = inspect.getsourcelines(ask)[1]
+        with pytest.raises(NotDeterministic, match=f"asks {source} at test_kit_flows.py:{line};"):
+            kit.run()
+
+
+@pytest.mark.parametrize(
+    ("fault", "said"),
+    [
+        ("arguments", r"calls note#1 at test_kit_flows.py:\d+ with other arguments"),
+        ("more", r"calls note#1 at test_kit_flows.py:\d+, which it did not before"),
+        ("fewer", r"does not call note#1 at test_kit_flows.py:\d+"),
+        ("unsaved", "returns 0 instead of 3"),
+    ],
+)
+def test_a_replay_must_do_the_same(is_async: bool, fault: str, said: str) -> None:
+    shop, runs = Shop(is_async=is_async), itertools.count()
+
+    async def careless(flow: Any) -> int:
+        run, total = next(runs), 0
+        if fault == "arguments" or (fault, run) in (("more", 1), ("fewer", 0)):
+            await do(flow.step(shop.note, run))
+        at = await do(flow.saved(0))
+        while fault == "unsaved" and at < 3:
+            total += 1
+            at = await do(flow.save(at + 1))
+        return total
+
+    with Kit(shop.app), pytest.raises(NotDeterministic, match=said):
+        shop.durable(careless).enqueue().result()

@@ -1,0 +1,76 @@
+"""`/api/jobs/{id}/...`: signal, wake, redo and answer a durable function."""
+
+from typing import Any
+
+import msgspec
+from starlette.requests import Request
+from starlette.routing import Route
+
+from coord.workers.console.console import Console, console_of
+from coord.workers.console.redaction import redacted
+from coord.workers.console.responses import post, read_body
+from coord.workers.flows.store import FlowStore
+from coord.workers.jobs.job import JobId
+from coord.workers.views.flow_text import journal_json
+
+
+class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A signal: its name and value."""
+
+    signal: str
+    value: Any = None
+
+
+class StepBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A step as the journal names it, and for an answer its result."""
+
+    step: str
+    value: Any = None
+
+
+async def journal_of(console: Console, job_id: JobId, *, full: bool) -> dict[str, Any] | None:
+    """Return the journal of a job, without secrets; None if it has none."""
+    journal = journal_json(await _flows(console).view(job_id))
+    for row in journal["rows"] if journal else ():
+        row["value"] = redacted({row["name"]: row["value"]}, full=full)[row["name"]]
+    return journal
+
+
+async def signal(request: Request) -> dict[str, Any]:
+    """Send a signal."""
+    console, body = console_of(request), await read_body(request, SignalBody)
+    await console.jobs.signal(request.path_params["id"], body.signal, body.value, by=console.user)
+    return {}
+
+
+async def wake(request: Request) -> dict[str, Any]:
+    """Run a job now that waits for a time."""
+    console, job_id = console_of(request), JobId.parse(request.path_params["id"])
+    return {"state": (await console.jobs.wake(job_id, by=console.user)).value}
+
+
+async def redo(request: Request) -> dict[str, Any]:
+    """Forget the records from a step on."""
+    console, body = console_of(request), await read_body(request, StepBody)
+    job = request.path_params["id"]
+    return {"forgotten": await _flows(console).redo(job, body.step, by=console.user)}
+
+
+async def answer(request: Request) -> dict[str, Any]:
+    """Set the result of a step."""
+    console, body = console_of(request), await read_body(request, StepBody)
+    job = request.path_params["id"]
+    return {"step": await _flows(console).answer(job, body.step, body.value, by=console.user)}
+
+
+def _flows(console: Console) -> FlowStore:
+    jobs = console.jobs
+    return FlowStore(jobs.client, jobs.places, jobs.site.timer)
+
+
+ROUTES: list[Route] = [
+    post("/api/jobs/{id}/signal", signal),
+    post("/api/jobs/{id}/wake", wake),
+    post("/api/jobs/{id}/redo", redo),
+    post("/api/jobs/{id}/answer", answer),
+]

@@ -1,0 +1,14 @@
+"""Durable functions: jobs that record their steps, and continue by replay on any worker.
+
+    flow, async_flow   the API, and the shells that carry out the effects of a run
+    replay             what each call of the API does, as generators of effects        (no I/O)
+    journal, records   the records of one job: in memory, and as stored                (no I/O)
+    steps              options, names and values of steps
+    tasks              the tasks of an async function: their names, and their order
+    messages           what the child process asks of its worker
+    recorder           the worker's side: reads and writes under the claim of the job
+    waker              wakes functions whose signals or jobs have come
+    store              reading and mending a journal from outside
+
+What the rest of the job framework must know about them is in `coord.workers.jobs.durable`.
+"""

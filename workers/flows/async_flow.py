@@ -1,0 +1,317 @@
+"""AsyncFlow: the context of a durable function that is an `async def`."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from datetime import datetime
+from functools import partial
+from typing import Any, ParamSpec, TypeVar, Unpack, overload
+
+from attrs import frozen
+
+from coord.workers.app.context import Declaration
+from coord.workers.flows.base import PLAIN, FlowBase, in_step, inspector_here, unix_ms_of
+from coord.workers.flows.errors import Suspended
+from coord.workers.flows.flow import within_limit
+from coord.workers.flows.messages import Answer, Limit, Request, decode_answer
+from coord.workers.flows.replay import (
+    NO_DEFAULT,
+    Begin,
+    Effect,
+    Effects,
+    Flush,
+    Invoke,
+    Linger,
+    Turn,
+    Wait,
+)
+from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
+from coord.workers.flows.tasks import Scheduler
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.waiting import Told
+
+P = ParamSpec("P")
+R = TypeVar("R")
+D = TypeVar("D")
+Awaited = Coroutine[Any, Any, R]
+
+
+class AsyncFlow(FlowBase):
+    """Flow for an `async def`: `step`, `sleep`, `sleep_until`, `wait`, `saved`, `save` are awaited.
+
+    They can be used in any task of the function, as with `gather` or a TaskGroup. The function is
+    suspended when all its tasks wait. A step that is not a coroutine function runs in a thread.
+    """
+
+    is_async = True
+    scheduler: Scheduler
+
+    @overload
+    def step(
+        self, function: Callable[P, Awaited[R]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Awaited[R]: ...
+    @overload
+    def step(
+        self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Awaited[R]: ...
+    def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Awaited[Any]:
+        """See `Flow.step`."""
+        return self._drive(self._step(Step(function, args, kwargs, PLAIN)))
+
+    def options(self, **changes: Unpack[StepChanges]) -> "AsyncSteps":
+        """See `Flow.options`."""
+        return AsyncSteps(self, step_options(changes))
+
+    def sleep(
+        self,
+        *,
+        days: float = 0,
+        hours: float = 0,
+        minutes: float = 0,
+        seconds: float = 0,
+        ms: float = 0,
+    ) -> Awaited[None]:
+        """See `Flow.sleep`."""
+        return self._drive(self._sleep(self._after(days, hours, minutes, seconds, ms)))
+
+    def sleep_until(self, when: datetime) -> Awaited[None]:
+        """See `Flow.sleep_until`."""
+        return self._drive(self._sleep(unix_ms_of(when)))
+
+    @overload
+    def wait(self, name: str, kind: type[R], **time_limit: float) -> Awaited[R]: ...
+    @overload
+    def wait(
+        self, name: str, kind: type[R], *, default: D, **time_limit: float
+    ) -> Awaited[R | D]: ...
+    @overload
+    def wait(
+        self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: float
+    ) -> Awaited[Any]: ...
+    def wait(  # type: ignore[misc]  # the overloads abbreviate the parts of the time limit
+        self,
+        name: str,
+        kind: Any = Any,
+        *,
+        default: object = NO_DEFAULT,
+        days: float | None = None,
+        hours: float | None = None,
+        minutes: float | None = None,
+        seconds: float | None = None,
+        ms: float | None = None,
+    ) -> Awaited[Any]:
+        """See `Flow.wait`."""
+        due_unix_ms = self._deadline(days, hours, minutes, seconds, ms)
+        return self._drive(self._wait(name, kind, due_unix_ms, default))
+
+    async def saved(self, start: R, kind: Any = None) -> R:
+        """See `Flow.saved`; only for the function's own task, while no other one uses the flow."""
+        position: R = self._saved(start, kind)
+        return position
+
+    async def save(self, position: R) -> R:
+        """See `Flow.save`; only for the function's own task, while no other one uses the flow."""
+        kept: R = await self._drive(self._replay.save(self._strand(), position))
+        return kept
+
+    # --- for the application ---
+
+    async def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
+        """See DurableContext."""
+        self._open(declared, self._hear)
+        self._asked: dict[int, asyncio.Future[Answer]] = {}
+        self._writing = 0
+        """The number of the write that is under way; 0 if there is none."""
+        self._flushing: list[asyncio.Future[None]] = []
+        self._flushed: list[asyncio.Future[None]] = []
+        """Those who wait for the write that is under way, and for no later one."""
+        self.scheduler = Scheduler(self._replay, self._timer)
+        try:
+            await self._drive(self._replay.load())
+            result, error = await self._run(body)
+            await self._drive(self._replay.conclude(error))
+        except BaseException as raised:  # noqa: BLE001 - raised again below
+            outcome = self._replay.halt or raised
+        else:
+            await self._inspect(body, result)
+            self._leave(None)
+            return result
+        self._leave(outcome)
+        raise outcome
+
+    async def enqueue_recorded_async(self, jobs: Sequence[NewJob]) -> list[JobId]:
+        """See DurableContext."""
+        return await self._drive(self._replay.enqueue(self._strand(), jobs))
+
+    async def endings_recorded_async(
+        self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
+    ) -> AsyncIterator[list[Told]]:
+        """See DurableContext."""
+        left, due_unix_ms = dict(enumerate(jobs)), self._results_deadline(timeout_s)
+        while left:
+            waiting = self._replay.endings(self._strand(), left, due_unix_ms, as_ended)
+            told = await self._drive(waiting)
+            for number, _ in told:
+                del left[number]
+            yield told
+
+    # --- running ---
+
+    async def _run(self, body: Callable[[], Any]) -> tuple[object, BaseException | None]:
+        if inspector := inspector_here.get():
+            self.scheduler.around = partial(inspector.watching, self.name)
+        replay, was_frozen = self._replay, self._replay.is_frozen
+        main = self.scheduler.start(body(), self)
+        try:
+            await self.scheduler.run(main)
+        except asyncio.CancelledError as error:  # by the worker, as at the soft limit
+            return None, error
+        finally:
+            halt, replay.halt = replay.halt, replay.halt or Suspended()
+            await self.scheduler.close()
+            if isinstance(replay.halt, Suspended):
+                replay.halt = halt
+            replay.is_frozen &= was_frozen
+            raised = asyncio.CancelledError() if main.cancelled() else main.exception()
+        return (None, raised) if raised else (main.result(), None)
+
+    async def _inspect(self, body: Callable[[], Any], result: object) -> None:
+        if inspector := inspector_here.get():
+            first = self._replay
+            self._replay = again = first.again()
+            self.scheduler = Scheduler(again, self._timer)
+            same, error = await self._run(body)
+            self._replay = first
+            inspector.compare(self.name, first, again, (result, error or same))
+
+    async def _drive(self, effects: Effects[R]) -> R:
+        """Carry out the effects of a call, and return its result."""
+        task = self.scheduler.caller()
+        try:
+            if task is not None:
+                task.in_call = True
+            effect = next(effects)
+            while True:
+                try:
+                    result = await self._do(effect, is_scheduled=task is not None)
+                except GeneratorExit:
+                    raise
+                except BaseException as error:  # noqa: BLE001 - raised at the yield
+                    effect = effects.throw(error)
+                else:
+                    effect = effects.send(result)
+        except StopIteration as end:
+            value: R = end.value
+            return value
+        finally:
+            if task is not None:
+                task.in_call = False
+
+    async def _do(self, effect: Effect, *, is_scheduled: bool) -> object:
+        scheduler, replay = self.scheduler, self._replay
+        if replay.journal.is_urgent and not self._writing:
+            asyncio.get_running_loop().call_soon(self._post_urgent)
+        if isinstance(effect, Turn | Begin):
+            if not scheduler.is_alone:
+                await (scheduler.turn(effect.order) if type(effect) is Turn else scheduler.begin())
+            return None
+        if isinstance(effect, Wait):
+            if is_scheduled:
+                return await scheduler.wait(effect)
+            replay.suspend([effect])  # an undo, after the end of all tasks
+            raise Suspended
+        scheduler.working += 1
+        try:
+            return await self._work(effect)
+        finally:
+            scheduler.working -= 1
+
+    async def _work(self, effect: Flush | Invoke | Linger | Request) -> object:
+        match effect:
+            case Flush():
+                await self._flush()
+            case Linger():
+                await asyncio.sleep(effect.ms / 1000)
+            case Invoke():
+                return await self._invoke(effect)
+            case _:
+                answered = self._asked[self._send(effect)] = asyncio.Future()
+                answer = await answered
+                if answer.refusal:
+                    raise Suspended
+                return answer
+        return None
+
+    async def _invoke(self, invoke: Invoke) -> object:
+        step, limit = invoke.step, invoke.limit
+        call = partial(step.function, *step.args, **step.kwargs)
+        if limit is not None:
+            self._send(limit)
+        try:
+            with in_step(invoke.key):
+                result = call() if step.is_async else await asyncio.to_thread(call)
+                if isinstance(result, Coroutine):
+                    return await within_limit(result, step.options)
+                return result
+        finally:
+            if limit is not None:
+                self._send(Limit(limit.name))
+
+    # --- writes: one at a time, with all that has come up meanwhile ---
+
+    async def _flush(self) -> None:
+        if self._replay.journal.has_unsent or self._writing:
+            done: asyncio.Future[None] = asyncio.Future()
+            (self._flushing if self._replay.journal.has_unsent else self._flushed).append(done)
+            self._post()
+            await done
+
+    def _post_urgent(self) -> None:
+        if self._replay.journal.is_urgent or self._flushing:
+            self._post()
+
+    def _post(self) -> None:
+        if self._writing or self._link.hear is None:
+            return
+        journal = self._replay.journal
+        while write := journal.next_write():
+            self._writing = self._send(write)
+        self._flushed, self._flushing = self._flushed + self._flushing, []
+
+    def _hear(self, body: bytes) -> None:
+        answer = decode_answer(body)
+        self._replay.hear(answer)
+        self.scheduler.stir()
+        if (answered := self._asked.pop(answer.number, None)) and not answered.done():
+            answered.set_result(answer)
+        if answer.number == self._writing > 0:
+            flushed, self._flushed, self._writing = self._flushed, [], 0
+            for done in flushed:
+                if not done.done():
+                    done.set_result(None)
+            self._post_urgent()
+
+
+@frozen
+class AsyncSteps:
+    """The steps of an async flow, with options."""
+
+    _flow: AsyncFlow
+    _options: StepOptions
+
+    @overload
+    def step(
+        self, function: Callable[P, Awaited[R]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Awaited[R]: ...
+    @overload
+    def step(
+        self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Awaited[R]: ...
+    def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Awaited[Any]:
+        """See `Flow.step`."""
+        flow = self._flow
+        return flow._drive(flow._step(Step(function, args, kwargs, self._options)))
+
+    def undo(self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
+        """See `Flow.undo`."""
+        self._flow._undo(Step(function, args, kwargs, self._options))

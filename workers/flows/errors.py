@@ -1,0 +1,34 @@
+"""The exceptions of durable functions."""
+
+from coord.errors import Refused
+
+
+class StepFailed(Exception):
+    """A step has failed for good. The message is the same at each replay.
+
+    Attributes:
+        step: the name of the step with its count, such as "charge#1".
+        kind: the name of the class of its last exception; "" if it raised none.
+        attempts: how often it was tried.
+    """
+
+    def __init__(self, message: str, step: str = "", kind: str = "", attempts: int = 0) -> None:
+        super().__init__(message)
+        self.step = step
+        self.kind = kind
+        self.attempts = attempts
+
+
+class Cancelled(BaseException):
+    """Raised once in a durable function that was cancelled; the message is the reason given.
+
+    Steps in `finally` and `except Cancelled` still run. Then the job ends as cancelled.
+    """
+
+
+class Suspended(BaseException):
+    """Leaves a durable function that will continue later; nothing it does afterwards counts."""
+
+
+class NotMendable(Refused):
+    """The journal of a job cannot be changed as requested; the message says why."""

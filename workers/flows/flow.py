@@ -1,0 +1,330 @@
+"""Flow: the context of a durable function that is a plain `def`."""
+
+import asyncio
+import threading
+from collections.abc import Callable, Coroutine, Iterator, Sequence
+from contextlib import nullcontext
+from datetime import datetime
+from typing import Any, ParamSpec, TypeVar, Unpack, overload
+
+from attrs import frozen
+
+from coord.workers.app.context import Declaration, body_here
+from coord.workers.flows.base import (
+    PLAIN,
+    FlowBase,
+    in_step,
+    inspector_here,
+    misuse,
+    strand_here,
+    unix_ms_of,
+)
+from coord.workers.flows.errors import Suspended
+from coord.workers.flows.messages import Answer, Limit, decode_answer
+from coord.workers.flows.replay import (
+    NO_DEFAULT,
+    Begin,
+    Effect,
+    Effects,
+    Flush,
+    Invoke,
+    Linger,
+    Strand,
+    Turn,
+    Wait,
+    too_long,
+)
+from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.waiting import Told
+
+P = ParamSpec("P")
+R = TypeVar("R")
+D = TypeVar("D")
+
+
+class Flow(FlowBase):
+    """The context of a durable function: a first parameter of this type makes a job durable.
+
+    The function runs again from the top after each wait, retry or crash, and calls that are
+    recorded return at once. So everything that has an effect, or may differ the next time, belongs
+    in a step. `enqueue`, `enqueue_many`, `result` and `results` are recorded, too.
+
+    Any call may raise Cancelled. A call that waits leaves the function with an exception that is no
+    `Exception`; whatever the function does after it is ignored.
+    """
+
+    def step(self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """Call a function, unless its result is recorded; then record that and return it.
+
+        The result is converted as that of a job, by the annotation of the function. A step that
+        fails is tried again with the attempts and the backoff of the job.
+
+        Raises:
+            StepFailed: its last attempt has failed, or its result cannot be kept.
+            Misuse: the function has no name; see `options`.
+        """
+        result: R = self._drive(self._step(Step(function, args, kwargs, PLAIN)))
+        return result
+
+    def options(self, **changes: Unpack[StepChanges]) -> "Steps":
+        """Return `step` and `undo` with other options; see StepOptions.
+
+        Raises:
+            Misuse: an option does not exist, or its value is invalid.
+        """
+        return Steps(self, step_options(changes))
+
+    def sleep(
+        self,
+        *,
+        days: float = 0,
+        hours: float = 0,
+        minutes: float = 0,
+        seconds: float = 0,
+        ms: float = 0,
+    ) -> None:
+        """Continue after a time of up to ten years, counted from when the function first came here.
+
+        Raises:
+            Misuse: the duration is invalid.
+        """
+        self._drive(self._sleep(self._after(days, hours, minutes, seconds, ms)))
+
+    def sleep_until(self, when: datetime) -> None:
+        """Continue at the time that was given when the function first came here.
+
+        Raises:
+            Misuse: the time zone is missing.
+        """
+        self._drive(self._sleep(unix_ms_of(when)))
+
+    @overload
+    def wait(self, name: str, kind: type[R], **time_limit: float) -> R: ...
+    @overload
+    def wait(self, name: str, kind: type[R], *, default: D, **time_limit: float) -> R | D: ...
+    @overload
+    def wait(
+        self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: float
+    ) -> Any: ...
+    def wait(  # type: ignore[misc]  # the overloads abbreviate the parts of the time limit
+        self,
+        name: str,
+        kind: Any = Any,
+        *,
+        default: object = NO_DEFAULT,
+        days: float | None = None,
+        hours: float | None = None,
+        minutes: float | None = None,
+        seconds: float | None = None,
+        ms: float | None = None,
+    ) -> Any:
+        """Return the value of the next signal with a name; it may have been sent earlier.
+
+        Args:
+            name: the name of the signal.
+            kind: the type of its value. Signals of another type are dropped, with a note.
+            default: returned at the time limit, instead of raising.
+            days, hours, minutes, seconds, ms: the time limit; without any, it waits for ever.
+
+        Raises:
+            TimeoutError: no signal has come in time. A later one is for the next `wait`.
+            Misuse: the name or the time limit is invalid.
+        """
+        due_unix_ms = self._deadline(days, hours, minutes, seconds, ms)
+        return self._drive(self._wait(name, kind, due_unix_ms, default))
+
+    def saved(self, start: R, kind: Any = None) -> R:
+        """Begin a loop: return the position that it has last saved, or else `start`.
+
+        Args:
+            start: the first position.
+            kind: the type of positions, such as `list[Page]`. By default, the class of `start`;
+                the items of containers are then returned in plain form.
+        """
+        position: R = self._saved(start, kind)
+        return position
+
+    def save(self, position: R) -> R:
+        """Store a position in place of all records since `saved`, and return it as `saved` would.
+
+        A replay continues from `saved` with this position, so it must hold all that the loop needs.
+
+        Raises:
+            Misuse: it cannot be kept, `saved` was not called, or an undo was planned since.
+        """
+        kept: R = self._drive(self._replay.save(self._strand(), position))
+        return kept
+
+    # --- for the application ---
+
+    def conduct(self, declared: Declaration, body: Callable[[], object]) -> object:
+        """See DurableContext."""
+        self._open(declared, self._hear)
+        self._thread = threading.get_ident()
+        self._answers: dict[int, Answer] = {}
+        self._answered = threading.Event()
+        self._last_write = 0
+        try:
+            self._drive(self._replay.load())
+            result, error = self._run(body)
+            self._drive(self._replay.conclude(error))
+        except BaseException as raised:  # noqa: BLE001 - raised again below
+            outcome = self._replay.halt or raised
+        else:
+            self._inspect(body, result)
+            self._leave(None)
+            return result
+        self._leave(outcome)
+        raise outcome
+
+    def enqueue_recorded(self, jobs: Sequence[NewJob]) -> list[JobId]:
+        """See DurableContext."""
+        return self._drive(self._replay.enqueue(self._strand(), jobs))
+
+    def endings_recorded(
+        self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
+    ) -> Iterator[list[Told]]:
+        """See DurableContext."""
+        left, due_unix_ms = dict(enumerate(jobs)), self._results_deadline(timeout_s)
+        while left:
+            told = self._drive(self._replay.endings(self._strand(), left, due_unix_ms, as_ended))
+            for number, _ in told:
+                del left[number]
+            yield told
+
+    # --- running ---
+
+    def _run(self, body: Callable[[], object]) -> tuple[object, BaseException | None]:
+        inspector = inspector_here.get()
+        strand_here.set(self._replay.main)
+        outside = body_here.set(self)
+        try:
+            with inspector.watching(self.name) if inspector else nullcontext():
+                return body(), None
+        except BaseException as error:  # noqa: BLE001 - `conclude` decides
+            return None, error
+        finally:
+            body_here.reset(outside)
+
+    def _inspect(self, body: Callable[[], object], result: object) -> None:
+        if inspector := inspector_here.get():
+            first = self._replay
+            self._replay = again = first.again()
+            same, error = self._run(body)
+            self._replay = first
+            inspector.compare(self.name, first, again, (result, error or same))
+
+    def _strand(self) -> Strand:
+        if threading.get_ident() != self._thread:
+            raise misuse("a flow serves one thread; enqueue jobs for work in parallel")
+        return super()._strand()
+
+    def _drive(self, effects: Effects[R]) -> R:
+        """Carry out the effects of a call, and return its result."""
+        try:
+            effect = next(effects)
+            while True:
+                try:
+                    result = self._do(effect)
+                except BaseException as error:  # noqa: BLE001 - raised at the yield
+                    effect = effects.throw(error)
+                else:
+                    effect = effects.send(result)
+        except StopIteration as end:
+            value: R = end.value
+            return value
+
+    def _do(self, effect: Effect) -> object:
+        match effect:
+            case Turn():
+                if self._replay.journal.is_urgent:
+                    self._post()
+            case Begin() | Linger():
+                pass  # these concern other tasks
+            case Flush():
+                self._post()
+                if self._last_write:
+                    self._answer(self._last_write)
+                    self._last_write = 0
+            case Invoke():
+                return self._invoke(effect)
+            case Wait():
+                if self._replay.must_cancel:
+                    return True
+                self._replay.suspend([effect])
+                raise Suspended
+            case _:
+                return self._answer(self._send(effect))
+        return None
+
+    def _post(self) -> None:
+        while write := self._replay.journal.next_write():
+            self._answers.pop(self._last_write, None)  # the next answer has the same news
+            self._last_write = self._send(write)
+
+    def _invoke(self, invoke: Invoke) -> object:
+        step, limit = invoke.step, invoke.limit
+        if limit is not None:
+            self._send(limit)
+        try:
+            with in_step(invoke.key):
+                result = step.function(*step.args, **step.kwargs)
+                if isinstance(result, Coroutine):
+                    return asyncio.run(within_limit(result, step.options))
+                return result
+        finally:
+            if limit is not None:
+                self._send(Limit(limit.name))
+
+    def _hear(self, body: bytes) -> None:
+        """Take an answer, on any thread."""
+        answer = decode_answer(body)
+        if answer.number:
+            self._answers[answer.number] = answer
+            self._answered.set()
+        else:
+            self._replay.hear(answer)
+
+    def _answer(self, number: int) -> Answer:
+        self._answered.clear()
+        while number not in self._answers:
+            self._link.wait(self._answered)
+            self._answered.clear()
+        answer = self._answers.pop(number)
+        self._replay.hear(answer)
+        if answer.refusal:
+            raise Suspended
+        return answer
+
+
+async def within_limit(work: Coroutine[Any, Any, R], options: StepOptions) -> R:
+    """Await the coroutine of a step, and cancel it at its time limit."""
+    if not options.hard_limit_ms:
+        return await work
+    try:
+        async with asyncio.timeout(options.hard_limit_ms / 1000) as limit:
+            return await work
+    except TimeoutError:
+        if limit.expired():
+            raise too_long(options.hard_limit_ms) from None
+        raise
+
+
+@frozen
+class Steps:
+    """The steps of a flow, with options."""
+
+    _flow: Flow
+    _options: StepOptions
+
+    def step(self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """See `Flow.step`."""
+        flow = self._flow
+        result: R = flow._drive(flow._step(Step(function, args, kwargs, self._options)))
+        return result
+
+    def undo(self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
+        """See `Flow.undo`."""
+        self._flow._undo(Step(function, args, kwargs, self._options))

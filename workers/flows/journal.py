@@ -1,0 +1,136 @@
+"""The records of one job in the memory of its run, and the changes that are not sent yet."""
+
+import heapq
+
+import msgspec
+
+from coord.workers.flows.messages import Change, Edit, Write
+from coord.workers.flows.records import (
+    JOURNAL_BYTES_MAX,
+    RECORDS_MAX,
+    Kind,
+    Record,
+    encode_record,
+    line_of,
+)
+from coord.workers.jobs.durable import RECORDS
+from coord.workers.jobs.job import JournalLine
+
+WRITE_CHANGES_MAX = 400  # a write is nested in a transaction, beside those of other jobs
+WRITE_BYTES_MAX = 256 * 1024  # the first record always fits
+LINES_KEPT = 100
+
+
+class Journal:
+    """The records of one job, by name.
+
+    Changes are sent in the order in which they were made, so the store always has the journal as it
+    was at some earlier moment.
+
+    Attributes:
+        is_urgent: whether unsent changes must be sent now; others wait for the next write.
+        has_progressed: whether this run has completed anything.
+        acts: what people have done to the job.
+    """
+
+    def __init__(self) -> None:
+        self.records: dict[str, Record] = {}
+        self.acts: list[JournalLine] = []
+        self.is_urgent = False
+        self.has_progressed = False
+        self._unsent: dict[str, tuple[Change, ...]] = {}
+        self._is_progress_unsent = False
+        self._order = 0
+        self._bytes = 0
+
+    @property
+    def is_full(self) -> bool:
+        """Whether it has reached the limit of records or bytes."""
+        return len(self.records) >= RECORDS_MAX or self._bytes >= JOURNAL_BYTES_MAX
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether there are changes that are not sent yet."""
+        return bool(self._unsent)
+
+    def restore(self, name: str, record: Record) -> None:
+        """Add a record that the store has."""
+        self._order = max(self._order, record.order)
+        self._set(name, record)
+
+    def numbered(self, record: Record) -> Record:
+        """Return a record that follows all others."""
+        self._order += 1
+        return msgspec.structs.replace(record, order=self._order)
+
+    def keep(self, name: str, record: Record, *beside: Change, is_lazy: bool = False) -> Record:
+        """Add or replace a record as the latest, and return it.
+
+        Args:
+            name: its name.
+            record: the record.
+            beside: changes for the same transaction.
+            is_lazy: whether it may wait for the next write.
+        """
+        record = self.numbered(record)
+        self.amend(name, record, *beside)
+        self.is_urgent |= not is_lazy
+        if record.is_final and record.kind is not Kind.NOW:
+            self.has_progressed = self._is_progress_unsent = True
+        return record
+
+    def amend(self, name: str, record: Record, *beside: Change) -> None:
+        """Replace a record with the next write; it keeps its place in the order."""
+        self._set(name, record)
+        earlier = self._unsent.pop(name, ())[1:]
+        self._unsent[name] = (putting(name, record), *earlier, *beside)
+
+    def forget(self, name: str) -> None:
+        """Delete a record with the next write."""
+        self._bytes -= len(self.records.pop(name).value)
+        self._unsent[name] = (Change(Edit.DELETE, RECORDS + name),)
+
+    def forget_all(self, prefix: str) -> Change:
+        """Forget the records under a prefix, and return the change that deletes them."""
+        assert not self._unsent, "a transaction cannot put a key and delete it"
+        for name in [name for name in self.records if name.startswith(prefix)]:
+            self._bytes -= len(self.records.pop(name).value)
+        return Change(Edit.DELETE_PREFIX, RECORDS + prefix)
+
+    def next_write(self) -> Write | None:
+        """Return the oldest unsent changes, which then count as sent; None if there are none."""
+        if not self._unsent:
+            return None
+        names: list[str] = []
+        changes: list[Change] = []
+        size_bytes = 0
+        for name, together in self._unsent.items():
+            size_bytes += len(together[0].value) + len(name)
+            if names and (len(changes) >= WRITE_CHANGES_MAX or size_bytes > WRITE_BYTES_MAX):
+                break
+            names.append(name)
+            changes += together
+        for name in names:
+            del self._unsent[name]
+        is_progress, self._is_progress_unsent = self._is_progress_unsent, False
+        self.is_urgent &= bool(self._unsent)
+        return Write(tuple(changes), is_progress)
+
+    def lines(self) -> tuple[JournalLine, ...]:
+        """Return the last records and acts for people, oldest first."""
+        shown = (each for each in self.records.items() if each[1].kind is not Kind.ENDING)
+        last = heapq.nlargest(LINES_KEPT, shown, key=lambda each: each[1].order)
+        lines = [line_of(name, record) for name, record in reversed(last)]
+        if self.acts:
+            lines = sorted(lines + self.acts, key=lambda line: line.started_unix_ms)
+        return tuple(lines[-LINES_KEPT:])
+
+    def _set(self, name: str, record: Record) -> None:
+        before = self.records.get(name)
+        self._bytes += len(record.value) - (len(before.value) if before else 0)
+        self.records[name] = record
+
+
+def putting(name: str, record: Record) -> Change:
+    """Return the change that stores a record."""
+    return Change(Edit.PUT, RECORDS + name, encode_record(record))

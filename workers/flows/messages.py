@@ -1,0 +1,156 @@
+"""What a durable function asks of its worker, which alone is connected to the cluster.
+
+The messages travel inside those of `child_protocol`, and likewise have no version. Names are
+relative to the keys of the job.
+"""
+
+from enum import IntEnum
+
+import msgspec
+
+from coord.workers.jobs.durable import Mark
+from coord.workers.jobs.job import JournalLine
+
+
+class Edit(IntEnum):
+    """A kind of change."""
+
+    PUT = 0
+    DELETE = 1
+    DELETE_PREFIX = 2
+    TAKE_SIGNAL = 3
+    FORGET_CHILDREN = 4  #: their endings are no longer kept for this job
+
+
+class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """One change of a write."""
+
+    edit: Edit
+    name: str
+    value: bytes = b""
+
+
+class Write(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """Make changes in one transaction. With progress, the job's attempts are counted anew."""
+
+    changes: tuple[Change, ...] = ()
+    is_progress: bool = False
+
+
+class Load(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """Read a page of the job's keys, after a name."""
+
+    after: str = ""
+
+
+class Peek(msgspec.Struct, frozen=True, array_like=True, tag=3):
+    """Read the first signal of a name that follows the signal `after`."""
+
+    name: str
+    after: str = ""
+
+
+class Child(msgspec.Struct, frozen=True, array_like=True):
+    """A job to enqueue: a NewJob, with the job encoded."""
+
+    queue: str
+    value: bytes
+    priority: int
+    when_taken: str
+    wait_max_ms: int
+
+
+class Enqueue(msgspec.Struct, frozen=True, array_like=True, tag=4):
+    """Enqueue those of some jobs that the call `name` has not enqueued before; return all ids."""
+
+    name: str
+    family: str
+    children: tuple[Child, ...]
+
+
+class Collect(msgspec.Struct, frozen=True, array_like=True, tag=5):
+    """Read the endings of those jobs that have one; each id comes with its family, or ""."""
+
+    jobs: tuple[tuple[str, str], ...]
+
+
+class CancelChildren(msgspec.Struct, frozen=True, array_like=True, tag=6):
+    """Cancel the children that have not ended."""
+
+    reason: str
+
+
+class Limit(msgspec.Struct, frozen=True, array_like=True, tag=7):
+    """Kill this process after a time and then write `failure`; 0 lifts the limit. No answer."""
+
+    name: str
+    limit_ms: int = 0
+    failure: Write = Write()
+
+
+class Sleep(msgspec.Struct, frozen=True, array_like=True):
+    """What wakes a suspended function.
+
+    Attributes:
+        due_unix_ms: this time; 0 for none.
+        signals: a signal with one of these names.
+        jobs: the end of all jobs in any of these lists.
+        knows_cancel: whether a request to cancel it does not, because it has seen that.
+    """
+
+    due_unix_ms: int = 0
+    signals: tuple[str, ...] = ()
+    jobs: tuple[tuple[str, ...], ...] = ()
+    knows_cancel: bool = False
+
+
+class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
+    """The last message of a run, before its outcome. No answer.
+
+    Attributes:
+        sleep: what it waits for, if it is suspended.
+        cancelled: the reason, if it ends as cancelled.
+        lines: its last records, for its ending.
+    """
+
+    sleep: Sleep | None = None
+    cancelled: str | None = None
+    lines: tuple[JournalLine, ...] = ()
+
+
+Request = Write | Load | Peek | Enqueue | Collect | CancelChildren | Limit | Leave
+
+
+class Question(msgspec.Struct, frozen=True, array_like=True):
+    """A request with its number, and the mark that the job must have before anything is written."""
+
+    number: int
+    mark: Mark
+    request: Request
+
+
+class Answer(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to a request; with number 0, only news of a cancellation.
+
+    Attributes:
+        number: the number of the request.
+        found: the names and values that were read.
+        more: whether there is more to read.
+        taken_by: for Enqueue, the job that has the unique key of a child.
+        cancel: the reason, once the cancellation of the job was requested.
+        refusal: why the request was not carried out; the run must end.
+    """
+
+    number: int
+    found: tuple[tuple[str, bytes], ...] = ()
+    more: bool = False
+    taken_by: str = ""
+    cancel: str | None = None
+    refusal: str = ""
+
+
+UNKNOWN, NOT_KEPT = b"unknown", b"not kept"  # in place of the ending of a job
+
+encode = msgspec.msgpack.Encoder().encode
+decode_question = msgspec.msgpack.Decoder(Question).decode
+decode_answer = msgspec.msgpack.Decoder(Answer).decode

@@ -1,0 +1,538 @@
+"""The worker's side of durable functions: it answers their requests, under the claim of each job.
+
+The writes of one job are made one after the other, and those of different jobs share transactions.
+Each has the condition that the job is still held under its claim, and can be repeated without harm.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Protocol, TypeVar
+
+import structlog
+from attrs import Factory, define
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.errors import CoordError, MaybeDone, Unavailable
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
+from coord.recipes.errors import Contended
+from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import ask, read_page
+from coord.recipes.parts.waiting import pause_before_retry
+from coord.workers.errors import DuplicateJob, UnknownJob
+from coord.workers.flows.messages import (
+    NOT_KEPT,
+    UNKNOWN,
+    Answer,
+    CancelChildren,
+    Change,
+    Collect,
+    Edit,
+    Enqueue,
+    Leave,
+    Limit,
+    Load,
+    Peek,
+    Question,
+    Sleep,
+    Write,
+    decode_question,
+    encode,
+)
+from coord.workers.jobs.durable import NOTES, FlowKeys, Mark, decode_act, marked, to_undo
+from coord.workers.jobs.finding import Found, find_all
+from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job, encode_job
+from coord.workers.jobs.job import encode_ending as encode_whole
+from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.jobs.store import JobStore
+from coord.workers.steward.reading import read_keys
+
+UNDER_WAY_MAX = 2  # transactions; see the committer
+WRITES_MAX = 128  # in one transaction
+BATCH_BYTES_MAX = 384 * 1024  # the first write always fits
+PAGE_KEYS = 20_000
+ANSWER_BYTES_MAX = 16 * 1024 * 1024
+JOBS_AT_ONCE = 125  # per read
+CAUSE_CHARS_MAX = 2_000
+CHILD_TTL_MS = 60_000  # for the ending of a child that keeps none, because its end must be seen
+RETRY_S = 0.2
+LOST = "its claim was lost"
+T = TypeVar("T")
+
+log = structlog.get_logger("workers")
+
+
+@define(eq=False)
+class _Writing:
+    """Operations that wait for their transaction; `then` is called when that is answered."""
+
+    ops: Sequence[TxnOp]
+    then: Callable[[], None]
+    is_alone: bool = False
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(100 + len(op.key) + len(op.value) if type(op) is Put else 300 for op in self.ops)
+
+
+@define(eq=False)
+class Conduct:
+    """What a worker knows about one claim of a durable function.
+
+    Attributes:
+        keys: the keys of the job.
+        cancel: the reason, once its cancellation was requested.
+        left: the last message of its run.
+        refusal: why one of its writes has failed; no later one is made.
+        is_mark_unstored: whether the job has a mark that only its verdict would store.
+        rewrites: how often this worker has changed the claimed key.
+    """
+
+    keys: FlowKeys
+    cancel: str | None = None
+    left: Leave = Factory(Leave)
+    refusal: str = ""
+    is_mark_unstored: bool = False
+    rewrites: int = 0
+    writes: deque[_Writing] = Factory(deque)
+    limits: dict[str, asyncio.TimerHandle] = Factory(dict)
+    enqueuing: asyncio.Lock = Factory(asyncio.Lock)
+
+
+class Held(Protocol):
+    """A claimed job; see HeldJob."""
+
+    id: JobId
+    kv: KeyValue
+    job: Job
+    attempt: int
+    run: int
+    started_unix_ms: int
+    clocks: list[asyncio.TimerHandle]
+    flow: Conduct | None
+
+
+class Children(Protocol):
+    """The child processes that run the jobs."""
+
+    def answer(self, held: Any, body: bytes) -> None:
+        """Send a message to a running durable function."""
+        ...
+
+    def kill_for(self, held: Any, cause: str) -> None:
+        """Kill the process of a job."""
+        ...
+
+
+class Recorder:
+    """Serves the durable functions of one session."""
+
+    def __init__(
+        self,
+        store: JobStore,
+        children: Children,
+        spawn: Callable[[Coroutine[Any, Any, None]], object],
+    ) -> None:
+        """Prepare; nothing is sent.
+
+        Args:
+            store: the jobs of the space.
+            children: receive the answers.
+            spawn: starts a task that ends with the session.
+        """
+        self._store = store
+        self._client = store.client
+        self._places = store.places
+        self._children = children
+        self._spawn = spawn
+        self._ready: dict[Held, None] = {}
+        """The jobs with writes, none of which is under way."""
+        self._under_way = 0
+        self._is_scheduled = False
+        self._answered = asyncio.Event()
+
+    def conduct(self, held: Held) -> Conduct:
+        """Return what is known about a job; it counts as durable from now on."""
+        if held.flow is None:
+            held.flow = Conduct(FlowKeys(self._places, held.id))
+        return held.flow
+
+    def hear(self, held: Held, body: bytes) -> None:
+        """Handle a message of a running function."""
+        question, conduct = decode_question(body), self.conduct(held)
+        request = question.request
+        if question.number == 1:
+            conduct.left = Leave()
+        answer = partial(self._answer, held, held.run, Answer(question.number))
+        if isinstance(request, Write):
+            self._write(held, question.mark, request, answer)
+        elif isinstance(request, Leave):
+            conduct.left = request
+            job = marked(held.job, question.mark)
+            conduct.is_mark_unstored |= job is not held.job
+            held.job = job
+        elif isinstance(request, Limit):
+            self._limit(held, question.mark, request)
+        else:
+            self._spawn(self._serve(held, held.run, question))
+
+    def cancel(self, held: Held, mark: Mark, reason: str) -> None:
+        """Replace the stored request to end a job by one to undo its work, and tell it so."""
+        keys, now_unix_ms = self.conduct(held).keys, self._store.site.timer.now_unix_ms()
+        self._write(held, mark, Write(), _nothing)
+        self._queue(held, _Writing([to_undo(keys, reason, now_unix_ms)], _nothing))
+        self.tell_cancel(held, reason)
+
+    def tell_cancel(self, held: Held, reason: str) -> None:
+        """Tell a function that it is to undo its work."""
+        self.conduct(held).cancel = reason
+        self._answer(held, held.run, Answer(0))
+
+    async def quiet(self) -> None:
+        """Wait until all writes are answered."""
+        while self._ready or self._under_way:
+            self._answered.clear()
+            await self._answered.wait()
+
+    def after_writes(self, held: Held, then: Callable[[], None], *, is_done: bool) -> None:
+        """Call `then` when all writes of a job are made; at once if it is done and needs none."""
+        writes = self.conduct(held).writes
+        if is_done and held in self._ready:
+            del self._ready[held]
+            writes.clear()
+        if is_done or not writes:
+            then()
+        else:
+            writes.append(_Writing((), then))
+
+    def _answer(self, held: Held, run: int, answer: Answer) -> None:
+        if held.flow is not None and held.run == run:
+            refusal = answer.refusal or held.flow.refusal
+            answer = replace(answer, cancel=held.flow.cancel, refusal=refusal)
+            self._children.answer(held, encode(answer))
+
+    # --- writes ---
+
+    def _write(self, held: Held, mark: Mark, write: Write, then: Callable[[], None]) -> None:
+        keys = self.conduct(held).keys
+        writing = _Writing([_operation(keys, change) for change in write.changes], then)
+        job = marked(held.job, mark)
+        if write.is_progress and held.attempt > 1:
+            # The store counts claims, and goes on counting if this worker is lost.
+            held.attempt, job = 1, replace(job, tries=1 - held.kv.claims)
+        if job is not held.job or self.conduct(held).is_mark_unstored:
+            rewriting = self._rewriting(held, job)
+            if rewriting.size_bytes > BATCH_BYTES_MAX:
+                self._queue(held, rewriting)
+            else:
+                writing.ops = [*rewriting.ops, *writing.ops]
+        self._queue(held, writing)
+
+    def _rewriting(self, held: Held, job: Job) -> _Writing:
+        """Return the write that changes the value of a claimed job, which keeps its claim."""
+        conduct = self.conduct(held)
+        job = replace(job, started_unix_ms=job.started_unix_ms or held.started_unix_ms)
+        try:
+            value = encode_job(job)
+        except CoordError as error:
+            conduct.refusal = f"its arguments leave no room to run it: {error}"
+            return _Writing((), _nothing)
+        held.job, held.kv = job, replace(held.kv, value=value)
+        conduct.rewrites += 1
+        conduct.is_mark_unstored = False
+        return _Writing([ops.put(held.kv.key, value, ignore_lease=True)], _nothing)
+
+    def _queue(self, held: Held, writing: _Writing) -> None:
+        writes = self.conduct(held).writes
+        writes.append(writing)
+        if len(writes) == 1:
+            self._go_on(held)
+
+    def _go_on(self, held: Held) -> None:
+        """Finish those next writes of a job that need no transaction, and schedule the others."""
+        conduct = self.conduct(held)
+        while conduct.writes and (conduct.refusal or not conduct.writes[0].ops):
+            conduct.writes.popleft().then()
+        if conduct.writes:
+            self._ready[held] = None
+            if not self._is_scheduled:
+                self._is_scheduled = True
+                asyncio.get_running_loop().call_soon(self._send_ready)
+
+    def _send_ready(self) -> None:
+        self._is_scheduled = False
+        while self._ready and self._under_way < UNDER_WAY_MAX:
+            batch: list[Held] = []
+            size_bytes = 0
+            for held in self._ready:
+                writing = self.conduct(held).writes[0]
+                size_bytes += BATCH_BYTES_MAX if writing.is_alone else writing.size_bytes
+                if batch and (size_bytes > BATCH_BYTES_MAX or len(batch) == WRITES_MAX):
+                    break
+                batch.append(held)
+            for held in batch:
+                del self._ready[held]
+            self._under_way += 1
+            self._spawn(self._send(batch))
+
+    async def _send(self, batch: list[Held]) -> None:
+        conducts = [self.conduct(held) for held in batch]
+        nested = [
+            ops.txn([_fence(held)], conduct.writes[0].ops)
+            for held, conduct in zip(batch, conducts, strict=True)
+        ]
+        try:
+            replies = (await _retried(partial(self._client.txn, success=nested))).replies
+        except CoordError as error:
+            self._refused(conducts, error)
+        else:
+            for conduct, reply in zip(conducts, replies, strict=True):
+                assert isinstance(reply, TxnReply)
+                conduct.refusal = conduct.refusal or ("" if reply.succeeded else LOST)
+                conduct.writes.popleft().then()
+        self._under_way -= 1
+        for held in batch:
+            self._go_on(held)
+        self._send_ready()
+        self._answered.set()
+
+    def _refused(self, conducts: list[Conduct], error: CoordError) -> None:
+        for conduct in conducts:
+            conduct.writes[0].is_alone = True
+        if len(conducts) == 1:
+            conducts[0].refusal = f"the store refused its record: {error}"
+            log.error("refused", job=str(conducts[0].keys.id), error=str(error))
+
+    def _limit(self, held: Held, mark: Mark, limit: Limit) -> None:
+        conduct, run = self.conduct(held), held.run
+
+        def exceed() -> None:
+            if held.run == run and conduct.left == Leave():
+                self._write(held, mark, limit.failure, _nothing)
+                conduct.left = Leave(Sleep(self._store.site.timer.now_unix_ms()))
+                self._children.kill_for(held, f"a step exceeded its {limit.limit_ms} ms")
+
+        if clock := conduct.limits.pop(limit.name, None):
+            clock.cancel()
+            with suppress(ValueError):
+                held.clocks.remove(clock)
+        if limit.limit_ms:
+            clock = asyncio.get_running_loop().call_later(limit.limit_ms / 1000, exceed)
+            conduct.limits[limit.name] = clock
+            held.clocks.append(clock)
+
+    # --- other requests ---
+
+    async def _serve(self, held: Held, run: int, question: Question) -> None:
+        keys, request = self.conduct(held).keys, question.request
+        work: Callable[[], Awaitable[Answer]]
+        if isinstance(request, Load):
+            work = partial(self._load, held, request)
+        elif isinstance(request, Peek):
+            work = partial(self._peek, keys, request)
+        elif isinstance(request, Enqueue):
+            work = partial(self._enqueue, held, request)
+        elif isinstance(request, Collect):
+            work = partial(self._collect, keys, request)
+        else:
+            assert isinstance(request, CancelChildren)
+            work = partial(self._cancel_children, keys, request)
+        if isinstance(request, Load | Enqueue):
+            # A run that was killed may have left writes, and children need the mark of the job.
+            written: asyncio.Future[None] = asyncio.Future()
+            mark = question.mark if isinstance(request, Enqueue) else None
+            done = partial(_finish, written)
+            if mark is None:
+                self._queue(held, _Writing((), done))
+            else:
+                self._write(held, mark, Write(), done)
+            await written
+        try:
+            answer = await _retried(work)
+        except CoordError as error:
+            answer = Answer(0, refusal=f"the store refused a request: {error}")
+        self._answer(held, run, replace(answer, number=question.number))
+
+    async def _load(self, held: Held, load: Load) -> Answer:
+        conduct = self.conduct(held)
+        prefix = conduct.keys.prefix
+        start = ops.key_after(prefix + load.after.encode())
+        (page, _), undo = await asyncio.gather(
+            read_page(self._client, start, ops.prefix_end(prefix), PAGE_KEYS),
+            self._client.get(conduct.keys.undo),
+        )
+        if (kv := only(undo)) is not None:
+            act = decode_act(kv.value)
+            conduct.cancel = act.what if act else ""
+        return Answer(0, _named(prefix, page.kvs), page.more)
+
+    async def _peek(self, keys: FlowKeys, peek: Peek) -> Answer:
+        prefix = keys.signals_named(peek.name)
+        start = ops.key_after(keys.signals + peek.after.encode()) if peek.after else prefix
+        reply = await self._client.get(start, range_end=ops.prefix_end(prefix), limit=1)
+        return Answer(0, _named(keys.signals, reply.kvs))
+
+    async def _enqueue(self, held: Held, enqueue: Enqueue) -> Answer:
+        # The same call may come again, from the next run after a process was killed.
+        async with self.conduct(held).enqueuing:
+            return await self._enqueue_missing(held, enqueue)
+
+    async def _enqueue_missing(self, held: Held, enqueue: Enqueue) -> Answer:
+        """Enqueue each child together with a note of its id, unless that note exists."""
+        conduct = self.conduct(held)
+        notes = conduct.keys.prefix + f"{NOTES}{enqueue.name}/".encode()
+        ids = await self._noted(held, notes)
+        jobs: dict[int, NewJob] = {}
+        for number, child in enumerate(enqueue.children):
+            job = decode_job(child.value)
+            assert job is not None, "a child encoded it"
+            note = notes + b"%d/" % number
+            job = replace(
+                job,
+                group=job.group or conduct.keys.family(enqueue.family),
+                result_ttl_ms=job.result_ttl_ms or CHILD_TTL_MS,
+            )
+            jobs[number] = NewJob(
+                child.queue, job, child.priority, WhenTaken(child.when_taken), child.wait_max_ms,
+                note, (_fence(held),),
+            )  # fmt: skip
+        missing = [number for number in jobs if number not in ids]
+        try:
+            if not conduct.refusal:
+                made = await self._store.enqueue_many(jobs[number] for number in missing)
+                ids.update(zip(missing, made, strict=True))
+        except DuplicateJob as error:
+            return Answer(0, taken_by=str(error.job_id))
+        except Contended:
+            await self._noted(held, notes)  # which finds out whether the claim is lost
+            raise
+        return Answer(0, tuple((str(ids.get(number, "")), b"") for number in jobs))
+
+    async def _noted(self, held: Held, notes: bytes) -> dict[int, str]:
+        """Return the ids of the children that a call has enqueued, by their numbers."""
+        # As a write, it is applied after any earlier one whose answer was lost, or in its place.
+        reads: list[TxnOp] = [ops.get(notes, prefix=True, keys_only=True), ops.delete(notes)]
+        reply = await self._client.txn([_fence(held)], reads)
+        if not reply.succeeded:
+            self.conduct(held).refusal = LOST
+            return {}
+        names = (kv.key.removeprefix(notes).decode() for kv in reply.replies[0].kvs)  # type: ignore[union-attr]
+        return {int(number): job for number, job in (name.split("/") for name in names)}
+
+    async def _collect(self, keys: FlowKeys, collect: Collect) -> Answer:
+        found: list[tuple[str, bytes]] = []
+        size_bytes = 0
+        for first in range(0, len(collect.jobs), JOBS_AT_ONCE):
+            for job, ending in await self._endings(
+                keys, collect.jobs[first : first + JOBS_AT_ONCE]
+            ):
+                if size_bytes > ANSWER_BYTES_MAX:
+                    return Answer(0, tuple(found), more=True)
+                found.append((job, ending))
+                size_bytes += len(ending)
+        return Answer(0, tuple(found))
+
+    async def _endings(
+        self, keys: FlowKeys, jobs: Sequence[tuple[str, str]]
+    ) -> list[tuple[str, bytes]]:
+        """Return the endings of those jobs that have one: from their family, or as for any job."""
+        own = [(job, keys.family(family)) for job, family in jobs if family]
+        places = self._places
+        opens = await read_keys(self._client, [places.group_open(g) + j.encode() for j, g in own])
+        is_open = {job for (job, _), kv in zip(own, opens, strict=True) if kv is not None}
+        own = [(job, group) for job, group in own if job not in is_open]
+        kvs = await read_keys(self._client, [places.group_ended(g) + j.encode() for j, g in own])
+        endings = {
+            job: _slim(ending)
+            for (job, _), kv in zip(own, kvs, strict=True)
+            if kv is not None and (ending := decode_ending(kv.value))
+        }
+        others = [JobId.parse(job) for job, _ in jobs if job not in is_open and job not in endings]
+        for queue in dict.fromkeys(job.queue for job in others):
+            some = [job for job in others if job.queue == queue]
+            for job, found in zip(some, await find_all(self._store.site, some), strict=True):
+                if told := _told(found):
+                    endings[str(job)] = told
+        return list(endings.items())
+
+    async def _cancel_children(self, keys: FlowKeys, request: CancelChildren) -> Answer:
+        async def cancel(job: JobId) -> None:
+            with suppress(UnknownJob):
+                await self._store.cancel(job, request.reason)
+
+        start, end, more = keys.children, ops.prefix_end(keys.children), True
+        while more:
+            page = await ask(
+                self._client, ops.get(start, range_end=end, limit=JOBS_AT_ONCE, keys_only=True)
+            )
+            names = [kv.key.decode().rpartition("/") for kv in page.kvs]
+            jobs = [JobId.parse(job) for place, _, job in names if place.endswith("/open")]
+            for error in filter(
+                None, await asyncio.gather(*map(cancel, jobs), return_exceptions=True)
+            ):
+                raise error
+            start, more = ops.key_after(page.kvs[-1].key) if page.kvs else end, page.more
+        return Answer(0)
+
+
+async def _retried(request: Callable[[], Awaitable[T]]) -> T:
+    """Return the result of a request, retrying until the cluster answers or the session ends."""
+    while True:
+        try:
+            return await request()
+        except (Unavailable, MaybeDone) as error:
+            log.warning("cluster unavailable", error=str(error))
+            await pause_before_retry(error, RETRY_S)
+
+
+def _fence(held: Held) -> Compare:
+    return ops.created(held.kv.key, "==", held.kv.create_revision)
+
+
+def _operation(keys: FlowKeys, change: Change) -> TxnOp:
+    name = change.name.encode()
+    match change.edit:
+        case Edit.PUT:
+            return ops.put(keys.prefix + name, change.value)
+        case Edit.DELETE | Edit.DELETE_PREFIX:
+            return ops.delete(keys.prefix + name, prefix=change.edit is Edit.DELETE_PREFIX)
+        case Edit.TAKE_SIGNAL:
+            return ops.delete(keys.signals + name)
+        case Edit.FORGET_CHILDREN:
+            return ops.delete(keys.children + name + b"/" * bool(name), prefix=True)
+
+
+def _named(prefix: bytes, kvs: Sequence[KeyValue]) -> tuple[tuple[str, bytes], ...]:
+    return tuple((kv.key[len(prefix) :].decode(errors="replace"), kv.value) for kv in kvs)
+
+
+def _slim(ending: Ending) -> bytes:
+    """Return an ending with only what its parent needs."""
+    return encode_whole(
+        Ending(
+            ending.state, ending.name, attempt=ending.attempt, result=ending.result,
+            result_msgpack=ending.result_msgpack, cause=ending.cause[-CAUSE_CHARS_MAX:],
+        )
+    )  # fmt: skip
+
+
+def _told(found: Found | None) -> bytes:
+    """Return the ending of a job, or why there will be none; b"" if it is still to come."""
+    if found is None or not (found.ending or found.job):
+        return UNKNOWN
+    if found.ending is not None:
+        return _slim(found.ending)
+    return NOT_KEPT if found.job is not None and not found.job.result_ttl_ms else b""
+
+
+def _finish(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
+
+
+def _nothing() -> None:
+    """Wait for no answer."""

@@ -1,0 +1,124 @@
+"""A record: what is stored about one call in a durable function.
+
+A record is named ROUND/TASK/LABEL#COUNT. The round is "0" before the first `saved`, and then
+LOOP.ROUND. The task is left out for the function's own. The label is the name of a step, or starts
+with "@" for other calls. The count tells calls with the same label apart.
+"""
+
+from enum import IntEnum
+
+import msgspec
+
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.job import JournalLine, headline
+
+RECORDS_MAX = 100_000  # per job; every member keeps them in memory
+JOURNAL_BYTES_MAX = 64 * 1024 * 1024
+FIRST_ROUND = "0/"
+UNDOING = "@undoing"  # the record that the function has failed or was cancelled, and is undone
+POSITIONS = "@saved#"
+UNREADABLE_NOTE = "this release cannot read its value"
+ENDINGS = "@ending."
+NOTHING = msgspec.msgpack.encode(None)
+
+
+class Kind(IntEnum):
+    """What was called."""
+
+    STEP = 0
+    SLEEP = 1
+    SIGNAL = 2
+    ENQUEUE = 3
+    RESULT = 4  #: a wait for other jobs
+    ENDING = 5  #: how one of these has ended
+    NOW = 6
+    POSITION = 7
+    UNDO = 8
+    UNDOING = 9
+
+
+class Status(IntEnum):
+    """How far a call has come. The first three are final."""
+
+    DONE = 0
+    FAILED = 1
+    CANCELLED = 2  #: it raised Cancelled
+    WAITING = 3  #: for its time, a signal, other jobs, or its next attempt
+    PLANNED = 4  #: an undo that has not been needed
+    ABANDONED = 5  #: the function itself cancelled its task
+
+
+class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+    """One call.
+
+    Attributes:
+        kind, status: what it is, and how far it has come.
+        order: its place among the records of the job, by their last change of status.
+        started_unix_ms, ended_unix_ms: by the clocks of the workers.
+        line: where it was called, as FILE:LINE.
+        digest: a hash of its arguments.
+        attempts: how often a step was tried.
+        value: its result, as msgpack.
+        due_unix_ms: when its wait ends; 0 for never.
+        error: why its last attempt failed.
+        error_kind: the name of the class of that exception.
+        by: the user who sent the signal, or gave the result.
+        note: what people should know about it.
+        is_fatal: whether its error ended the job; replaying the job then forgets it.
+    """
+
+    kind: Kind
+    status: Status
+    order: int = 0
+    started_unix_ms: int = 0
+    ended_unix_ms: int = 0
+    line: str = ""
+    digest: bytes = b""
+    attempts: int = 0
+    value: bytes = NOTHING
+    due_unix_ms: int = 0
+    error: str = ""
+    error_kind: str = ""
+    by: str = ""
+    note: str = ""
+    is_fatal: bool = False
+
+    @property
+    def is_final(self) -> bool:
+        """Whether each replay of the call ends as recorded."""
+        return self.status <= Status.CANCELLED
+
+    @property
+    def is_unreadable(self) -> bool:
+        """Whether the last replay could not convert its value to the annotated type."""
+        return self.note.startswith(UNREADABLE_NOTE)
+
+
+encode_record = msgspec.msgpack.Encoder().encode
+_decoder = msgspec.msgpack.Decoder(Record)
+
+
+def decode_record(value: bytes) -> Record | None:
+    """Return a decoded record; None if the value is not one."""
+    try:
+        return _decoder.decode(value)
+    except UNREADABLE:
+        return None
+
+
+def short_name(name: str) -> str:
+    """Return the name of a record as people see and type it: without its round."""
+    return name.partition("/")[2] or name
+
+
+def line_of(name: str, record: Record) -> JournalLine:
+    """Return what is kept of a record after the end of its job."""
+    return JournalLine(
+        short_name(name),
+        record.status.name.lower(),
+        record.started_unix_ms,
+        max(record.ended_unix_ms - record.started_unix_ms, 0),
+        record.attempts,
+        record.by,
+        (record.note or headline(record.error))[:200],
+    )

@@ -1,0 +1,273 @@
+"""FlowStore: reading and mending the journals of durable functions, from outside."""
+
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator, Sequence
+from typing import Any
+
+import msgspec
+from attrs import frozen
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import TxnOp
+from coord.recipes.errors import Contended
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.interfaces import only
+from coord.recipes.parts.paging import ask
+from coord.recipes.parts.timer import Timer
+from coord.workers.flows.errors import NotMendable
+from coord.workers.flows.records import (
+    POSITIONS,
+    RECORDS_MAX,
+    UNDOING,
+    Kind,
+    Record,
+    Status,
+    decode_record,
+    encode_record,
+    short_name,
+)
+from coord.workers.flows.steps import BadValue, decode_value, encode_value
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.durable import ACTS, RECORDS, Act, FlowKeys, decode_act, mark_of
+from coord.workers.jobs.finding import Found, find_surely
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.jobs.states import Move, State
+from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.waking import act, author, resuming
+
+FORGOTTEN_AT_ONCE = 900  # records per transaction
+RECORDS_PAGES = RECORDS_MAX // FORGOTTEN_AT_ONCE + 1
+NAMES_TOLD = 20
+_ANSWERABLE = (Kind.STEP, Kind.UNDO, Kind.SIGNAL, Kind.SLEEP)
+
+
+@frozen
+class FlowView:
+    """The journal of a durable job at one moment.
+
+    Attributes:
+        found: the job.
+        records: its records by name, oldest first.
+        acts: what users have done to it.
+        signals: how many signals of each name no `wait` has taken yet.
+        cancel: the request to cancel it, if there is one.
+        size_bytes: the size of its records.
+    """
+
+    found: Found
+    records: dict[str, Record]
+    acts: tuple[Act, ...]
+    signals: dict[str, int]
+    cancel: Act | None
+    size_bytes: int
+
+    @property
+    def version(self) -> int:
+        """The version that its function had at its first start; 0 if that is not known."""
+        job = self.found.job
+        return mark_of(job).version if job is not None and job.is_durable else 0
+
+    def waiting(self) -> Iterator[tuple[str, Record]]:
+        """Yield the calls that wait."""
+        return (each for each in self.records.items() if each[1].status is Status.WAITING)
+
+    def find(self, step: str, *, last: bool) -> str:
+        """Return the name of the record that a person means.
+
+        Args:
+            step: its name as shown, or without the count, or that of a signal.
+            last: whether the last or the first of several is meant.
+
+        Raises:
+            NotMendable: there is none; the message lists the existing names.
+        """
+        shown = {name: short_name(name) for name in self.records if self._is_shown(name)}
+        found = [name for name, short in shown.items() if step in (name, short)] or [
+            name
+            for name, short in shown.items()
+            if short.rpartition("#")[0].rpartition("/")[2] in (step, f"@{step}", f"@wait.{step}")
+        ]
+        if not found:
+            known = ", ".join(list(shown.values())[-NAMES_TOLD:]) or "none"
+            raise NotMendable(f"job {self.found.id} has no record {step!r}; there are: {known}")
+        return found[-1 if last else 0]
+
+    def following(self, step: str) -> list[str]:
+        """Return the records that `FlowStore.redo` would forget, oldest first."""
+        first = self.records[self.find(step, last=False)].order
+        return [name for name, record in self.records.items() if record.order >= first]
+
+    def _is_shown(self, name: str) -> bool:
+        return self.records[name].kind is not Kind.ENDING
+
+
+class FlowStore:
+    """The durable jobs of one space. To signal, wake and cancel them, see JobStore."""
+
+    def __init__(
+        self, client: JobClient, places: Places | None = None, timer: Timer | None = None
+    ) -> None:
+        self._jobs = JobStore(client, places, timer)
+        self._client = client
+        self._places = self._jobs.places
+
+    async def view(self, job_id: JobId | str) -> FlowView:
+        """Return the journal of a job; it is empty if the job is not durable, or has ended well.
+
+        Raises:
+            UnknownJob: the job is unknown, or no longer known.
+        """
+        found = await find_surely(self._jobs.site, JobId.parse(job_id))
+        keys = FlowKeys(self._places, found.id)
+        kvs: dict[bytes, KeyValue] = {}
+        if found.job is not None and found.job.is_durable:
+            kvs, _ = await read_all(self._client, keys.prefix, prefix=True)
+        named = {key[len(keys.prefix) :].decode(errors="replace"): kvs[key] for key in sorted(kvs)}
+        records = [
+            (name.removeprefix(RECORDS), record)
+            for name, kv in named.items()
+            if name.startswith(RECORDS) and (record := decode_record(kv.value))
+        ]
+        acts = (decode_act(kv.value) for name, kv in named.items() if name.startswith(ACTS))
+        signals = await ask(self._client, ops.get(keys.signals, prefix=True, keys_only=True))
+        undo = only(await self._client.get(keys.undo))
+        return FlowView(
+            found,
+            dict(sorted(records, key=lambda each: each[1].order)),
+            tuple(filter(None, acts)),
+            Counter(kv.key.rsplit(b"/", 2)[1].decode(errors="replace") for kv in signals.kvs),
+            decode_act(undo.value) if undo else None,
+            sum(len(kv.value) for kv in kvs.values()),
+        )
+
+    async def saved(self, job_id: JobId | str, kind: Any = Any) -> Any:
+        """Return the position that a job has last saved; None if it has none, or has ended.
+
+        Raises:
+            Misuse: the position is not of the type `kind`.
+        """
+        prefix = FlowKeys(self._places, JobId.parse(job_id)).prefix + (RECORDS + POSITIONS).encode()
+        kvs = (await self._client.get(prefix, prefix=True)).kvs
+        records = filter(None, (decode_record(kv.value) for kv in kvs))
+        last = max(records, key=lambda record: record.order, default=None)
+        try:
+            return None if last is None else decode_value(last.value, kind)
+        except BadValue as error:
+            raise Misuse(f"the position of {job_id}: {error}", ErrorCode.INVALID_OPTION) from None
+
+    async def ids(self, limit: int) -> AsyncIterator[JobId]:
+        """Iterate over up to `limit` jobs that have a journal."""
+        prefix = start = self._places.flows
+        end = ops.prefix_end(prefix)
+        for _ in range(limit):
+            kv = only(
+                await ask(self._client, ops.get(start, range_end=end, limit=1, keys_only=True))
+            )
+            if kv is None:
+                return
+            name = kv.key[len(prefix) :].partition(b"/")[0]
+            start = ops.prefix_end(prefix + name + b"/")
+            yield JobId.parse(name.decode(errors="replace"))
+
+    async def redo(self, job_id: JobId | str, step: str, *, by: str = "") -> int:
+        """Forget the records from a step on, and let the job continue there.
+
+        The steps keep their `flow.key`, and nothing is undone.
+
+        Args:
+            job_id: a job that waits or is dead.
+            step: the name of the step; without a count, the first of that name.
+            by: who does it; by default, the user of the cluster or of this process.
+
+        Returns:
+            How many records were forgotten.
+
+        Raises:
+            NotMendable: the job runs, has ended or is being undone, or it has no such step.
+            UnknownJob: the job is unknown, or no longer known.
+            MaybeDone: the last records may have been forgotten; it can be repeated.
+        """
+        forgotten = 0
+        for _ in range(TRIES_MAX + RECORDS_PAGES):
+            view = await self._mendable(job_id)
+            if UNDOING in view.records:
+                raise NotMendable(f"the work of job {job_id} is undone; a retry starts it anew")
+            names = view.following(step)
+            # The latest go first, so that what is left is always a journal that once existed.
+            some, prefix = names[-FORGOTTEN_AT_ONCE:], self._records(view)
+            changes: list[TxnOp] = [ops.delete(prefix + name.encode()) for name in some]
+            is_last = len(some) == len(names)
+            what = f"redo from {short_name(names[0])}" if is_last else ""
+            if await self._change(view, changes, what, by):
+                forgotten += len(some)
+                if is_last:
+                    return forgotten
+        raise Contended
+
+    async def answer(self, job_id: JobId | str, step: str, value: object, *, by: str = "") -> str:
+        """Set the result of a step or a wait, and let the job continue.
+
+        Args:
+            job_id: a job that waits or is dead.
+            step: the name of the step; without a count, the last of that name.
+            value: the result. The function must be able to convert it, or the job waits for
+                another answer.
+            by: who does it; by default, the user of the cluster or of this process.
+
+        Returns:
+            The name of the step, with its count.
+
+        Raises:
+            NotMendable: the job runs, has ended or is being undone, or it has no such step.
+            UnknownJob: the job is unknown, or no longer known.
+            Misuse: the value cannot be kept.
+        """
+        try:
+            encoded = encode_value(value)
+        except BadValue as error:
+            raise Misuse(f"the answer cannot be kept: {error}", ErrorCode.INVALID_OPTION) from None
+        for _ in range(TRIES_MAX):
+            view = await self._mendable(job_id)
+            name = view.find(step, last=True)
+            record, short = view.records[name], short_name(name)
+            if record.kind not in _ANSWERABLE or record.status is Status.PLANNED:
+                raise NotMendable(f"{short} takes no answer; only steps and waits do")
+            if UNDOING in view.records and record.kind is not Kind.UNDO:
+                raise NotMendable(f"the work of job {job_id} is undone; a retry starts it anew")
+            answered = msgspec.structs.replace(
+                record, status=Status.DONE, value=encoded, error="", note="", is_fatal=False,
+                by=author(self._jobs.site, by), ended_unix_ms=self._jobs.site.timer.now_unix_ms(),
+                order=record.order if record.is_final else _next_order(view),
+            )  # fmt: skip
+            put = ops.put(self._records(view) + name.encode(), encode_record(answered))
+            if await self._change(view, [put], f"answer {short}", by):
+                return short
+        raise Contended
+
+    def _records(self, view: FlowView) -> bytes:
+        return FlowKeys(self._places, view.found.id).prefix + RECORDS.encode()
+
+    async def _mendable(self, job_id: JobId | str) -> FlowView:
+        view = await self.view(job_id)
+        if view.found.state is State.HELD:
+            raise NotMendable(f"job {job_id} is running; try again when it waits")
+        if view.found.job is None:
+            raise NotMendable(f"job {job_id} is {view.found.state.value}, and has no records left")
+        return view
+
+    async def _change(self, view: FlowView, changes: Sequence[TxnOp], what: str, by: str) -> bool:
+        """Change the journal of a job that has not moved since; with `what`, it also continues."""
+        site, found = self._jobs.site, view.found
+        move = Move((ops.modified(found.kv.key, "==", found.kv.mod_revision),), ())
+        if what:
+            move = await resuming(site, found)
+            changes = [*changes, FlowKeys(self._places, found.id).noting(act(site, what, by))]
+        return (await self._client.txn(move.compare, (*changes, *move.ops))).succeeded
+
+
+def _next_order(view: FlowView) -> int:
+    return 1 + max(record.order for record in view.records.values())

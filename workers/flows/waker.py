@@ -1,0 +1,190 @@
+"""The chore that wakes durable functions: when a signal has come, or their jobs have ended.
+
+It has an election of its own, among the workers that have durable functions. So it costs other
+applications nothing, and also works while a worker of an older version is the steward. A function
+that is not asleep needs no waking: it looks for itself, and cannot fall asleep beside a signal.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import aclosing
+
+import structlog
+
+from coord.client import ops
+from coord.errors import CoordError
+from coord.protocol.model import KeyValue
+from coord.recipes.mirror import Mirror
+from coord.recipes.parts.interfaces import UntilCompacted, next_batch
+from coord.recipes.parts.paging import ask
+from coord.recipes.parts.timer import Timer
+from coord.recipes.parts.waiting import first_of
+from coord.workers.jobs.durable import FlowKeys, decode_awaited
+from coord.workers.jobs.finding import find_all
+from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.states import Move, State
+from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import wake
+from coord.workers.steward.chore import Tenure, make_moves
+from coord.workers.steward.reading import read_keys
+
+PAGE_KEYS = 1_000
+JOBS_AT_ONCE = 125
+_GONE = (State.DONE, State.CANCELLED, State.EXPIRED)
+
+log = structlog.get_logger("steward")
+
+
+class WakeChore:
+    """The chore described in the module."""
+
+    name = "wake"
+
+    def __init__(self, timer: Timer) -> None:
+        self._timer = timer
+
+    async def run(self, term: Tenure) -> None:
+        """Wake functions until cancelled."""
+        waker = _Waker(term, JobStore(term.client, term.places, self._timer))
+        await first_of(waker.follow_signals(), waker.follow_jobs(), waker.work())
+
+
+class _Waker:
+    """The work of one term."""
+
+    def __init__(self, term: Tenure, store: JobStore) -> None:
+        self._term = term
+        self._store = store
+        self._places = term.places
+        self._signalled: dict[JobId, set[str]] = {}
+        self._completed: dict[JobId, KeyValue] = {}
+        """Functions whose jobs have ended, with the key that names these."""
+        self._news = asyncio.Event()
+
+    async def follow_signals(self) -> None:
+        client, prefix = self._term.client, self._places.signals
+        while True:
+            with UntilCompacted():
+                start, end, revision = prefix, ops.prefix_end(prefix), 0
+                while start:
+                    page = await ask(
+                        client, ops.get(start, range_end=end, limit=PAGE_KEYS, keys_only=True)
+                    )
+                    self._note_signals(page.kvs)
+                    revision = revision or page.revision
+                    start = ops.key_after(page.kvs[-1].key) if page.more else b""
+                async with client.watch(
+                    prefix, prefix=True, start_revision=revision + 1, no_delete=True
+                ) as watch:
+                    while True:
+                        self._note_signals(each.kv for each in (await next_batch(watch)).events)
+
+    def _note_signals(self, kvs: Iterable[KeyValue]) -> None:
+        for kv in kvs:
+            if job := _job_of(self._places.signals, kv.key):
+                name = kv.key.rsplit(b"/", 2)[1].decode(errors="replace")
+                self._signalled.setdefault(job, set()).add(name)
+                self._news.set()
+
+    async def follow_jobs(self) -> None:
+        waits: dict[bytes, asyncio.Task[None]] = {}
+        try:
+            async with (
+                Mirror(self._term.client, self._places.awaited) as awaited,
+                asyncio.TaskGroup() as group,
+            ):
+                changed = list(awaited.keys)
+                while True:
+                    for key in changed:
+                        if task := waits.pop(key, None):
+                            task.cancel()
+                        if kv := awaited.keys.get(key):
+                            waits[key] = group.create_task(self._until_ended(kv))
+                    changed = [event.kv.key for event in await awaited.change()]
+        except* CoordError as errors:
+            raise errors.exceptions[0] from None
+
+    async def _until_ended(self, kv: KeyValue) -> None:
+        parent, lists = _job_of(self._places.awaited, kv.key), decode_awaited(kv.value)
+        if parent is None:
+            return
+        jobs = [(number, job) for number, each in enumerate(lists) for job in each]
+        left = [len(each) for each in lists]
+        async with aclosing(self._store.endings(job for _, job in jobs)) as endings:
+            async for told in endings:
+                for at, _ in told:
+                    left[jobs[at][0]] -= 1
+                if not all(left):
+                    break
+        self._completed[parent] = kv
+        self._news.set()
+
+    async def work(self) -> None:
+        await first_of(self._wake_for_ever(), self._sweep())
+
+    async def _wake_for_ever(self) -> None:
+        while True:
+            await self._news.wait()
+            self._news.clear()
+            signalled, self._signalled = self._signalled, {}
+            completed, self._completed = self._completed, {}
+            jobs = list(dict.fromkeys((*signalled, *completed)))
+            while jobs:  # until none has changed between reading and writing
+                moves = await self._moves(jobs, signalled, completed)
+                done = await make_moves(self._term, list(moves.values()))
+                jobs = [job for job, is_done in zip(moves, done, strict=True) if not is_done]
+
+    async def _moves(
+        self, jobs: list[JobId], signalled: dict[JobId, set[str]], completed: dict[JobId, KeyValue]
+    ) -> dict[JobId, Move]:
+        places, queues = self._places, sorted({job.queue for job in jobs})
+        keys = [places.queue(queue).limit for queue in queues]
+        keys += [places.queue(job.queue).later + job.item.encode() for job in jobs]
+        found = iter(await read_keys(self._term.client, keys))
+        limited = {queue for queue in queues if next(found) is not None}
+        moves: dict[JobId, Move] = {}
+        for job_id, kv in zip(jobs, found, strict=True):
+            job = decode_job(kv.value) if kv else None
+            if kv is None or job is None:
+                continue
+            entry = completed.get(job_id)
+            has_ended = entry is not None and entry.mod_revision == kv.mod_revision
+            if has_ended or not signalled.get(job_id, set()).isdisjoint(job.signals):
+                moves[job_id] = wake(places, job_id, kv, job, queue_limited=job_id.queue in limited)
+        return moves
+
+    async def _sweep(self) -> None:
+        """Delete the keys of jobs that have ended without, as when an older program ended them."""
+        for prefix in (self._places.flows, self._places.signals, self._places.awaited):
+            start, end = prefix, ops.prefix_end(prefix)
+            while start:
+                page = await ask(
+                    self._term.client,
+                    ops.get(start, range_end=end, limit=PAGE_KEYS, keys_only=True),
+                )
+                jobs = sorted({job for kv in page.kvs if (job := _job_of(prefix, kv.key))})
+                await self._forget_ended(jobs, page.revision)
+                name = page.kvs[-1].key[len(prefix) :].partition(b"/")[0] if page.more else None
+                start = b"" if name is None else ops.prefix_end(prefix + name + b"/")
+        await asyncio.Future()
+
+    async def _forget_ended(self, jobs: list[JobId], revision: int) -> None:
+        moves = []
+        for queue in dict.fromkeys(job.queue for job in jobs):
+            of_queue = [job for job in jobs if job.queue == queue]
+            for first in range(0, len(of_queue), JOBS_AT_ONCE):
+                some = of_queue[first : first + JOBS_AT_ONCE]
+                for job, found in zip(some, await find_all(self._store.site, some), strict=True):
+                    if found is None or found.state in _GONE:
+                        keys = FlowKeys(self._places, job)
+                        moves.append(Move((keys.unchanged_since(revision),), keys.forgetting()))
+        if moves:
+            log.info("deleted the journals of jobs that have ended", jobs=len(moves))
+            await make_moves(self._term, moves)
+
+
+def _job_of(prefix: bytes, key: bytes) -> JobId | None:
+    try:
+        return JobId.parse(key[len(prefix) :].partition(b"/")[0].decode(errors="replace"))
+    except CoordError:
+        return None

@@ -1,0 +1,222 @@
+"""What all code that moves jobs must know about durable functions: their mark, keys and signals.
+
+A job is marked in the transaction of its first record. The mark is among its arguments, because
+programs of all versions keep those, and a worker leaves a job with unknown arguments to others.
+"""
+
+import hashlib
+from collections.abc import Sequence
+
+import msgspec
+from attrs import frozen
+
+from coord.client import ops
+from coord.errors import CoordError, ErrorCode, error_from
+from coord.protocol.requests import Compare, Put, TxnOp
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.job import FLOW, Job, JobId, JournalLine, own_args
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import FLOW_GROUPS, check_name
+
+RECORDS, NOTES, ACTS, DEAD = "record/", "note/", "act/", "dead"  # under the prefix of a job
+UNDO = "undo/"  # under cancel/, where workers of older versions do not take it for a job
+AT_ONCE = "(without undo) "  # begins the reason of a request that also ends a durable function
+AWAITED_BYTES_MAX = 512 * 1024
+
+
+class Mark(msgspec.Struct, frozen=True, array_like=True):
+    """The mark of a durable job.
+
+    Attributes:
+        version: the version of its function at its first start.
+        start: how often it was started anew after its work was undone.
+        highest: the highest version that has run it; lower ones leave it alone.
+    """
+
+    version: int
+    start: int
+    highest: int
+
+
+def mark_of(job: Job, version: int = 1) -> Mark:
+    """Return the mark of a job that is run by this version of its function."""
+    match job.args.get(FLOW):
+        case [int(first), int(start), int(highest)]:
+            return Mark(first, start, max(highest, version))
+        case _:
+            return Mark(version, 0, version)
+
+
+def marked(job: Job, mark: Mark) -> Job:
+    """Return a job with a mark; the same object if it has that one."""
+    value = [mark.version, mark.start, mark.highest]
+    if job.args.get(FLOW) == value:
+        return job
+    args = {**own_args(job.args), FLOW: value}
+    if mark.highest > 1:
+        args[f"{FLOW}.{mark.highest}"] = None  # workers are told apart by the names they accept
+    # Older workers give up a job that they cannot run if it is not checked.
+    return msgspec.structs.replace(job, args=args, checked=True)
+
+
+def started_anew(job: Job) -> Job:
+    """Return a job whose journal is deleted; if it runs again, its steps get other keys."""
+    mark = mark_of(job)
+    return marked(job, Mark(mark.highest, mark.start + 1, mark.highest))
+
+
+class SentSignal(msgspec.Struct, frozen=True, array_like=True):
+    """A signal that no `wait` has taken yet; its value is msgpack."""
+
+    value: bytes
+    by: str = ""
+    unix_ms: int = 0
+
+
+class Act(msgspec.Struct, frozen=True):
+    """What a user has done to a job; for a request to cancel it, `what` is the reason."""
+
+    what: str
+    by: str = ""
+    unix_ms: int = 0
+
+    @property
+    def line(self) -> JournalLine:
+        """The act as a line of the journal."""
+        return JournalLine(self.what, "act", self.unix_ms, by=self.by)
+
+
+def decode_signal(value: bytes) -> SentSignal | None:
+    """Return a decoded signal; None if the value is not one."""
+    try:
+        signal = msgspec.msgpack.decode(value, type=SentSignal)
+        msgspec.msgpack.decode(signal.value)
+    except UNREADABLE:
+        return None
+    return signal
+
+
+def decode_act(value: bytes) -> Act | None:
+    """Return a decoded act; None if the value is not one."""
+    try:
+        return msgspec.json.decode(value, type=Act)
+    except UNREADABLE:
+        return None
+
+
+def check_signal_name(name: object) -> str:
+    """Return the name of a signal if it is valid.
+
+    Raises:
+        Misuse: it is not.
+    """
+    return check_name("signal", name)
+
+
+@frozen
+class FlowKeys:
+    """The keys of one durable job; see `places`."""
+
+    places: Places
+    id: JobId
+
+    @property
+    def prefix(self) -> bytes:
+        """The prefix of its records, of notes of new children, and of acts."""
+        return self.places.flows + self.id.encode() + b"/"
+
+    @property
+    def signals(self) -> bytes:
+        """The prefix of its signals."""
+        return self.places.signals + self.id.encode() + b"/"
+
+    def signals_named(self, name: str) -> bytes:
+        """Return the prefix of its signals of one name, in order of sending."""
+        return self.signals + name.encode() + b"/"
+
+    @property
+    def awaited(self) -> bytes:
+        """The key with the jobs that it has last waited for."""
+        return self.places.awaited + self.id.encode()
+
+    @property
+    def undo(self) -> bytes:
+        """The request to cancel it and to undo its work."""
+        return self.places.cancels + f"{UNDO}{self.id}".encode()
+
+    def family(self, name: str) -> str:
+        """Return the name of the group that keeps the endings of some of its children."""
+        return f"{FLOW_GROUPS}{hashlib.sha256(self.id.encode()).hexdigest()[:24]}.{name}"
+
+    @property
+    def children(self) -> bytes:
+        """The prefix of all those groups."""
+        return self.places.groups + self.family("").encode()
+
+    def forgetting(self) -> tuple[TxnOp, ...]:
+        """Return the operations that delete all its keys."""
+        prefixes = (self.prefix, self.signals, self.children)
+        keys = (self.awaited, self.undo)
+        return (*(ops.delete(each, prefix=True) for each in prefixes), *map(ops.delete, keys))
+
+    def dying(self) -> tuple[TxnOp, ...]:
+        """Return the operations for its death: its next run then knows that it was replayed."""
+        return ops.put(self.prefix + DEAD.encode()), ops.delete(self.awaited)
+
+    def unchanged_since(self, revision: int) -> Compare:
+        """Return the condition that nothing was recorded after a revision."""
+        unchanged = ops.modified(self.prefix, "<", revision + 1)
+        return msgspec.structs.replace(unchanged, range_end=ops.prefix_end(self.prefix))
+
+    def noting(self, act: Act) -> Put:
+        """Return the operation that records an act."""
+        return ops.put(self.prefix + ACTS.encode(), msgspec.json.encode(act), sequence=True)
+
+    def asking_to_undo(self, act: Act) -> TxnOp:
+        """Return the operation that requests its cancellation, unless that was done."""
+        return ops.txn([ops.missing(self.undo)], [ops.put(self.undo, msgspec.json.encode(act))])
+
+    def sending(self, name: str, signal: SentSignal) -> Put:
+        """Return the operation that sends it a signal.
+
+        Raises:
+            Misuse: the name is invalid, or the value is too large.
+        """
+        prefix = self.signals_named(check_signal_name(name))
+        if len(signal.value) > SIGNAL_BYTES_MAX:
+            detail = (
+                f"signal {name} takes {len(signal.value)} bytes; {SIGNAL_BYTES_MAX} are allowed"
+            )
+            raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
+        return ops.put(prefix, msgspec.msgpack.encode(signal), sequence=True)
+
+    def awaiting(self, lists: Sequence[Sequence[str]]) -> TxnOp:
+        """Return the operation that has it woken when all jobs of any list have ended.
+
+        If there are too many, it waits for the last ones of each list, and then looks again. The
+        lists beyond the limit are noticed when one of the others has ended.
+        """
+        if not lists:
+            return ops.delete(self.awaited)
+        most = AWAITED_BYTES_MAX // (max(len(job) for each in lists for job in each) + 5)
+        kept = [each[-max(most // len(lists), 1) :] for each in lists[:most]]
+        return ops.put(self.awaited, msgspec.json.encode(kept))
+
+
+SIGNAL_BYTES_MAX = 1022 * 1024  # its record must also fit
+
+
+def to_undo(keys: FlowKeys, reason: str, now_unix_ms: int) -> TxnOp:
+    """Return the operation that turns a request to end a running job into one to undo its work."""
+    plain = keys.places.cancel(keys.id)
+    asking = keys.asking_to_undo(Act(reason, unix_ms=now_unix_ms))
+    return ops.txn([ops.value(plain, "==", reason)], [ops.delete(plain), asking])
+
+
+def decode_awaited(value: bytes) -> list[list[JobId]]:
+    """Return the lists of `FlowKeys.awaiting`; none if the value is unreadable."""
+    try:
+        lists = msgspec.json.decode(value, type=list[list[str]])
+        return [[JobId.parse(job) for job in each] for each in lists]
+    except (*UNREADABLE, CoordError):
+        return []

@@ -1,0 +1,72 @@
+"""Letting a job go on before its time: waking it, and sending signals to durable functions."""
+
+import msgspec
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse, Refused
+from coord.process.user import this_person
+from coord.recipes.errors import Contended
+from coord.workers.jobs import transitions
+from coord.workers.jobs.durable import Act, FlowKeys, SentSignal
+from coord.workers.jobs.finding import Found, find_surely
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.jobs.states import ENDED, Move, State
+
+SIGNALS_MAX = 10_000  # of one job, not taken yet
+
+
+def author(site: Site, by: str) -> str:
+    """Return who acts: `by`, else the user of the cluster, else that of this process."""
+    return (by or str(getattr(site.client, "user", "")) or this_person())[:200]
+
+
+def act(site: Site, what: str, by: str) -> Act:
+    """Return what somebody does now."""
+    return Act(what, author(site, by), site.timer.now_unix_ms())
+
+
+async def resuming(site: Site, found: Found) -> Move:
+    """Return the step that puts a sleeping or dead job into its queue; any other stays as it is."""
+    if found.job is None or found.state not in (State.LATER, State.DEAD):
+        return Move((ops.modified(found.kv.key, "==", found.kv.mod_revision),), ())
+    limit = await site.client.get(site.places.queue(found.id.queue).limit)
+    step = transitions.wake if found.state is State.LATER else transitions.replay
+    return step(site.places, found.id, found.kv, found.job, queue_limited=bool(limit.kvs))
+
+
+async def wake(site: Site, job_id: JobId, by: str) -> State:
+    """Wake a job; see `JobStore.wake`."""
+    for _ in range(TRIES_MAX):
+        found = await find_surely(site, job_id)
+        if found.job is None or found.state not in (State.LATER, State.HELD):
+            return found.state
+        is_held = found.state is State.HELD
+        move = transitions.nudge(found.kv) if is_held else await resuming(site, found)
+        keys = FlowKeys(site.places, job_id)
+        noted = [keys.noting(act(site, "wake", by))] if found.job.is_durable else []
+        if (await site.client.txn(move.compare, (*move.ops, *noted))).succeeded:
+            return State.HELD if is_held else State.READY
+    raise Contended
+
+
+async def signal(site: Site, job_id: JobId, name: str, value: object, by: str) -> None:
+    """Send a signal; see `JobStore.signal`."""
+    try:
+        encoded = msgspec.msgpack.encode(msgspec.to_builtins(value, builtin_types=(bytes,)))
+    except (TypeError, ValueError, OverflowError, RecursionError) as error:
+        raise Misuse(f"signal {name} cannot be kept: {error}", ErrorCode.INVALID_OPTION) from None
+    keys = FlowKeys(site.places, job_id)
+    put = keys.sending(name, SentSignal(encoded, author(site, by), site.timer.now_unix_ms()))
+    try:
+        found = await find_surely(site, job_id)
+        waiting = await site.client.get(keys.signals, prefix=True, count_only=True)
+    except Refused as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:  # a signaller need not be able to read
+            raise
+    else:
+        if found.state in ENDED and found.state is not State.DEAD:
+            raise Refused(f"job {job_id} has ended: it is {found.state.value}")
+        if waiting.count >= SIGNALS_MAX:
+            raise Refused(f"job {job_id} has not taken its last {SIGNALS_MAX} signals")
+    await site.client.txn(success=[put])

@@ -1,0 +1,107 @@
+"""Finds durable functions that would not do the same at each replay, for the test kit.
+
+Calls for the time or for random numbers are noticed when the body makes them. For all other causes,
+each function that has returned is replayed once more, and must make the same calls.
+"""
+
+import os
+import random
+import sys
+import sysconfig
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import date
+from types import FrameType
+from typing import Any
+
+from coord import workers
+from coord.workers.app.context import body_here
+from coord.workers.flows.records import Kind, Status, short_name
+from coord.workers.flows.replay import Replay
+from coord.workers.flows.steps import digest_of
+
+_CLOCK, _CHANCE = ("the clock", "flow.now()"), ("chance", "flow.random, flow.uuid()")
+_PASSING_ON = ("random", "uuid", "secrets")  # modules that ask on behalf of their caller
+_LIBRARIES = (
+    *{sysconfig.get_path(name) for name in ("stdlib", "purelib")},
+    os.path.dirname(workers.__file__),
+)
+_SHARED_RANDOM: object = random.random.__self__  # type: ignore[attr-defined]
+
+
+class NotDeterministic(AssertionError):
+    """A durable function would not do the same at each replay; the message names the line."""
+
+
+class FlowInspector:
+    """See `coord.workers.flows.base.Inspector`."""
+
+    def __init__(self) -> None:
+        self._faults: dict[str, None] = {}
+
+    def raise_faults(self) -> None:
+        """Raise NotDeterministic if anything was found since the last call."""
+        faults, self._faults = self._faults, {}
+        if faults:
+            raise NotDeterministic("\n".join(faults))
+
+    @contextmanager
+    def watching(self, name: str) -> Iterator[None]:
+        """Note calls for the time or for random numbers within a block."""
+
+        def notice(frame: FrameType, event: str, called: Any) -> None:
+            if event == "c_call" and (source := _source(called)) and body_here.get() is not None:
+                self._note(name, frame, *source)
+
+        before = sys.getprofile()
+        if before is None or callable(before):  # else it is a profiler that cannot be restored
+            sys.setprofile(notice)
+        try:
+            yield
+        finally:
+            if before is None or callable(before):
+                sys.setprofile(before)
+
+    def _note(self, name: str, frame: FrameType, source: str, instead: str) -> None:
+        while frame.f_globals.get("__name__") in _PASSING_ON and frame.f_back is not None:
+            frame = frame.f_back
+        path = frame.f_code.co_filename
+        if not path.startswith(_LIBRARIES):
+            line = f"{os.path.basename(path)}:{frame.f_lineno}"
+            self._faults[f"{name} asks {source} at {line}; use {instead} or a step"] = None
+
+    def compare(self, name: str, first: Replay, again: Replay, results: tuple[Any, Any]) -> None:
+        """Note the first difference between a run that has returned and its replay."""
+        records, (result, other) = first.journal.records, results
+        missed = [
+            each
+            for each, record in records.items()
+            if each in first.called and each not in again.called
+            if record.status is Status.DONE and record.kind is not Kind.ENDING
+        ]
+        if again.differing:
+            what = f"calls {again.differing[0]} with other arguments"
+        elif again.unrecorded is not None and isinstance(other, BaseException):
+            what = f"calls {again.unrecorded}, which it did not before"
+        elif isinstance(other, BaseException):
+            what = f"raises {other!r:.200} instead of returning"
+        elif missed:
+            what = f"does not call {short_name(missed[0])} at {records[missed[0]].line}"
+        elif digest_of(result) != digest_of(other):
+            what = f"returns {other!r:.200} instead of {result!r:.200}"
+        else:
+            return
+        advice = "what differs must come from a step, and `save` must hold all that a loop needs"
+        self._faults[f"a replay of {name} {what}: {advice}"] = None
+
+
+def _source(called: Any) -> tuple[str, str] | None:
+    """Return what a built-in function asks, and what to use instead; None if it is harmless."""
+    owner = getattr(called, "__self__", None)
+    if owner is _SHARED_RANDOM or called is os.urandom:
+        return _CHANCE
+    if called is time.time or called is time.time_ns:
+        return _CLOCK
+    is_date = isinstance(owner, type) and issubclass(owner, date)
+    return _CLOCK if is_date and called.__name__ in ("now", "utcnow", "today") else None
