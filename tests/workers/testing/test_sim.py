@@ -9,8 +9,13 @@ from click.testing import CliRunner
 
 import coord.workers.jobs.enqueueing
 import coord.workers.worker.committer
+from coord.client import ops
 from coord.errors import MaybeDone
 from coord.protocol.requests import Txn
+from coord.workers.flows import recorder
+from coord.workers.flows.replay import Replay
+from coord.workers.flows.waker import _Waker
+from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.states import Move
 from coord.workers.jobs.transitions import end_held
@@ -120,3 +125,47 @@ def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
 
     monkeypatch.setattr(coord.workers.jobs.enqueueing, "enqueue", repeat)
     assert "was made twice" in _first_failure("jobs", 20)
+
+
+@pytest.mark.slow
+def test_durable_functions_keep_their_promises() -> None:
+    outcome = run_seed(10, ["durable functions"])
+    assert outcome.failure == ""
+    assert outcome.counts["durable functions: functions that returned"] > 0
+
+
+def _forgetting_steps(self: Replay, key: str, value: bytes, honest: Any = Replay._restore) -> None:
+    if not key.endswith("/act#1"):
+        honest(self, key, value)
+
+
+def _careless(*args: Any, honest: Any = coord.workers.worker.committer._snoozing) -> Move:
+    move = honest(*args)
+    return Move(move.compare[:2], move.ops)
+
+
+async def _no_notes(*_: object) -> dict[int, str]:
+    return {}
+
+
+async def _never(*_: object) -> None:
+    """Wake nobody."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("owner", "name", "mistake", "said"),
+    [
+        (Replay, "_restore", _forgetting_steps, "ran again"),
+        (recorder, "_fence", lambda held: ops.missing(b"nothing"), "recorded without a claim"),
+        (recorder.Recorder, "_noted", _no_notes, "was made twice"),
+        (_Waker, "_until_ended", _never, "still wait"),
+        (coord.workers.worker.committer, "_snoozing", _careless, "fell asleep beside its signal"),
+        (FlowKeys, "forgetting", lambda keys: (), "has ended, and has left"),
+    ],
+)
+def test_a_mistake_in_durable_functions_is_noticed(
+    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: Any, said: str
+) -> None:
+    monkeypatch.setattr(owner, name, mistake)
+    assert said in _first_failure("durable functions", 30)

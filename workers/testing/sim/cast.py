@@ -6,7 +6,7 @@ from collections.abc import Callable
 from coord.recipes.testing.actor import Program
 from coord.recipes.testing.cast import Part
 from coord.recipes.testing.hold_checks import Told
-from coord.workers.testing.sim import gating, pipelining, scheduling, wishing
+from coord.workers.testing.sim import flowing, gating, pipelining, scheduling, wishing
 from coord.workers.testing.sim.enqueuing import enqueuing, meddling, waiting
 from coord.workers.testing.sim.judging import check_jobs
 from coord.workers.testing.sim.play import Play
@@ -55,5 +55,11 @@ PARTS = (
         scheduling.PLAY,
         ("edit", scheduling.editing(), 0, 1),
         check=scheduling.check_schedules,
+    ),
+    _part(
+        flowing.PLAY,
+        *_around(flowing.PLAY),
+        ("signal", flowing.signalling(), 0, 1),
+        check=flowing.check_flows,
     ),
 )

@@ -13,12 +13,12 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.testing.scheduling import LoopTimer
+from coord.workers.testing.sim.play import JOBS_MAX as JOBS_MAX
 from coord.workers.testing.sim.play import QUEUES, Play, Wish
 from coord.workers.testing.sim.wishing import LIMITS, rule
 from coord.workers.worker_registry import Order as Command
 from coord.workers.worker_registry import give_order, living_workers
 
-JOBS_MAX = 40  # per program
 _WAITS = (1, 3, 20)  # waits at once; many of them share a watch
 
 
@@ -29,7 +29,7 @@ def enqueuing(play: Play) -> Program:
         store = play.store(actor)
         with actor.at_work(play.busy):
             number = 0
-            while number < JOBS_MAX and not actor.is_over():
+            while number < play.enqueues_max and not actor.is_over():
                 await actor.think(actor.luck.choice((0.02, 2.0)))
                 number += 1
                 await _enqueue(actor, play, store, number)

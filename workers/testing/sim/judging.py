@@ -63,7 +63,7 @@ class JobLog:
         for job_id in list(self.rules.jobs)[known:]:
             self._check_new(revision, job_id)
         for event, spot in changes:
-            if event.kind is EventKind.PUT and spot.kind is Kind.HELD:
+            if event.kind is EventKind.PUT and spot.kind is Kind.HELD and event.kv.version == 1:
                 self._check_claim(event, spot)
             if event.kind is EventKind.PUT and spot.kind is Kind.ADMITTED:
                 self._check_rate(spot, now_ms)
@@ -81,7 +81,7 @@ class JobLog:
             if not is_in_line or spot.job not in left:
                 continue
             job = decode_job(event.kv.value) or self.rules.jobs[spot.job].job
-            due_ms = job.due_unix_ms - START_UNIX_MS
+            due_ms = job.due_unix_ms - START_UNIX_MS  # 0 if it was woken
             self.counts["jobs that fell due"] += 1
             if due_ms > now_ms * _FASTEST + 1:
                 raise Violation(f"{spot.job}: due at {due_ms}, in line at {now_ms} ({revision})")

@@ -9,6 +9,7 @@ from collections.abc import Callable
 import attrs
 
 from coord.recipes.testing.actor import Actor
+from coord.workers.child.attempt import Functions
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.new_job import WhenTaken
@@ -16,6 +17,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.testing.scheduling import LoopTimer
 
+JOBS_MAX = 40  # per program
 QUEUES = ("default", "other")
 FUNCTION = "work"
 NAMES = ("f", FUNCTION)
@@ -40,12 +42,16 @@ class Play:
         draw: returns a random job with a given body.
         space: the prefix of its keys.
         releases: whether workers know different functions; some then know all of them.
+        functions: returns the job functions of a worker, if they are not the usual ones.
+        enqueues_max: how often one program enqueues jobs.
     """
 
     name: str
     draw: Callable[[Actor, str, int], Wish]
     space: bytes = attrs.field()
     releases: bool = attrs.field(default=False, kw_only=True)
+    functions: Callable[[Actor], Functions] | None = attrs.field(default=None, kw_only=True)
+    enqueues_max: int = attrs.field(default=JOBS_MAX, kw_only=True)
 
     @space.default
     def _its_name(self) -> bytes:

@@ -60,7 +60,10 @@ class SimWorker(Worker):
             places=play.places,
             hand_back_s=0.5,
         )
-        hands = InlineChildPool(crew, timer, SimFunctions(actor, play, names=functions), None)
+        usual = SimFunctions(actor, play, names=functions)
+        hands = InlineChildPool(
+            crew, timer, play.functions(actor) if play.functions else usual, None
+        )
         super().__init__(actor.client, settings, timer, crew=hands, draw=luck.random)
         self._pace = _Ahead(luck.choice((0, 0, 3)))
 
