@@ -297,14 +297,14 @@ class Routes:
         refusals = [each.refusal for each in self._endpoints.values() if each.refusal is not None]
         if not ready and refusals:
             return refusals[0]
+        if refusal is None and address in self._endpoints and not self.is_ready(address):
+            return self._faults([address])  # what the others know of a leader is not the reason
         if self._is_leaderless(0, now_ms):
             count = len({endpoint.node for endpoint in ready})
             verb = "answers" if count == 1 else "answer"
             return ErrorCode.NO_LEADER, f"{count} of {self._member_count} members {verb}"
         if leads := self._leader_out_of_reach(address):
             return ErrorCode.TIMED_OUT, leads
-        if refusal is None and address in self._endpoints:
-            return self._faults([address])
         if refusal is None and not ready:
             return self._faults(self._endpoints)
         return refusal

@@ -262,7 +262,7 @@ def _isolated_trial(name: str, fault: str, place: str, seconds: float) -> Outcom
 
 
 def _figures(outcome: Outcome) -> str:
-    return f"{outcome.pause_s:>13.1f}{outcome.writes:>8}{outcome.elections:>11}{outcome.lost:>6}"
+    return f"{outcome.pause_s:.1f} s | {outcome.writes} | {outcome.elections} | {outcome.lost}"
 
 
 def _failures(name: str, place: str, outcome: Outcome) -> Iterator[str]:
@@ -285,7 +285,7 @@ def main(
     faults: tuple[str, ...], places: tuple[str, ...], names: tuple[str, ...], seconds: float,
     at_once: int, inside: Path | None,
 ) -> None:  # fmt: skip
-    """Print a line for each fault and place, and below it the findings of `coord doctor`."""
+    """Print a row for each fault and place, and on standard error the findings of doctor."""
     if inside is not None:
         # The first process of a namespace gets only the signals that it handles.
         signal.signal(signal.SIGTERM, lambda number, _frame: os._exit(128 + number))
@@ -301,8 +301,8 @@ def main(
         for place in places
         if place != "all" or fault in NETWORK_FAULTS
     ]
-    heads = (f"{f'{name}: pause s':>15}  writes  elections  lost" for name in names)
-    click.echo(f"{'fault':14}{'at':12}{'sick':9}{''.join(heads)}")
+    heads = " | ".join(f"{name}: pause | writes | elections | lost" for name in names)
+    click.echo(f"| fault | at | {heads} |\n|{'---|' * (2 + 4 * len(names))}")
     has_failed = False
     with ThreadPoolExecutor(at_once) as pool:
         trials = {
@@ -313,17 +313,15 @@ def main(
             try:
                 outcomes = {name: future.result() for name, future in futures.items()}
             except subprocess.CalledProcessError:
-                click.echo(f"{fault:14}{place:12}FAILED: the trial itself; see its error above")
+                click.echo(f"FAILED: the trial of {fault} at {place} itself", err=True)
                 has_failed = True
                 continue
-            sick = " ".join(f"n{host}" for host in outcomes[names[0]].sick)
-            figures = "".join(f"  {_figures(outcome)}" for outcome in outcomes.values())
-            click.echo(f"{fault:14}{place:12}{sick:9}{figures}")
+            click.echo(f"| {fault} | {place} | {' | '.join(map(_figures, outcomes.values()))} |")
             for name, outcome in outcomes.items():
                 failures = [f"FAILED: {text}" for text in _failures(name, place, outcome)]
                 has_failed |= name == "coord" and bool(failures)
                 for line in (*outcome.findings, *failures):
-                    click.echo(f"    {line}")
+                    click.echo(f"    {line}", err=True)
     raise SystemExit(has_failed)
 
 

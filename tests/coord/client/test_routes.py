@@ -271,3 +271,12 @@ def test_a_node_that_is_asked_for_by_name_and_away_has_its_own_reason() -> None:
     (answer,) = bench.read(Range(b"k"), pinned=B)
     bench.pass_ms(1_100)
     assert str(answer.error).endswith(f"no node answers: {B}: connection refused")
+
+
+def test_a_node_that_is_away_has_its_own_reason_also_during_an_election() -> None:
+    bench = Bench(A, B, timeout_ms=1_000.0)
+    bench.ready(A, leader=0)
+    bench.wire.faults = {B: "connected, but no answer"}
+    (answer,) = bench.read(Range(b"k"), pinned=B)
+    bench.pass_ms(1_100)
+    assert str(answer.error).endswith(f"{B}: connected, but no answer")
