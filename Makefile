@@ -5,10 +5,12 @@ SEEDS ?= 1000
 SECONDS ?= 60
 # Number of test processes; most tests spend their time waiting for processes they start.
 TESTERS ?= 2
+PYTEST = $(BIN)/python -m pytest -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
+LONG := tests/sim tests/coord/testing tests/recipes/testing tests/workers/testing tests/integration
 PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
-.PHONY: help bytecode proto demo test check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
+.PHONY: help bytecode proto demo test test-long check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
 .PHONY: bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
 help: ## list all targets
@@ -26,8 +28,11 @@ demo: bytecode ## build a search index on a cluster while the leader and a worke
 bytecode: $(VENV)/.stamp
 	@$(BIN)/python -m compileall -q coord transport recipes workers
 
-test: bytecode ## run all tests except the slow ones
-	$(BIN)/python -m pytest -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
+test: bytecode ## run the tests of all parts; those of test-long and check are left out
+	$(PYTEST) $(addprefix --ignore=,$(LONG) tests/house)
+
+test-long: bytecode ## run the simulations, and the tests of whole clusters under faults
+	$(PYTEST) $(LONG)
 
 check: bytecode ## run linters, type checks, import contracts and house rules
 	$(BIN)/ruff check
