@@ -34,7 +34,7 @@ from coord.workers.limits.lanes import LaneKey, Ticket, job_of
 from coord.workers.limits.mirror import LimitMirror
 from coord.workers.limits.permits import Permits
 from coord.workers.limits.rule import encode_bucket, queue_of
-from coord.workers.steward.chore import Tenure, make_likely_moves, make_moves
+from coord.workers.steward.chore import Tenure, make_likely_moves, make_moves, make_moves_after
 from coord.workers.steward.reading import read_neighbours
 
 LIMITS_AT_ONCE = 1024  # refilled limits per round
@@ -190,8 +190,10 @@ class _Round:
             elif self._occupy(ticket, chosen[ticket], job.limits):
                 moves[ticket] = admit_if(places, job_id, kv, job, unchanged(job.limits, queue))
         # Tokens are stored first, so that no crash lets the next steward spend them again.
-        first = [*self._buckets(refilled), *repairs]
-        done = await make_likely_moves(self._term, first, list(moves.values()))
+        # Their steps are not merged: after a failure, they would be sent later than counted.
+        buckets = self._buckets(refilled)
+        make = make_moves_after if buckets else make_likely_moves
+        done = await make(self._term, [*buckets, *repairs], list(moves.values()))
         refused = [ticket for ticket, is_done in zip(moves, done, strict=True) if not is_done]
         released = []
         for ticket in refused:

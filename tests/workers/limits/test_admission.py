@@ -15,6 +15,7 @@ from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
 from coord.workers.steward.due import DueChore
+from coord.workers.testing.faulty_client import FaultyClient
 from coord.workers.testing.job_world import JobWorld, at_work, read_held
 from coord.workers.testing.steward_term import new_term
 
@@ -142,6 +143,25 @@ async def test_a_rate_lets_jobs_pass_one_by_one_at_their_times() -> None:
             passed.append(len(await world.items(world.q.ready)))
             await world.advance(100)
         assert passed == [1, 1, 1, 1, 1, 2, 2, 2, 2, 2, 3, 3, 3, 3, 3]
+
+
+@in_loop
+async def test_jobs_pass_in_the_revision_of_their_tokens_even_if_one_is_cancelled() -> None:
+    world = JobWorld()
+    await _limits(world).set("api", Rule(rate=1, burst=3))
+    jobs = [await world.enqueue(Job("f", limits=("api",))) for _ in range(3)]
+    steward = FaultyClient(world.cluster)
+    term = await new_term(steward, world.places)
+    steward.hold_up()
+    running = asyncio.create_task(AdmissionChore(world.timer).run(term))
+    await settle()
+    await JobStore(world.client).cancel(jobs[1])
+    steward.go_on()
+    await settle()
+    running.cancel()
+    (bucket,) = (await world.client.get(world.places.bucket("api"))).kvs
+    ready = (await world.client.get(world.q.ready, prefix=True)).kvs
+    assert [kv.create_revision for kv in ready] == [bucket.create_revision] * 2
 
 
 @in_loop
