@@ -25,6 +25,7 @@ from coord.store.spans import high_of, prefix_end
 
 _SAFE_KEYS = 16  # so few claimed keys always fit into one answer
 _PAUSE_KEYS = 4096  # claimed keys of an ending lease returned between two pauses
+_CLAIMED = Cause.CLAIMED  # the members of an enum are slow to look up
 _BISECTED_SHARE = 4  # with fewer claims than this share of a lease's keys, look from the claims
 _BLOCK_KEYS = 256  # number of keys to check at a time, if the first ones were not all free
 
@@ -47,7 +48,7 @@ def claim(space: Keyspace, op: Claim) -> ClaimReply:
     if not free:
         return ClaimReply(space.shown_revision, ())
     sources, cut = [kv.key for kv in free], len(op.source)
-    taken = space.move(sources, [op.target + key[cut:] for key in sources], op.lease, Cause.CLAIMED)
+    taken = space.move(sources, [op.target + key[cut:] for key in sources], op.lease, _CLAIMED)
     return ClaimReply(space.shown_revision, tuple(taken))
 
 

@@ -17,6 +17,7 @@ the search alternates between going back and looking forwards from the requested
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterator
+from itertools import chain
 
 import msgspec
 
@@ -29,7 +30,9 @@ TALLY_BYTES = 256 * 1024  # replaced by the puts of one tally, before the next o
 BULKY_CHANGES = 10_000  # changes of such a revision should be looked up by key
 PATIENCE_STEPS = 128  # steps backwards before it also searches forwards
 _INDEX_CHANGES = 8  # larger records are indexed by key when searched
+_PART_CHANGES = 256  # of a record with runs, fetched together
 _FOLLOWED_CHANGES = 16  # of one key, one by one
+_PUT, _DELETE = EventKind.PUT, EventKind.DELETE  # the members of an enum are slow to look up
 _SHIFT = CHUNK_REVISIONS.bit_length() - 1
 _MASK = CHUNK_REVISIONS - 1
 
@@ -128,7 +131,10 @@ class Record(msgspec.Struct, gc=False):
 
     def each(self) -> Iterator[Changed]:
         """Return all changes, one by one."""
-        return map(self.change, range(len(self.changes))) if self.runs else iter(self.changes)
+        if not self.runs:
+            return iter(self.changes)
+        starts = range(0, len(self.changes), _PART_CHANGES)
+        return chain.from_iterable(self.part(at, at + _PART_CHANGES) for at in starts)
 
     @property
     def removed_by(self) -> Cause:
@@ -359,14 +365,17 @@ class History:
         return Event(EventKind.DELETE, Cause.DELETED, entry, before)
 
     def _event(self, changed: Changed, record: Record, revision: int) -> Event:
-        change = as_change(changed, revision, record.removed_by)
-        kv, before = change.kv, change.before
+        if isinstance(changed, Change):
+            kv, before, cause = changed.kv, changed.before, changed.cause
+        elif isinstance(changed, KeyValue):
+            kv, before, cause = tombstone(changed.key, revision), changed, record.removed_by
+        else:
+            kv, before, cause = tombstone(changed, revision), None, record.removed_by
         if before is not None and before.mod_revision == revision:
             before = record.before(kv.key)
         if before is not None and (not before.version or revision <= self.compact_revision):
             before = None
-        kind = EventKind.PUT if kv.version else EventKind.DELETE
-        return Event(kind, change.cause, kv, before)
+        return Event(_PUT if kv.version else _DELETE, cause, kv, before)
 
     # --- compaction -------------------------------------------------------------------------
 

@@ -52,7 +52,7 @@ RUN_KEYS = 1024  # above this number, deleted keys get tombstones only on demand
 RUN_STEP_KEYS = 1024
 
 
-_key = attrgetter("key")
+_key, _lease = attrgetter("key"), attrgetter("lease")
 
 
 def no_pause() -> None:
@@ -247,7 +247,7 @@ class Keyspace:
             Rejection: the lease has too many keys; `rollback` must follow.
         """
         latest, tombstones, origins = self.latest, self.tombstones, self.origins
-        revision, claims = self.making, int(lease_id > 0)
+        revision, claims = self.history.revision + 1, 1 if lease_id else 0
         befores: list[KeyValue] = list(map(self.changing, sources))  # type: ignore[arg-type]
         made: list[KeyValue] = []
         revived: list[bytes] = []
@@ -271,10 +271,12 @@ class Keyspace:
                 unclaimed.append(key)
         self.live.remove_sorted(sources)
         self.live.fresh.update(targets)
-        self.deleted.remove_sorted(sorted(revived))
+        if revived:
+            self.deleted.remove_sorted(sorted(revived))
         self.deleted.fresh.update(sources)
-        self.origin_order.remove_sorted(unclaimed)
-        self._detach(befores)
+        if any(map(_lease, befores)):
+            self.origin_order.remove_sorted(unclaimed)
+            self._detach(befores)
         if lease_id:
             self._claim(sources, targets, lease_id)
         return made

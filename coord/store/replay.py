@@ -5,6 +5,8 @@ from coord.protocol.model import Cause, KeyValue
 from coord.store.blocks import UNDO_CAUSE_SHIFT, UNDO_DELETE, UNDO_MORE, Undo
 from coord.store.history import Change, Changed, Entry, History, Record, plain_cause
 
+_CAUSES = {int(cause): cause for cause in Cause}  # several times faster than Cause(number)
+
 
 class Replay:
     """Goes back from the current state and records each change.
@@ -48,24 +50,23 @@ class Replay:
             self._at -= 1
 
     def _undo_one(self, row: Undo) -> None:
-        before = row.before if isinstance(row.before, KeyValue) else None
-        key = row.before.key if isinstance(row.before, KeyValue) else row.before
-        is_delete = bool(row.what & UNDO_DELETE)
-        kv = self._older.get(key) or self._latest.get(key)
+        before, what, older = row.before, row.what, self._older
+        key = before if isinstance(before, bytes) else before.key
+        is_delete = what & UNDO_DELETE
+        kv = older.pop(key, None) or self._latest.get(key)
         if kv is None and is_delete:
             kv = self.tombstones[key] = KeyValue(key, b"", 0, self._at, 0)
-        if kv is None or kv.mod_revision != self._at or bool(kv.version) is is_delete:
+        cause = _CAUSES.get(what >> UNDO_CAUSE_SHIFT)
+        if kv is None or kv.mod_revision != self._at or (not kv.version) != is_delete:
             raise self._unfit(key)
-        if before is None:
-            self._older.pop(key, None)
+        if cause is None:
+            raise self._unfit(key)
+        if isinstance(before, bytes):
+            self._open.append(Change(kv, None, cause))
         else:
-            self._older[key] = before
-        try:
-            cause = Cause(row.what >> UNDO_CAUSE_SHIFT)
-        except ValueError as error:
-            raise self._unfit(key) from error
-        self._open.append(Change(kv, before, cause))
-        if not row.what & UNDO_MORE:
+            older[key] = before
+            self._open.append(Change(kv, before, cause))
+        if not what & UNDO_MORE:
             self._close_revision()
 
     def _close_revision(self) -> None:

@@ -4,6 +4,7 @@ The members start from a store built by ended_store.py. A worker then runs 100 j
 """
 
 import asyncio
+import gc
 import os
 import re
 import statistics
@@ -47,6 +48,7 @@ from tests.bench.varied_app import app, calls
 MIB = 2**20
 NAMES = ("n1", "n2", "n3")
 SAMPLES = 20_000
+OPTIONS = ("--log-level", "info", "--election-ticks", "250")  # no elections on a busy machine
 
 
 def samples_of(folder: Path) -> list[KeyValue]:
@@ -211,6 +213,7 @@ def random_keys(count: int) -> None:
 @click.option("--base-port", default=26830)
 def main(jobs: int, seconds: int, log: Path | None, keys: int, base_port: int) -> None:
     """Measure a cluster with very many ended jobs."""
+    gc.disable()  # a member hardly runs it
     if keys:
         random_keys(keys)
         return
@@ -219,7 +222,7 @@ def main(jobs: int, seconds: int, log: Path | None, keys: int, base_port: int) -
         samples = samples_of(log or run_jobs(folder, base_port, SAMPLES))
         size_bytes = statistics.mean(len(kv.key) + len(kv.value) for kv in samples)
         click.echo(f"{jobs:,} ended jobs of {size_bytes:.0f} bytes")
-        store, fleet = ended_store(jobs, samples), NodeFleet(folder, ("--log-level", "info"))
+        store, fleet = ended_store(jobs, samples), NodeFleet(folder, OPTIONS)
         found(fleet, folder, store)
         store_alone(store)
         del store
@@ -234,7 +237,11 @@ def main(jobs: int, seconds: int, log: Path | None, keys: int, base_port: int) -
 def _measure(fleet: NodeFleet, folder: Path, jobs: int, seconds: int) -> None:
     endpoints = fleet.endpoints()
     click.echo("three members")
-    with worker(folder, endpoints), coord.connect(endpoints) as client, arriving_jobs():
+    with (
+        worker(folder, endpoints),
+        coord.connect(endpoints, timeout_ms=60_000) as client,
+        arriving_jobs(),
+    ):
         pause(seconds)
         for name in NAMES:
             describe(fleet, client, name)
