@@ -11,7 +11,7 @@ division into blocks depends only on the content, so equal stores give equal byt
 
 That is format 1, the plain one. Format 2 also has PackedRows and PackedLeases: the packed keys as
 the member happens to hold them, which are then missing from KeyRows. It exists only inside the
-snapshot files of members, which have a hash of their own; its end block hashes only block headers.
+snapshot files of members. Its end block hashes only the block headers, with their checksums.
 """
 
 from struct import Struct

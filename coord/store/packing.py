@@ -18,9 +18,9 @@ from coord.store.packed.block import KEYS_MAX
 from coord.store.scan import next_bytes
 
 VALUE_BYTES_MAX = 16 * 1024  # larger values take too long to compress, and save few objects
-_LOOKED_AT_KEYS = 512  # in one step, which then takes about two milliseconds
+_LOOKED_AT_KEYS = 256  # in one step, which then takes about two milliseconds
 _WRITES = 4  # of blocks or of rows of new blocks, in one step
-_UNPACKED_BLOCKS = 16  # in one step
+_UNPACKED_BLOCKS = 8  # in one step
 _LEADS = 6  # so many times `lease_lead_ms` a lease must have left for its keys to be packed
 
 

@@ -114,6 +114,7 @@ class SnapshotHead:
     meta: SnapshotMeta
     size_bytes: int
     """Of the header: where the chunks start."""
+    version: int = FORMAT_VERSION
 
 
 def read_head(file: ReadableFile) -> SnapshotHead:
@@ -142,7 +143,7 @@ def read_head(file: ReadableFile) -> SnapshotHead:
         meta = _meta_decoder.decode(encoded)
     except (msgspec.MsgspecError, UnicodeDecodeError, OverflowError, RecursionError) as error:
         raise Corruption(f"snapshot header is malformed: {error}") from error
-    return SnapshotHead(cluster, meta, _HEADER.size + meta_bytes + _CHECKSUM_BYTES)
+    return SnapshotHead(cluster, meta, _HEADER.size + meta_bytes + _CHECKSUM_BYTES, version)
 
 
 def read_digest(file: ReadableFile) -> bytes:
@@ -150,16 +151,23 @@ def read_digest(file: ReadableFile) -> bytes:
     return file.read(max(0, file.size_bytes - DIGEST_BYTES), DIGEST_BYTES)
 
 
-def read_chunks(file: ReadableFile) -> Iterator[bytes]:
+def read_chunks(file: ReadableFile, *, is_loading: bool = False) -> Iterator[bytes]:
     """Read the chunks of a snapshot file in order, then verify the whole file.
 
     The chunks are valid only if the iterator ends without an error.
+
+    Args:
+        file: the snapshot file.
+        is_loading: the chunks go to a loader. Packed content is then not hashed here, which would
+            double the time of a start: each of its blocks has a checksum, and the loader verifies
+            a hash of those.
 
     Raises:
         Corruption: truncated, damaged or too long; the message has the offset.
     """
     head = read_head(file)
     digest = hashlib.sha256(file.read(0, head.size_bytes))
+    is_hashed = not (is_loading and head.version == PACKED_VERSION)
     offset, chunks = head.size_bytes, 0
     while True:
         fixed = file.read(offset, _CHUNK.size)
@@ -173,8 +181,9 @@ def read_chunks(file: ReadableFile) -> Iterator[bytes]:
         chunk = file.read(offset + _CHUNK.size, chunk_bytes)
         if len(chunk) < chunk_bytes or zlib.crc32(chunk) != checksum:
             raise Corruption(f"at {offset}: snapshot chunk is cut short or damaged")
-        digest.update(fixed)
-        digest.update(chunk)
+        if is_hashed:
+            digest.update(fixed)
+            digest.update(chunk)
         offset += _CHUNK.size + chunk_bytes
         chunks += 1
         yield chunk
@@ -185,5 +194,5 @@ def read_chunks(file: ReadableFile) -> Iterator[bytes]:
     stated = _TRAILER.unpack_from(trailer)
     if stated != (0, 0, chunks, offset + TRAILER_BYTES):
         raise Corruption(f"at {offset}: snapshot trailer does not match the file")
-    if digest.digest() != trailer[_TRAILER.size :]:
+    if is_hashed and digest.digest() != trailer[_TRAILER.size :]:
         raise Corruption(f"at {offset}: snapshot digest does not match the file")

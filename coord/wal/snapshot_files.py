@@ -289,7 +289,7 @@ class SnapshotFiles:
 
 
 def open_chunks(disk: ReadableDisk, mark: SnapshotMark) -> Iterator[bytes]:
-    """Read the snapshot of a mark, chunk by chunk, with a separate file handle.
+    """Read the snapshot of a mark for a loader, chunk by chunk, with a separate file handle.
 
     Raises:
         FileNotFoundError: raised at once; it was replaced by a newer one.
@@ -300,7 +300,7 @@ def open_chunks(disk: ReadableDisk, mark: SnapshotMark) -> Iterator[bytes]:
 
 def _read_and_close(file: ReadableFile, name: str) -> Iterator[bytes]:
     try:
-        yield from read_chunks(file)
+        yield from read_chunks(file, is_loading=True)
     except Corruption as error:
         raise Corruption(f"{name} {error}") from error
     finally:

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from coord.errors import Corruption
 from coord.raft.messages import (
     Entry,
     EntryKind,
@@ -33,7 +34,7 @@ from coord.wal.origin import Origin, decode_origin, encode_origin
 from coord.wal.record import Link
 from coord.wal.segment import decode_head, segment_name
 from coord.wal.snapshot import read_chunks, read_head
-from coord.wal.snapshot_files import SnapshotFiles
+from coord.wal.snapshot_files import SnapshotFiles, open_chunks
 from coord.wal.wal import Wal
 from coord.wal.watermark import Watermark, decode_watermark, encode_watermark
 
@@ -157,6 +158,23 @@ def test_the_golden_snapshot_with_packed_keys_is_read_and_has_its_own_version() 
     disk.poke("raw", whole)
     assert list(read_chunks(disk.open("raw"))) == [PACKED_CONTENT]
     assert whole.startswith(b"coordsnp\x02\0\0\0"), "older members refuse it by this"
+
+
+def test_a_start_notices_every_changed_byte_of_a_packed_snapshot_without_hashing_it() -> None:
+    disk = SimulatedDisk(seed=7)
+    mark = SnapshotFiles(disk, OWNER, None).save_chunk(AT, PACKED_CONTENT, last=True)
+    assert isinstance(mark, SnapshotMark)
+    whole = disk.peek(mark.name)
+    assert list(open_chunks(disk, mark)) == [PACKED_CONTENT]
+
+    def start() -> None:
+        SnapshotFiles(disk, OWNER, mark).close()
+        list(open_chunks(disk, mark))
+
+    for at in range(len(whole)):
+        disk.poke(mark.name, whole[:at] + bytes((whole[at] ^ 3,)) + whole[at + 1 :])
+        with pytest.raises(Corruption):
+            start()
 
 
 def test_the_golden_identity_is_read() -> None:

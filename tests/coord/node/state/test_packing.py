@@ -24,7 +24,7 @@ _MEMBERS = Membership((1, 2, 3))
 
 
 def test_keys_are_packed_only_after_they_have_been_idle_and_a_few_per_tick() -> None:
-    feed, pace = Feed(), PackingPace(Packing(unpacked_keys=1_001, idle_ms=30_000))
+    feed, pace = Feed(), PackingPace(Packing(unpacked_keys=1_500, idle_ms=30_000))
     feed.many(*_PUTS, Compact(len(_PUTS)))
 
     def tick(now_ms: float) -> int:
@@ -33,7 +33,7 @@ def test_keys_are_packed_only_after_they_have_been_idle_and_a_few_per_tick() -> 
             pace.go_on(feed.store, 0)
         return feed.store.packed_count
 
-    assert [tick(ms) for ms in (0, 29_999, 30_000, 30_020, 30_040)] == [0, 0, 512, 1024, 1024]
+    assert [tick(ms) for ms in (0, 29_999, 30_000, 30_020, 30_040)] == [0, 0, 256, 512, 512]
 
 
 def _packing_leader(level: int) -> Leader:
