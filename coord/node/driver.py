@@ -58,7 +58,9 @@ def load_store(chunks: Iterator[bytes], packing: Packing | None = None) -> Store
     loader = SnapshotLoader(packing)
     for chunk in chunks:
         loader.feed(chunk)
-    return loader.finish()
+    store = loader.finish()
+    store.footprint.follow()  # its first count is long, and would stop the loop
+    return store
 
 
 class Node:

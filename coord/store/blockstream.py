@@ -110,12 +110,14 @@ class BlockReader:
         Raises:
             ProtocolError: the snapshot is damaged; the reader cannot be used any more.
         """
-        self._left += piece
-        if not self._started:
-            if len(self._left) < len(MAGIC):
-                return
-            self._start()
-        at, view = 0, bytes(self._left)
+        at, view = 0, piece  # usually whole blocks, which need no copy
+        if self._left or not self._started:
+            self._left += piece
+            if not self._started:
+                if len(self._left) < len(MAGIC):
+                    return
+                self._start()
+            view = bytes(self._left)
         while len(view) - at >= BLOCK_HEADER.size:
             size, checksum = BLOCK_HEADER.unpack_from(view, at)
             if size > BLOCK_BYTES_MAX:

@@ -22,6 +22,7 @@ class ReplayTime:
         self._since_ms: float | None = None
         self._looked = (0.0, 0.0)  # when, and `spent_ms` then
         self._is_quiet = False
+        self._took_ms = 0.0  # the last snapshot, which a slow disk makes longer than estimated
 
     def tick(self, now_ms: float) -> None:
         """Note the time."""
@@ -38,9 +39,14 @@ class ReplayTime:
         self._looked = (self._now_ms, 0.0)
         self._since_ms, self.spent_ms, self._is_quiet = self._now_ms, 0.0, False
 
+    def ended(self) -> None:
+        """Note that the snapshot is over."""
+        self._took_ms = self._now_ms - (self._since_ms or self._now_ms)
+
     def is_due(self, footprint: Footprint, is_packed: bool) -> bool:
         """Whether the replay is too long, and a snapshot of this store can be afforded now."""
         if not 0 < self._limit_ms <= self.spent_ms or self._since_ms is None:
             return False
         pauses = _QUIET_PAUSES if self._is_quiet else _BUSY_PAUSES
-        return self._now_ms - self._since_ms >= pauses * footprint.snapshot_ms(is_packed)
+        duration_ms = max(footprint.snapshot_ms(is_packed), self._took_ms)
+        return self._now_ms - self._since_ms >= pauses * duration_ms

@@ -175,6 +175,7 @@ class Saving:
         if saved.meta != self._meta:
             return
         self._meta = None
+        self.replay.ended()
         if saved.size_bytes == 0:
             # On a full disk, retry only when the log has grown or the store has shrunk.
             self._refused_bytes = self._begun_bytes

@@ -30,3 +30,16 @@ def test_a_busy_member_with_a_large_store_waits_until_it_has_time() -> None:
     assert _first_due_s(after_a_burst, feed, 0.0) == 7
     after_a_burst.restart()
     assert _first_due_s(after_a_burst, feed, 0.0) is None
+
+
+def test_snapshots_on_a_slow_disk_do_not_follow_each_other_without_pause() -> None:
+    replay, footprint = ReplayTime(1_000), Feed().store.footprint
+    replay.tick(1_000.0)
+    replay.restart()
+    replay.spent_ms = 2_000
+    replay.tick(61_000.0)
+    replay.ended()
+    replay.tick(300_000.0)
+    assert not replay.is_due(footprint, is_packed=False)
+    replay.tick(301_000.0)
+    assert replay.is_due(footprint, is_packed=False)
