@@ -186,3 +186,20 @@ def test_a_worker_edits_no_schedule(cluster):
         with pytest.raises(Refused) as caught:
             client.put(SPACE + b"schedule/spec/nightly", "")
         assert caught.value.code is ErrorCode.PERMISSION_DENIED
+
+
+def test_a_signaller_signals_to_its_queues_and_does_nothing_else(tmp_path) -> None:
+    mail, other = (f"{queue}:5{'0' * 20}" for queue in ("mail", "other"))
+    with started_cluster(tmp_path, nodes=1) as cluster:
+        with coord.connect(cluster.endpoints) as client:
+            request = users_on(0, *user_ops("hook", "hook", *roles.signaller(SPACE, ["mail"])))
+            assert client.txn(request.compare, request.success).succeeded
+        with App(cluster.endpoints, space=SPACE, user="hook", password="hook") as app:
+            handle = app.handle(mail)
+            handle.signal("paid", True)
+            for refused in (handle.status, handle.cancel, lambda: app.handle(other).signal("paid")):
+                with pytest.raises(Refused, match="permission denied"):
+                    refused()
+        with coord.connect(cluster.endpoints, user="root", password=ROOT_PASSWORD) as client:
+            (sent,) = client.get(SPACE + b"signal/", prefix=True).kvs
+        assert b"hook" in sent.value

@@ -57,7 +57,6 @@ async def signal(site: Site, job_id: JobId, name: str, value: object, by: str) -
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise Misuse(f"signal {name} cannot be kept: {error}", ErrorCode.INVALID_OPTION) from None
     keys = FlowKeys(site.places, job_id)
-    put = keys.sending(name, SentSignal(encoded, author(site, by), site.timer.now_unix_ms()))
     try:
         found = await find_surely(site, job_id)
         waiting = await site.client.get(keys.signals, prefix=True, count_only=True)
@@ -69,4 +68,6 @@ async def signal(site: Site, job_id: JobId, name: str, value: object, by: str) -
             raise Refused(f"job {job_id} has ended: it is {found.state.value}")
         if waiting.count >= SIGNALS_MAX:
             raise Refused(f"job {job_id} has not taken its last {SIGNALS_MAX} signals")
+    # Only now, because a client knows its user once it has logged in.
+    put = keys.sending(name, SentSignal(encoded, author(site, by), site.timer.now_unix_ms()))
     await site.client.txn(success=[put])
