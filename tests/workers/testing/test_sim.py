@@ -168,4 +168,4 @@ def test_a_mistake_in_durable_functions_is_noticed(
     monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: Any, said: str
 ) -> None:
     monkeypatch.setattr(owner, name, mistake)
-    assert said in _first_failure("durable functions", 30)
+    assert said in _first_failure("durable functions", 30, first=10)

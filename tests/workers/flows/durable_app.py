@@ -1,0 +1,50 @@
+"""Durable functions for real child processes; their effects are lines of a file."""
+
+import os
+import sys
+import threading
+from pathlib import Path
+
+from coord.workers import App, AsyncFlow, Backoff, Flow
+
+app = App()
+AT_ONCE = Backoff(base_ms=0)
+
+
+def note(path: Path, name: str) -> int:
+    """Append a line; return how often it is there."""
+    with path.open("a") as file:
+        file.write(f"{name}\n")
+    sys.stdout.write(f"ran {name}\n")
+    return path.read_text().split().count(name)
+
+
+def die_once(path: Path) -> bytes:
+    if note(path, "die") == 1:
+        os._exit(9)
+    return bytes(900_000)  # more than a pipe holds
+
+
+def hang_once(path: Path) -> None:
+    if note(path, "hang") == 1:
+        threading.Event().wait()
+
+
+@app.job(backoff=AT_ONCE, attempts_max=2)
+def plain(flow: Flow, path: Path) -> int:
+    sys.stdout.write("body\n")
+    flow.step(note, path, "first")
+    data = flow.step(die_once, path)
+    flow.options(hard_limit_ms=200, attempts_max=100).step(hang_once, path)
+    flow.step(note, path, flow.wait("word", str))
+    return len(data)
+
+
+@app.job(backoff=AT_ONCE, attempts_max=2)
+async def awaited(flow: AsyncFlow, path: Path) -> int:
+    sys.stdout.write("body\n")
+    await flow.step(note, path, "first")
+    data = await flow.step(die_once, path)
+    await flow.options(hard_limit_ms=200, attempts_max=100).step(hang_once, path)
+    await flow.step(note, path, await flow.wait("word", str))
+    return len(data)

@@ -1,0 +1,32 @@
+"""Durable functions in real child processes, which die or are killed in their steps."""
+
+from pathlib import Path
+
+import pytest
+
+from coord.testing.local import in_loop
+from coord.workers import JobStore, working
+from coord.workers.jobs.job import Job
+from tests.workers.flows.durable_app import AT_ONCE
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.mark.parametrize("name", ["plain", "awaited"])
+@in_loop
+async def test_only_the_step_whose_process_ended_runs_again(
+    app: str, store: JobStore, tmp_path: Path, name: str
+) -> None:
+    effects = tmp_path / "effects"
+    job = Job(name, {"path": str(effects)}, backoff=AT_ONCE, attempts_max=2)
+    job_id = await store.enqueue("default", job)
+    await store.signal(job_id, "word", "last")
+    async with working(store.client, "tests.workers.flows.durable_app:app"):
+        ending = await store.wait(job_id)
+    assert bytes(ending.result) == b"900000"
+    lines = effects.read_text().split()
+    # A busy machine may take longer than the limit for the attempts that do not hang.
+    assert [line for line in lines if line != "hang"] == ["first", "die", "die", "last"]
+    assert ending.journal[2].attempts >= 2
+    assert ending.journal[2].note == "TimeoutError: hard limit of 200 ms exceeded"
+    assert ending.log == "ran hang\nran last\n"
