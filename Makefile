@@ -11,7 +11,7 @@ PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
 .PHONY: help bytecode proto demo test test-long check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
-.PHONY: bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
+.PHONY: bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-flows bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
 help: ## list all targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 16
@@ -91,6 +91,9 @@ bench-jobs: $(VENV)/.stamp ## compare jobs with Celery, Dramatiq and Huey; fails
 	$(BIN)/python -m pip install --quiet --editable '.[bench]'
 	$(BIN)/python -m tests.bench.compare_jobs
 
+bench-flows: $(VENV)/.stamp ## measure durable functions; with DBOS=python, beside the DBOS of that interpreter
+	$(BIN)/python -m tests.bench.flows $(if $(DBOS),--dbos $(DBOS))
+
 bench-results: $(VENV)/.stamp ## measure job queries with many other jobs in the store
 	$(BIN)/python -m tests.bench.job_results
 
@@ -135,7 +138,7 @@ chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60),
 	$(BIN)/python -m coord.testing.chaos --seconds $(SECONDS)
 
 chaos-jobs: $(VENV)/.stamp ## kill and pause workers, stewards and leader nodes for SECONDS (60), and check all jobs
-	$(BIN)/python -m coord.workers.chaos --seconds $(SECONDS)
+	$(BIN)/python -m coord.workers.chaos --seconds $(SECONDS) --durable 0.04
 
 fuzz: $(VENV)/.stamp ## feed damaged input to all decoders for SECONDS (60), then run long property tests
 	$(BIN)/python tests/fuzz/fuzz_decoders.py --seconds $(SECONDS)

@@ -29,6 +29,9 @@ _SHOWN_VIOLATIONS = 20
 @click.option("--workers", type=click.IntRange(3, 20), default=4, show_default=True)
 @click.option("--ttl", type=click.FloatRange(0.5, 60), default=2.0, show_default=True)
 @click.option("--hit-every", type=click.FloatRange(0.5, 600), default=2.0, show_default=True)
+@click.option("--deploy-every", type=click.FloatRange(1, 600), default=4.7, show_default=True)
+@click.option("--slots", type=click.IntRange(1, 16), default=4, show_default=True)
+@click.option("--durable", type=click.FloatRange(0, 1), default=0.0, help="Share of durable jobs.")
 @click.option("--nodes", type=click.IntRange(3, 9), default=3, show_default=True)
 @click.option("--members", is_flag=True, help="Change the members meanwhile, from one to many.")
 @click.option("-w", "write_out", type=click.Choice(["simple", "json"]), default="simple")
@@ -39,6 +42,9 @@ def main(
     workers: int,
     ttl: float,
     hit_every: float,
+    deploy_every: float,
+    slots: int,
+    durable: float,
     nodes: int,
     members: bool,
     write_out: str,
@@ -48,9 +54,13 @@ def main(
     Meanwhile workers are replaced as in a rolling deploy, and jobs and pipelines are cancelled.
     Every revision is checked as it is made. At the end, every acknowledged job must have ended
     exactly once and with the expected result. No job may start before its time or in spite of a
-    stop, and no limit may be exceeded. The exit code is 1 if anything is wrong.
+    stop, and no limit may be exceeded. No recorded step of a durable function may run again. The
+    exit code is 1 if anything is wrong.
     """
-    plan = Plan(seed, seconds, rate, workers, ttl_s=ttl, hit_every_s=hit_every)
+    plan = Plan(
+        seed, seconds, rate, workers, slots, ttl, hit_every,
+        deploy_every_s=deploy_every, durable=durable,
+    )  # fmt: skip
 
     def say(line: str) -> None:
         click.echo(line, err=True)

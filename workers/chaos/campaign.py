@@ -15,9 +15,9 @@ from coord.recipes.parts.timer import WallTimer
 from coord.testing.chaos.campaign import Cluster
 from coord.workers.chaos import jobs
 from coord.workers.chaos.fleet import Fleet
-from coord.workers.chaos.judging import Enqueued, judge, read_effects
+from coord.workers.chaos.judging import Enqueued, judge, judge_flows, read_effects
 from coord.workers.chaos.nemesis import Hit, Nemesis
-from coord.workers.chaos.plan import FEW, PACED, Plan, draw_kind, make_call
+from coord.workers.chaos.plan import FEW, PACED, Kind, Plan, draw_kind, make_call
 from coord.workers.chaos.stopping import start_and_stop
 from coord.workers.chaos.watching import Witness, check_pace
 from coord.workers.jobs.job import Job
@@ -139,7 +139,7 @@ class Campaign:
         while next_s < until_s:
             await asyncio.sleep(max(0.0, next_s - time.monotonic()))
             next_s += pace_s
-            number, kind = next(self._numbers), draw_kind(luck)
+            number, kind = next(self._numbers), draw_kind(luck, self._plan.durable)
             new = make_call(kind, number, luck).new_job(timer.now_unix_ms())
             try:
                 job_id = await store.enqueue(new.queue, new.job, new.priority)
@@ -149,6 +149,9 @@ class Campaign:
                 self._refused += 1
             else:
                 self._enqueued.append(Enqueued(number, kind, job_id, new.job.due_unix_ms))
+                if kind is Kind.DURABLE:
+                    with contextlib.suppress(CoordError):  # it then waits until its time limit
+                        await store.signal(job_id, "number", number)
 
     async def _note_firings(self, client: aio.Client) -> None:
         async for fired in ScheduleStore(client).new_firings("tick"):
@@ -192,13 +195,15 @@ class Campaign:
         counts, wrong = judge(self._enqueued, witness.rules.jobs, effects)
         stops, unstopped = witness.stops.judge(witness.rules.jobs, effects, nemesis.killed_s)
         counts.update(stops)
+        flows, unrecorded = judge_flows(witness.rules.jobs, witness.flows, effects)
+        counts.update(flows)
         kinds = Counter(job.kind.value for job in self._enqueued)
         kinds["unknown"], kinds["refused"] = self._unknown, self._refused
         counts["ticks fired"] = len(self._fired)
         counts["jobs on record"] = len(witness.rules.jobs)
         counts["revisions judged"] = witness.rules.revision
         found = [*broken, *witness.violations, *check_pace(PACED, witness.paced)]
-        wrong = [*found, *_check_firings(self._fired), *wrong, *unstopped]
+        wrong = [*found, *_check_firings(self._fired), *wrong, *unstopped, *unrecorded]
         leftovers = witness.rules.leftovers()
         if leftovers:
             wrong.append(f"{len(leftovers)} entries were left behind, as {leftovers[0]!r}")

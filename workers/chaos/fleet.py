@@ -58,7 +58,8 @@ class Fleet:
         command = [sys.executable, "-m", "coord.cli", "worker", "start", "--isolated", "-n", name]
         old = sum(member.app == OLD for member in self.members)
         app = OLD if 2 * old < len(self.members) else NEW
-        command += ["-A", f"coord.workers.chaos.jobs:{app}", "-c", str(self._plan.slots), "--fair"]
+        path = "durable_app" if app == NEW and self._plan.durable else app
+        command += ["-A", f"coord.workers.chaos.jobs:{path}", "-c", str(self._plan.slots), "--fair"]
         command += ["-Q", f"{jobs.QUEUE},{jobs.PACED_QUEUE}", "--ttl", str(self._plan.ttl_s)]
         endpoints = self._endpoints if isinstance(self._endpoints, str) else self._endpoints()
         command += ["--grace", "2", "--endpoints", endpoints]

@@ -7,6 +7,7 @@ Two releases run side by side. Each has a function that the other lacks, and one
 additional argument in the new release.
 """
 
+import asyncio
 import os
 import signal
 import time
@@ -14,6 +15,8 @@ from pathlib import Path
 
 from coord.workers.app.app import App
 from coord.workers.app.context import Context
+from coord.workers.flows.async_flow import AsyncFlow
+from coord.workers.flows.flow import Flow
 from coord.workers.jobs.job import Backoff
 
 EFFECTS = "COORD_CHAOS_EFFECTS"
@@ -21,6 +24,7 @@ QUEUE = "chaos"
 PACED_QUEUE = "paced"
 LIMIT = "few"
 NO_NUMBER = -1  # of jobs that the enqueuers do not count
+STEPS, PARTS, SIGNAL_S = 4, 2, 10  # of each durable function; its signal may never be sent
 QUICKLY = Backoff(base_ms=50, factor=1.5, max_ms=500)
 
 app = App()
@@ -90,6 +94,60 @@ def dropped(ctx: Context, number: int) -> int:
 def not_grown(ctx: Context, number: int) -> int:
     """Return the number."""
     return _done(number, ctx)
+
+
+durable_app = App()
+"""The new release, with durable functions."""
+
+for _new in (work, hopeless, crashing, tick, added, grown):
+    durable_app.job(_new.function)
+
+
+def act(flow: Context, number: int) -> str:
+    """A step, whose result is another one each time it runs."""
+    _note("begin", number, flow)
+    time.sleep(0.02)
+    return os.urandom(8).hex()
+
+
+@durable_app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY)
+def part(parent: str, index: int) -> int:
+    """A child of a durable function."""
+    return index
+
+
+@durable_app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY)
+def durable(flow: Flow, number: int) -> tuple[int, list[str]]:
+    """Return the number, by way of a signal and children, and the results of four steps."""
+    results = [flow.step(act, flow, number), flow.step(act, flow, number)]
+    told = flow.wait("number", int, seconds=SIGNAL_S, default=number)
+    handles = durable_app.enqueue_many(part.call(flow.id, index) for index in range(PARTS))
+    parts = [each.result() for each in durable_app.results(handles)]
+    told += parts != list(range(PARTS))
+    results = flow.saved(results)
+    while len(results) < STEPS:
+        results = flow.save([*results, flow.step(act, flow, number)])
+    flow.sleep(ms=200)
+    return told, results
+
+
+@durable_app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY)
+async def durable_tasks(flow: AsyncFlow, number: int) -> tuple[int, list[str]]:
+    """Like `durable`, with all of it at the same time."""
+
+    async def steps() -> list[str]:
+        first = await flow.step(act, flow, number)
+        await flow.sleep(ms=200)
+        return [first, await flow.step(act, flow, number)]
+
+    async def child(index: int) -> int:
+        return await (await part.enqueue_async(flow.id, index)).result() - index
+
+    signal = flow.wait("number", int, seconds=SIGNAL_S, default=number)
+    children = asyncio.gather(*map(child, range(PARTS)))
+    one, other, told, offsets = await asyncio.gather(steps(), steps(), signal, children)
+    await flow.sleep(ms=1)  # so that the last result is recorded, too
+    return told + sum(offsets), [*one, *other]
 
 
 def _done(number: int, ctx: Context) -> int:

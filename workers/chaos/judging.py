@@ -6,10 +6,11 @@ from pathlib import Path
 
 from attrs import field, frozen
 
-from coord.workers.chaos.jobs import NO_NUMBER
+from coord.workers.chaos.jobs import NO_NUMBER, PARTS, STEPS
 from coord.workers.chaos.plan import Kind
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JobId, plain_result
 from coord.workers.jobs.states import State
+from coord.workers.testing.flow_rules import FlowRules
 from coord.workers.testing.job_rules import Entry
 from coord.workers.worker.held_job import INTERRUPTED, LOST
 
@@ -78,6 +79,8 @@ def _of_one(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str])
     if entry.state is not expected or len(entry.endings) != 1:
         wrong.append(f"job {name} ({job.kind.value}) is {entry.state.value}: {entry.endings}")
         return wrong
+    if job.kind is Kind.DURABLE:
+        return wrong  # see `judge_flows`
     (ending,) = entry.endings
     begun, ended = effects.begun.get(name, []), effects.ended.get(name, [])
     counts["attempts begun"] += len(begun)
@@ -93,6 +96,25 @@ def _of_one(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str])
     if begun and min(at for _, at in begun) < job.due_unix_ms:
         wrong.append(f"job {name} began before it was due")
     return wrong
+
+
+def judge_flows(
+    jobs: Mapping[JobId, Entry], rules: FlowRules, effects: Effects
+) -> tuple[Counter[str], list[str]]:
+    """Check that durable functions have returned what was recorded, and had each child once."""
+    counts: Counter[str] = Counter({f"durable: {what}": n for what, n in rules.counts.items()})
+    parts = Counter(each.job.args["parent"] for each in jobs.values() if each.job.name == "part")
+    wrong: list[str] = []
+    for job_id, entry in jobs.items():
+        if not entry.job.name.startswith("durable") or entry.state is not State.DONE:
+            continue
+        number, results = plain_result(entry.endings[-1])
+        recorded = sorted(map(str, rules.results[job_id]))
+        if (number, sorted(results), parts[job_id]) != (entry.job.args["number"], recorded, PARTS):
+            wrong.append(f"job {job_id}: {number}, {results}, {parts[job_id]} parts; {recorded}")
+        counts["durable: functions that returned"] += 1
+        counts["durable: steps repeated for want of a record"] += len(effects.begun[job_id]) - STEPS
+    return counts, wrong
 
 
 def _was_ours(entry: Entry) -> bool:

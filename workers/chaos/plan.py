@@ -30,6 +30,7 @@ class Plan:
         hit_every_s: interval at which a process is killed or stopped.
         settle_s: maximum time until all jobs have ended after that.
         deploy_every_s: pause between the replacements of two workers in the rolling deploy.
+        durable: the share of durable functions among the jobs, from 0 to 1.
     """
 
     seed: int = 1
@@ -41,6 +42,7 @@ class Plan:
     hit_every_s: float = 2.0
     settle_s: float = 120.0
     deploy_every_s: float = 4.7
+    durable: float = 0.0
 
 
 class Kind(Enum):
@@ -55,6 +57,7 @@ class Kind(Enum):
     PACED = "paced"
     OLD = "only the old release's"
     NEW = "only the new release's"
+    DURABLE = "durable"
 
 
 _WEIGHTS = {
@@ -63,8 +66,10 @@ _WEIGHTS = {
 }  # fmt: skip
 
 
-def draw_kind(luck: Random) -> Kind:
-    """Return a random kind."""
+def draw_kind(luck: Random, durable: float = 0.0) -> Kind:
+    """Return a random kind; `durable` is the share of that one."""
+    if durable and luck.random() < durable:
+        return Kind.DURABLE
     (kind,) = luck.choices(list(_WEIGHTS), list(_WEIGHTS.values()))
     return kind
 
@@ -85,6 +90,8 @@ def make_call(kind: Kind, number: int, luck: Random) -> Call[Any]:
             return jobs.work.options(limits=(jobs.LIMIT,)).call(number, sleep_ms=10)
         case Kind.PACED:
             return jobs.work.options(queue=jobs.PACED_QUEUE).call(number)
+        case Kind.DURABLE:
+            return (jobs.durable.call if luck.random() < 0.5 else jobs.durable_tasks.call)(number)
         case Kind.OLD:
             return _of_release(luck, luck.choice(("dropped", "grown")), number=number)
         case Kind.NEW:

@@ -11,6 +11,7 @@ from coord.workers.chaos.stopping import StopLog
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.limits.rule import Rule, decode_bucket
+from coord.workers.testing.flow_rules import FlowRules
 from coord.workers.testing.job_keys import Kind, Spot, spot_of
 from coord.workers.testing.job_rules import JobRules
 
@@ -20,6 +21,7 @@ class Witness:
 
     def __init__(self, places: Places, paced_limit: str) -> None:
         self.rules = JobRules(places)
+        self.flows = FlowRules(places)
         self.stops = StopLog(places)
         self.violations: list[str] = []
         self.returns_s: list[float] = []
@@ -57,6 +59,7 @@ class Witness:
     def _take(self, events: list[Event], killed_s: Mapping[str, float]) -> None:
         try:
             self.rules.feed(events)
+            self.flows.feed(events)
         except Violation as error:
             self.violations.append(str(error))
         for event in events:
