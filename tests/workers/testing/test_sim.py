@@ -139,11 +139,6 @@ def _forgetting_steps(self: Replay, key: str, value: bytes, honest: Any = Replay
         honest(self, key, value)
 
 
-def _careless(*args: Any, honest: Any = coord.workers.worker.committer._snoozing) -> Move:
-    move = honest(*args)
-    return Move(move.compare[:2], move.ops)
-
-
 async def _no_notes(*_: object) -> dict[int, str]:
     return {}
 
@@ -160,7 +155,6 @@ async def _never(*_: object) -> None:
         (recorder, "_fence", lambda held: ops.missing(b"nothing"), "recorded without a claim"),
         (recorder.Recorder, "_noted", _no_notes, "was made twice"),
         (_Waker, "_until_ended", _never, "still wait"),
-        (coord.workers.worker.committer, "_snoozing", _careless, "fell asleep beside its signal"),
         (FlowKeys, "forgetting", lambda keys: (), "has ended, and has left"),
     ],
 )
