@@ -87,7 +87,7 @@ def test_a_rate_that_was_kept_passes_and_one_that_was_not_is_told() -> None:
 def test_the_same_seed_draws_the_same_jobs_and_every_kind_is_drawn() -> None:
     def draw(seed: int) -> list[tuple[Kind, str]]:
         luck = Random(seed)
-        kinds = [draw_kind(luck) for _ in range(500)]
+        kinds = [draw_kind(luck, durable=0.1) for _ in range(500)]
         return [(kind, str(make_call(kind, 1, luck))) for kind in kinds]
 
     assert draw(1) == draw(1)
