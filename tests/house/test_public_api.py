@@ -49,6 +49,7 @@ FORMATS = {
     "origin": origin.FORMAT_VERSION,
     "log": segment.FORMAT_VERSION,
     "snapshot": snapshot.FORMAT_VERSION,
+    "packed-snapshot": snapshot.PACKED_VERSION,
     "watermark": watermark.FORMAT_VERSION,
     "store": blocks.VERSION,
     "entry": codec.BATCH_VERSION,
