@@ -7,6 +7,7 @@ SECONDS ?= 60
 TESTERS ?= 2
 PYTEST = $(BIN)/python -m pytest -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
 LONG := tests/sim tests/coord/testing tests/recipes/testing tests/workers/testing tests/integration
+LONG += tests/workers/worker tests/workers/console tests/coord/gateway tests/celery tests/examples
 PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
@@ -28,10 +29,10 @@ demo: bytecode ## build a search index on a cluster while the leader and a worke
 bytecode: $(VENV)/.stamp
 	@$(BIN)/python -m compileall -q coord transport recipes workers
 
-test: bytecode ## run the tests of all parts; those of test-long and check are left out
+test: bytecode ## run the tests, except those of test-long and check
 	$(PYTEST) $(addprefix --ignore=,$(LONG) tests/house)
 
-test-long: bytecode ## run the simulations, and the tests of whole clusters under faults
+test-long: bytecode ## run the simulations, and the tests that start clusters, workers and browsers
 	$(PYTEST) $(LONG)
 
 check: bytecode ## run linters, type checks, import contracts and house rules
