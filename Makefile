@@ -33,7 +33,7 @@ test: bytecode ## run the tests, except those of test-long and check
 	$(PYTEST) $(addprefix --ignore=,$(LONG) tests/house)
 
 test-long: bytecode ## run the simulations, and the tests that start clusters, workers and browsers
-	$(PYTEST) $(LONG)
+	$(PYTEST) --timeout 300 $(LONG)
 
 check: bytecode ## run linters, type checks, import contracts and house rules
 	$(BIN)/ruff check

@@ -74,7 +74,7 @@ def test_a_disk_that_says_durable_before_it_is_is_noticed(
         self._answers.append(Written(asked.ticket))
 
     monkeypatch.setattr(storage, "write", hasty)
-    assert _first_failure(_whole, 20, "recovered", first=6)
+    assert _first_failure(_whole, 20, "recovered", first=14)
 
 
 def test_a_sync_left_out_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -133,7 +133,7 @@ def test_a_client_that_trusts_its_lease_for_twice_its_time_is_noticed(
         kept.ends_ms += ttl_ms
 
     monkeypatch.setattr(coord.client.leases.LeaseKeeper, "renewed", late)
-    assert "session" in _first_failure(_whole, 40, first=14)
+    assert "session" in _first_failure(_whole, 40, first=20)
 
 
 def test_a_watch_that_skips_a_revision_when_it_falls_behind_is_noticed(
@@ -146,7 +146,7 @@ def test_a_watch_that_skips_a_revision_when_it_falls_behind_is_noticed(
         fall_behind(self, route, watches, first + 1)
 
     monkeypatch.setattr(streams, "_fall_behind", skip)
-    assert "reliable" in _first_failure(_whole, 20)
+    assert "reliable" in _first_failure(_whole, 20, first=4)
 
 
 @pytest.mark.slow
