@@ -12,6 +12,7 @@ from coord.durations import span_text
 from coord.protocol.requests import MemberState, MemberStatus, PeerStatus, StatusReply
 
 SILENT_MS = 5_000
+_CLOSING_MS = 100  # last messages can be read after the end of the connection is noticed
 
 
 @frozen
@@ -170,7 +171,9 @@ class Links:
 
 
 def _is_heard(peer: PeerStatus) -> bool:
-    return 0 <= peer.silent_ms < SILENT_MS and not peer.ending
+    # A killed member was heard a moment ago, but not since its connection was closed.
+    is_gone = peer.connected is False and 0 <= peer.since_ms <= peer.silent_ms + _CLOSING_MS
+    return 0 <= peer.silent_ms < SILENT_MS and not peer.ending and not is_gone
 
 
 def joined(names: Iterable[str]) -> str:

@@ -179,3 +179,17 @@ def test_a_member_without_a_link_to_the_leader_is_neither_stuck_nor_of_another_o
     members = (*others, Member("c3", replace(third.status, applied_index=1)))
     (found,) = cluster_findings(members, ClusterFacts(later=members))
     assert found.text.startswith("n1 and n3 have not heard each other")
+
+
+@pytest.mark.parametrize(("silent_ms", "said"), [(900, "does not answer"), (50, "n3 runs")])
+def test_a_member_runs_only_if_it_was_heard_since_its_connection_broke(
+    silent_ms: int, said: str
+) -> None:
+    def seen(member: Member) -> Member:
+        if member.status is None:
+            return member
+        lost = PeerStatus(3, silent_ms, connected=False, since_ms=800)
+        peers = tuple(lost if peer.node == 3 else peer for peer in member.status.peers)
+        return Member(member.endpoint, replace(member.status, peers=peers))
+
+    assert said in _told(map(seen, _answers(3, away=[3])))[0]
