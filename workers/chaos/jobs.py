@@ -110,6 +110,10 @@ def act(flow: Context, number: int) -> str:
     return os.urandom(8).hex()
 
 
+def settle() -> None:
+    """A last step: it starts only when all results are recorded. A sleep that is over would not."""
+
+
 @durable_app.job(queue=QUEUE, attempts_max=100, backoff=QUICKLY)
 def part(parent: str, index: int) -> int:
     """A child of a durable function."""
@@ -128,6 +132,7 @@ def durable(flow: Flow, number: int) -> tuple[int, list[str]]:
     while len(results) < STEPS:
         results = flow.save([*results, flow.step(act, flow, number)])
     flow.sleep(ms=200)
+    flow.step(settle)
     return told, results
 
 
@@ -146,7 +151,7 @@ async def durable_tasks(flow: AsyncFlow, number: int) -> tuple[int, list[str]]:
     signal = flow.wait("number", int, seconds=SIGNAL_S, default=number)
     children = asyncio.gather(*map(child, range(PARTS)))
     one, other, told, offsets = await asyncio.gather(steps(), steps(), signal, children)
-    await flow.sleep(ms=1)  # so that the last result is recorded, too
+    await flow.step(settle)
     return told + sum(offsets), [*one, *other]
 
 

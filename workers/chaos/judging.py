@@ -109,7 +109,7 @@ def judge_flows(
         if not entry.job.name.startswith("durable") or entry.state is not State.DONE:
             continue
         number, results = plain_result(entry.endings[-1])
-        recorded = sorted(map(str, rules.results[job_id]))
+        recorded = sorted(str(each) for each in rules.results[job_id] if each is not None)
         if (number, sorted(results), parts[job_id]) != (entry.job.args["number"], recorded, PARTS):
             wrong.append(f"job {job_id}: {number}, {results}, {parts[job_id]} parts; {recorded}")
         counts["durable: functions that returned"] += 1
