@@ -41,5 +41,5 @@ def test_results_are_compared_with_the_records(
     effects = read_effects(tmp_path / "effects")
     counts, wrong = judge_flows(rules.jobs, flows, effects)
     assert (wrong, counts["durable: functions that returned"]) == ([], 2)
-    flows.results[handles[0].id].pop()
+    flows.results[handles[0].id].pop(0)
     assert len(judge_flows(rules.jobs, flows, effects)[1]) == 1
