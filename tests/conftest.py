@@ -1,12 +1,20 @@
-"""How hypothesis searches: briefly by default, long under `make fuzz`.
+"""What holds for all tests. Hypothesis searches briefly by default, long under `make fuzz`.
 
 No deadline per example: a loaded machine is not a bug.
 """
 
 import os
 
+import pytest
+import structlog
 from hypothesis import settings
 
 settings.register_profile("short", deadline=None)
 settings.register_profile("fuzz", deadline=None, max_examples=3000)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "short"))
+
+
+@pytest.fixture(autouse=True)
+def default_log_configuration() -> None:
+    """Workers and beat configure structlog for the whole process; no test inherits that."""
+    structlog.reset_defaults()

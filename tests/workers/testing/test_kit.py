@@ -5,7 +5,6 @@ import logging
 import threading
 
 import pytest
-import structlog
 
 from coord.errors import Misuse
 from coord.recipes.parts.timer import WallTimer
@@ -97,7 +96,6 @@ def test_a_job_that_fails_for_good_is_dead_and_can_be_replayed(shop: Shop) -> No
 def test_what_failed_is_said_to_logging_and_not_printed(
     shop: Shop, caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    structlog.reset_defaults()  # other tests may have configured it
     with Kit(shop.app) as kit, caplog.at_level(logging.WARNING):
         kit.fail_next("send", ValueError("no such letter"))
         shop.app.job_type("send").enqueue("ann")

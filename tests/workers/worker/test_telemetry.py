@@ -4,22 +4,12 @@ import asyncio
 import io
 import json
 import threading
-from collections.abc import Iterator
 
 import pytest
 import structlog
 
 from coord.process.echo import PIECES_MAX, Echo
 from coord.workers.worker.telemetry import RareRepeats, configure_log
-
-
-@pytest.fixture(autouse=True)
-def own_configuration() -> Iterator[None]:
-    before = structlog.get_config() if structlog.is_configured() else None
-    yield
-    structlog.reset_defaults()
-    if before is not None:
-        structlog.configure(**before)
 
 
 def test_lines_for_people_quote_what_has_spaces(capfd: pytest.CaptureFixture[str]) -> None:
