@@ -6,6 +6,8 @@ connect again.
 """
 
 import logging
+import threading
+import weakref
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
@@ -26,6 +28,8 @@ log = logging.getLogger("coord.celery")
 class ClusterConnection:
     """A client with its thread. The constructor returns after the cluster has answered.
 
+    It closes when it is garbage collected, which is how Celery releases a result backend.
+
     Raises:
         CoordError: no member answers, or the login is refused.
     """
@@ -43,6 +47,9 @@ class ClusterConnection:
         except BaseException:
             self._blocking.close()
             raise
+        # The collector may run on any thread, also the client's own, which cannot wait for its end.
+        closer = threading.Thread(target=self._blocking.close, name="coord-close", daemon=True)
+        weakref.finalize(self, self._portal.tell, closer.start).atexit = False
 
     @property
     def is_usable(self) -> bool:

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
-from weakref import WeakValueDictionary, finalize
+from weakref import WeakMethod, WeakValueDictionary, finalize
 
 from attrs import define, field
 from celery import states
@@ -153,7 +153,7 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
         if cluster is not self._cluster:
             with self._changing:
                 self._watches = ResultWatches(
-                    self.backend.store, self._receive, self.backend.task_keyprefix
+                    self.backend.store, _weakly(self._receive), self.backend.task_keyprefix
                 )
                 self._cluster = cluster
             self._unwatched.extend(tuple(self._awaited))
@@ -169,7 +169,7 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
         if not result.on_ready.ready and not self._is_waited_for(result):
             self._weak[task_id] = result
             self._unwatched.append(task_id)
-            finalize(result, self._tell_watches, task_id, is_new=False).atexit = False
+            finalize(result, _weakly(self._tell_watches), task_id, is_new=False).atexit = False
 
     def _tell_watches(self, task_id: str, *, is_new: bool) -> None:
         if self._cluster is not None:
@@ -300,3 +300,9 @@ def tasks_of(result: Any) -> list[Any]:
     if members is None:
         return [result]
     return [task for member in members for task in tasks_of(member)]
+
+
+def _weakly(method: Callable[..., object]) -> Callable[..., object]:
+    """Return a function that calls a method without keeping its object, and so its connection."""
+    reference = WeakMethod(method)
+    return lambda *args, **options: (found := reference()) and found(*args, **options)

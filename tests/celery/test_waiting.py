@@ -17,6 +17,8 @@ from celery.exceptions import TimeoutError as CeleryTimeoutError
 from celery.result import GroupResult, ResultSet
 
 from coord.celery.result_watches import SINGLE_MAX
+from coord.process.usage import open_files
+from coord.testing.local_cluster import wait_for
 
 pytestmark = [pytest.mark.integration]
 
@@ -136,12 +138,29 @@ def test_waiting_in_many_short_threads_leaves_no_descriptor(app: Celery) -> None
         assert app.AsyncResult("price").get(timeout=PATIENCE_S) == 5
 
     ask()
-    before = len(os.listdir("/proc/self/fd"))
+    gc.collect()  # the applications of other tests
+    before = open_files()
     for _ in range(50):
         thread = threading.Thread(target=ask)
         thread.start()
         thread.join()
-    assert len(os.listdir("/proc/self/fd")) == before
+    assert open_files() <= before
+
+
+def test_an_application_that_is_dropped_takes_its_connection_along(space_url: str) -> None:
+    with Celery("brief", backend=space_url, set_as_current=False) as app:
+        end(app, price=5)
+        pending = app.AsyncResult("never")
+        pending.then(print)  # which leaves a watch
+        assert app.AsyncResult("price").get(timeout=PATIENCE_S) == 5
+        portal = app.backend.cluster._portal
+    del app, pending
+
+    def is_closed() -> bool:
+        gc.collect()
+        return not portal.alive
+
+    wait_for(is_closed, PATIENCE_S, lambda: "the connection is still open")
 
 
 def test_what_nobody_waits_for_any_more_is_forgotten(app: Celery) -> None:

@@ -1,0 +1,39 @@
+"""What this process uses of its machine: from /proc on Linux, elsewhere from psutil.
+
+What the system does not tell is 0.
+"""
+
+import os
+import sys
+from typing import NamedTuple
+
+
+class Memory(NamedTuple):
+    """The memory of a process, in bytes."""
+
+    address_space: int = 0
+    resident: int = 0
+
+
+def own_memory() -> Memory:
+    """Return the memory of this process."""
+    if sys.platform == "linux":
+        try:
+            with open("/proc/self/statm", "rb") as statm:
+                pages = statm.read().split()[:2]
+            return Memory(*(int(count) * os.sysconf("SC_PAGE_SIZE") for count in pages))
+        except (OSError, ValueError):
+            return Memory()
+    else:
+        import psutil
+
+        found = psutil.Process().memory_info()
+        return Memory(found.vms, found.rss)
+
+
+def open_files() -> int:
+    """Return the number of descriptors that this process has open."""
+    try:
+        return len(os.listdir("/proc/self/fd" if sys.platform == "linux" else "/dev/fd"))
+    except OSError:
+        return 0
