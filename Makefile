@@ -11,7 +11,7 @@ LONG += tests/workers/worker tests/workers/console tests/coord/gateway tests/cel
 PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
-.PHONY: help bytecode proto demo test test-long check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
+.PHONY: help bytecode proto demo test test-macos test-long check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
 .PHONY: bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-flows bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
 help: ## list all targets
@@ -31,6 +31,9 @@ bytecode: $(VENV)/.stamp
 
 test: bytecode ## run the tests, except those of test-long and check
 	$(PYTEST) $(addprefix --ignore=,$(LONG) tests/house)
+
+test-macos: ## run `make test` under a mask that makes Linux look like macOS
+	MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask $(MAKE) test
 
 test-long: bytecode ## run the simulations, and the tests that start clusters, workers and browsers
 	$(PYTEST) --timeout 300 $(LONG)

@@ -5,115 +5,30 @@
     with coord.connect() as client:
         client.put("greeting", "hello")
 
-This module is the public API of the blocking client. `coord.aio` has the asyncio client, and
+This package is the public API of the blocking client. `coord.aio` has the asyncio client, and
 `coord.ops` the operations and conditions of transactions.
 """
 
+import importlib
 import sys
-from functools import partial
 from typing import TYPE_CHECKING
 
-from coord import aio
-from coord.client import ops
-from coord.client.blocking import Client, Session, Watch, connect
-from coord.client.watch import WatchBatch
-from coord.errors import (
-    CoordError,
-    Corruption,
-    ErrorCode,
-    HistoryCompacted,
-    MaybeDone,
-    Misuse,
-    NotDone,
-    ProtocolError,
-    Refused,
-    Unavailable,
-)
 from coord.old_names.moved import MovedModules, moved_attribute
-from coord.protocol.model import Cause, Event, EventKind, KeyValue
-from coord.protocol.requests import (
-    Claim,
-    ClaimReply,
-    CompactReply,
-    Compare,
-    CompareResult,
-    CompareTarget,
-    DeleteRange,
-    DeleteReply,
-    GiveBack,
-    GiveBackReply,
-    HashReply,
-    LeaseGrantReply,
-    LeaseKeepAliveReply,
-    LeaseListReply,
-    LeaseRevokeReply,
-    LeaseTimeToLiveReply,
-    MemberStatus,
-    Put,
-    PutReply,
-    Range,
-    RangeReply,
-    SortOrder,
-    SortTarget,
-    StatusReply,
-    TransferReply,
-    Txn,
-    TxnOp,
-    TxnReply,
-)
-
-__all__ = [
-    "Cause",
-    "Claim",
-    "ClaimReply",
-    "Client",
-    "CompactReply",
-    "Compare",
-    "CompareResult",
-    "CompareTarget",
-    "CoordError",
-    "Corruption",
-    "DeleteRange",
-    "DeleteReply",
-    "ErrorCode",
-    "Event",
-    "EventKind",
-    "GiveBack",
-    "GiveBackReply",
-    "HashReply",
-    "HistoryCompacted",
-    "KeyValue",
-    "LeaseGrantReply",
-    "LeaseKeepAliveReply",
-    "LeaseListReply",
-    "LeaseRevokeReply",
-    "LeaseTimeToLiveReply",
-    "MaybeDone",
-    "MemberStatus",
-    "Misuse",
-    "NotDone",
-    "ProtocolError",
-    "Put",
-    "PutReply",
-    "Range",
-    "RangeReply",
-    "Refused",
-    "Session",
-    "SortOrder",
-    "SortTarget",
-    "StatusReply",
-    "TransferReply",
-    "Txn",
-    "TxnOp",
-    "TxnReply",
-    "Unavailable",
-    "Watch",
-    "WatchBatch",
-    "aio",
-    "connect",
-    "ops",
-]
 
 sys.meta_path.append(MovedModules())
-if not TYPE_CHECKING:  # type checkers would accept any name
-    __getattr__ = partial(moved_attribute, __name__)
+
+if TYPE_CHECKING:
+    from coord.api import *  # noqa: F403
+else:
+    # Members, and commands such as `coord --help`, thus start without the client and asyncio.
+
+    def __getattr__(name: str) -> object:
+        api = importlib.import_module("coord.api")
+        offered = getattr(api, "__all__", ())  # not there yet while `api` imports its parts
+        globals().update({each: getattr(api, each) for each in offered})
+        if name == "__all__":
+            return offered
+        return globals()[name] if name in globals() else moved_attribute(__name__, name)
+
+    def __dir__() -> list[str]:
+        return sorted({*__getattr__("__all__"), *globals()})

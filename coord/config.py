@@ -104,6 +104,8 @@ class NodeConfig:
     unpacked_keys: int = limits.UNPACKED_KEYS
     memory_bytes: int = 0
     """The memory that this member may take, for its warnings; 0: what the system allows."""
+    unsafe_no_fsync: bool = False
+    """For development: acknowledge writes before they are on the disk."""
 
     def __attrs_post_init__(self) -> None:
         """Adapt the scheme of addresses to the TLS options, and check all settings."""

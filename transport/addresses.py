@@ -9,6 +9,7 @@ import os
 import socket as network
 import stat
 import struct
+import sys
 from dataclasses import dataclass
 from typing import Any
 
@@ -21,6 +22,8 @@ _KEEPALIVE_COUNT = 3
 _EXPECTED = "not an address; expected tcp://HOST:PORT, tls://HOST:PORT or ipc://PATH"
 _RESET = struct.pack("ii", 1, 0)  # SO_LINGER with a timeout of 0
 _NOT_HERE = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)  # this system has IPv6 switched off
+SOCKET_PATH_BYTES_MAX = 107 if sys.platform == "linux" else 103
+_HAS_ABSTRACT_NAMES = sys.platform == "linux"
 _LOCAL = getattr(network, "AF_UNIX", None)
 
 
@@ -176,6 +179,7 @@ def prepare(connection: network.socket) -> None:
     set_option(network.SOL_SOCKET, network.SO_KEEPALIVE, 1)
     for name, value in (
         ("TCP_KEEPIDLE", _KEEPALIVE_S),
+        ("TCP_KEEPALIVE", _KEEPALIVE_S),  # its name on macOS
         ("TCP_KEEPINTVL", _KEEPALIVE_S),
         ("TCP_KEEPCNT", _KEEPALIVE_COUNT),
         ("TCP_USER_TIMEOUT", _KEEPALIVE_S * _KEEPALIVE_COUNT * 1000),
@@ -196,13 +200,15 @@ def reason_of(error: Exception) -> str:
     if number in (errno.ENOENT, errno.ENOTDIR):
         return "its folder does not exist"
     if number == errno.ENAMETOOLONG or "too long" in str(error):
-        return "the path is too long for a local socket (107 bytes at most)"
+        return f"the path is too long for a local socket ({SOCKET_PATH_BYTES_MAX} bytes at most)"
     return os.strerror(number) if number else str(error)
 
 
 def _listen_locally(address: Address) -> network.socket:
     if _LOCAL is None:
         raise TransportError(f"cannot listen on {address.text!r}: no local sockets here")
+    if address.path.startswith("@") and not _HAS_ABSTRACT_NAMES:
+        raise TransportError(f"cannot listen on {address.text!r}: only Linux has names with @")
     target = local_target(address)
     made = network.socket(_LOCAL, network.SOCK_STREAM)
     try:

@@ -2,9 +2,11 @@
 
 import socket
 import struct
+import sys
 from typing import NamedTuple, Protocol
 
-_TCP_INFO = getattr(socket, "TCP_INFO", 11)
+_TCP_INFO = 11
+_COUNTS = sys.platform == "linux"  # on other systems, the option means something else
 # Of struct tcp_info in linux/tcp.h: tcpi_rtt, tcpi_total_retrans, tcpi_data_segs_out.
 _RTT = struct.Struct("68xI")
 _AGAIN = struct.Struct("100xI")
@@ -32,6 +34,8 @@ class TcpCounts(NamedTuple):
 
 def tcp_counts(stream: HasOptions) -> TcpCounts:
     """Return the counts of a connection; zeros if it is not TCP or the system does not count."""
+    if not _COUNTS:
+        return TcpCounts()
     try:
         told = stream.getsockopt(socket.IPPROTO_TCP, _TCP_INFO, _SENT.size)
     except OSError:

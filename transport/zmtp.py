@@ -5,6 +5,7 @@ message would pass between threads twice at each end, which takes a sixth of the
 write. Any ZeroMQ library can connect to a node.
 """
 
+from bisect import bisect_left
 from typing import NamedTuple
 
 from coord.transport.base import OnRefused, ignore_refusal
@@ -13,6 +14,8 @@ from coord.transport.traffic import OnRoundTrip, ignore_round_trip
 from coord.transport.zmtp_clients import ZmtpListener
 from coord.transport.zmtp_peers import ZmtpPeers
 from coord.transport.zmtp_poller import Poller
+
+_FILES_MAX = 1 << 20
 
 
 class NodeTransport(NamedTuple):
@@ -85,8 +88,16 @@ def raise_file_limit() -> int:
     except ImportError:
         return 0
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    try:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    except (OSError, ValueError):
-        return soft
-    return hard
+
+    def is_refused(limit: int) -> bool:
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+        except (OSError, ValueError):
+            return True
+        return False
+
+    # macOS calls its hard limit infinite, and refuses what is above a number that it does not tell.
+    most = _FILES_MAX if hard == resource.RLIM_INFINITY else hard
+    if 0 <= soft < most and is_refused(most):
+        bisect_left(range(soft, most), True, key=is_refused)  # the last accepted is the highest
+    return resource.getrlimit(resource.RLIMIT_NOFILE)[0]

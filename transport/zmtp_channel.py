@@ -133,8 +133,8 @@ class ZmtpChannel:
 
 
 def is_possible() -> bool:
-    """Whether this system supports epoll, which provides a single descriptor per channel."""
-    return hasattr(select, "epoll")
+    """Whether this system has epoll or kqueue, which provide one descriptor per channel."""
+    return hasattr(select, "epoll") or hasattr(select, "kqueue")
 
 
 class ZmtpDialer:

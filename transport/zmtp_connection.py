@@ -6,6 +6,7 @@ queue. read() returns received messages, and ConnectionEnded reports the end of 
 
 import socket as network
 import struct
+import sys
 from collections import deque
 from collections.abc import Callable
 from itertools import islice
@@ -29,6 +30,7 @@ from coord.transport.zmtp_wire import (
 
 _EVENTS_PER_TURN = 256  # messages read from one connection before others are served
 _BUFFERS_PER_SEND = 64  # far below the system's limit per call
+_SO_NWRITE = 0x1024  # of sys/socket.h on macOS
 _INT = struct.Struct("i")
 READ_BYTES = 64 * 1024
 """Maximum size of one read, and size of the scratch buffer."""
@@ -258,10 +260,13 @@ class Connection:
 def _on_its_way(stream: network.socket | TlsStream) -> int:
     """Return the size of sent data still in the system's buffer; 0 if unknown."""
     try:
-        import fcntl  # not on every system
-        import termios
+        if sys.platform == "darwin":
+            kept = stream.getsockopt(network.SOL_SOCKET, _SO_NWRITE, _INT.size)
+        else:
+            import fcntl  # not on every system
+            import termios
 
-        kept = fcntl.ioctl(stream, termios.TIOCOUTQ, bytes(_INT.size))
+            kept = fcntl.ioctl(stream, termios.TIOCOUTQ, bytes(_INT.size))
     except (ImportError, OSError):
         return 0
     return int(_INT.unpack(kept)[0])

@@ -7,13 +7,20 @@ when a descriptor is ready, and every few milliseconds for timeouts.
 import math
 import os
 import select
+import sys
 import time
 from collections.abc import Callable
 from typing import Protocol
 
+from coord.transport.kqueue import READABLE as READABLE
+from coord.transport.kqueue import WRITABLE as WRITABLE
 from coord.transport.waker import Waker, new_waker
 
-READABLE, WRITABLE = select.POLLIN, select.POLLOUT
+if sys.platform == "linux":
+    _SystemPoller = select.epoll
+elif sys.platform != "win32":
+    from coord.transport.kqueue import Kqueue as _SystemPoller
+
 _TEND_MS = 10.0
 _yield = getattr(os, "sched_yield", lambda: None)
 
@@ -43,29 +50,11 @@ class Tended(Protocol):
         ...
 
 
-class _Poll:
-    """Implements the interface of epoll with poll."""
-
-    def __init__(self) -> None:
-        self._inner = select.poll()
-        self.register, self.modify = self._inner.register, self._inner.modify
-        self.unregister = self._inner.unregister
-
-    def poll(self, timeout_s: float) -> list[tuple[int, int]]:
-        return self._inner.poll(math.ceil(timeout_s * 1000))
-
-    def fileno(self) -> int:
-        return -1  # there is no one descriptor to wait for
-
-    def close(self) -> None:
-        pass
-
-
 class Poller:
     """Waits for descriptors. wait() and the registering are for one thread; wake() for any."""
 
     def __init__(self) -> None:
-        self._inner = select.epoll() if hasattr(select, "epoll") else _Poll()
+        self._inner = _SystemPoller()
         self._on_ready: dict[int, OnReady] = {}
         self._parts: list[Tended] = []
         self._next_tend_ms = 0.0
@@ -78,7 +67,7 @@ class Poller:
 
     @property
     def fileno(self) -> int:
-        """A descriptor that is readable while wait() has work; Linux only."""
+        """A descriptor that is readable while wait() has work."""
         return self._inner.fileno()
 
     def add(self, descriptor: int, on_ready: OnReady, writes: bool = False) -> None:

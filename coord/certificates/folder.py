@@ -9,6 +9,7 @@ from pathlib import Path
 
 from coord.certificates.making import Pair
 from coord.errors import ErrorCode, Misuse
+from coord.process.file_sync import sync_file
 
 AUTHORITY = "ca"
 """Base name of the authority's two files."""
@@ -102,7 +103,7 @@ def _write(path: Path, data: bytes, mode: int) -> None:
         with open(descriptor, "wb") as file:
             file.write(data)
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         os.replace(fresh, path)
     except BaseException:
         fresh.unlink(missing_ok=True)

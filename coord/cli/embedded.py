@@ -1,8 +1,8 @@
 """`coord embedded`: show or stop the embedded store."""
 
+import contextlib
 import fcntl
 import os
-import select
 import signal
 
 import click
@@ -10,6 +10,7 @@ import click
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.client.embedded import EmbeddedPlace, place_of
 from coord.errors import MaybeDone
+from coord.process.exits import wait_for_exit
 
 STOP_S = 10.0
 
@@ -88,13 +89,9 @@ def running_pid(place: EmbeddedPlace) -> int | None:
 
 def _end(pid: int) -> None:
     """Send TERM and wait for the end."""
-    process = os.pidfd_open(pid)
-    try:
+    with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)
-        ended, _, _ = select.select([process], [], [], STOP_S)
-    finally:
-        os.close(process)
-    if not ended:
+    if not wait_for_exit(pid, STOP_S):
         raise MaybeDone(
             f"process {pid} was asked to stop and is still running after {STOP_S:.0f} s"
         )

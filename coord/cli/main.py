@@ -8,8 +8,7 @@ import importlib
 import io
 import sys
 from collections.abc import Sequence
-from importlib.metadata import EntryPoint, entry_points
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,6 +17,9 @@ from coord.cli.commands import GROUPS
 from coord.cli.exits import HELP, ExitCode, exit_code
 from coord.errors import CoordError
 from coord.version import VERSION
+
+if TYPE_CHECKING:
+    from importlib.metadata import EntryPoint
 
 EXTENSIONS = "coord.commands"
 
@@ -101,7 +103,9 @@ def show_what_can_be_shown() -> None:
             stream.reconfigure(errors="backslashreplace")
 
 
-def _extensions() -> dict[str, EntryPoint]:
+def _extensions() -> "dict[str, EntryPoint]":
+    from importlib.metadata import entry_points  # slow to import; built-in commands do without
+
     return {point.name: point for point in entry_points(group=EXTENSIONS)}
 
 

@@ -102,6 +102,11 @@ def tuning_options(command: Callable[..., Any]) -> Callable[..., Any]:
             show_default=True,
             help="auto: keep all threads of a node on one processor. none: let the system decide.",
         ),
+        click.option(
+            "--unsafe-no-fsync",
+            is_flag=True,
+            help="For development: do not wait for the disk. A crash of the machine loses data.",
+        ),
     ]
     for option in reversed(options):
         command = option(command)
@@ -133,6 +138,7 @@ def as_arguments(tuning: Mapping[str, object]) -> list[str]:
     )
     return [
         *(f"--{name}={value}" for name, value in named),
+        *(["--unsafe-no-fsync"] if tuning.get("unsafe_no_fsync") else []),
         *(
             f"--{name}" if value is True else f"--{name}={value}"
             for name, value in secured

@@ -1,15 +1,21 @@
 """Writes snapshot files so that they appear complete and durable, or not at all."""
 
-import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
-from coord.errors import CoordError, NotDone, ProtocolError
+from coord.errors import CoordError, ErrorCode, Misuse, NotDone, ProtocolError
 from coord.gateway.snapshot_pages import content_bytes
 from coord.process.directory_sync import sync_directory_at
+from coord.process.file_sync import sync_file
 from coord.protocol import limits
 from coord.store.restart import survey
+
+_BOLT_MAGIC = (0xED0CDAED).to_bytes(4, "little")  # after the header of the first page
+_OF_ETCD = (
+    "is a snapshot of etcd, which coord cannot read. Restore it into an etcd, and copy the keys "
+    "from there to a gateway of coord: etcdctl --endpoints ETCD make-mirror GATEWAY"
+)
 
 
 def save_pieces(path: Path, pieces: Iterable[bytes]) -> None:
@@ -26,7 +32,7 @@ def save_pieces(path: Path, pieces: Iterable[bytes]) -> None:
         with part.open("wb") as file:
             survey(_written(file, pieces))
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
         part.replace(path)
         sync_directory_at(path.parent)
     except ProtocolError as error:
@@ -42,9 +48,12 @@ def read_pieces(path: Path) -> Iterator[bytes]:
 
     Raises:
         CoordError: it cannot be read.
+        Misuse: it is a snapshot of etcd itself.
     """
     try:
         with path.open("rb") as file:
+            if file.read(20)[16:] == _BOLT_MAGIC:
+                raise Misuse(f"{path} {_OF_ETCD}", ErrorCode.INVALID_OPTION)
             left_bytes = content_bytes(file)
             file.seek(0)
             while piece := file.read(min(left_bytes, limits.SNAPSHOT_CHUNK_BYTES)):

@@ -47,7 +47,8 @@ class LoopDialer(Protocol):
 def new_dialer(tls: TlsFiles | None = None) -> LoopDialer:
     """Return the transport of a client, which runs on the client's own event loop if possible.
 
-    On systems without epoll, libzmq is used, which has its own thread.
+    On systems without epoll and kqueue, such as Windows, libzmq is used, which has its own
+    thread.
 
     Args:
         tls: certificates for tls:// addresses.

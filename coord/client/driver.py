@@ -35,6 +35,10 @@ from coord.transport.base import LinkEvent, TransportError
 
 MESSAGES_PER_TURN = 16  # then other callbacks of the event loop can run
 CLOSE_TIMEOUT_MS = 250.0
+_NEEDS_SELECTOR = (
+    "this event loop cannot wait for sockets, like the default one of Windows; "
+    "use asyncio.Runner(loop_factory=asyncio.SelectorEventLoop)"
+)
 _RESTART_PAUSE_S = 0.1  # interval for checking whether the embedded store must be started
 _RESTART_PAUSE_S_MAX = 10.0  # the same interval if it cannot start
 FORKED = "this client belongs to the parent process; create a new one"
@@ -90,6 +94,8 @@ class Driver:
             raise
 
     async def _start(self) -> None:
+        if type(self._loop).add_reader is asyncio.AbstractEventLoop.add_reader:
+            raise error_from(ErrorCode.INVALID_OPTION, _NEEDS_SELECTOR)
         if not self._settings.endpoints:
             place = self._embedded = await asyncio.to_thread(place_of, os.environ)
             await asyncio.to_thread(start_if_gone, place)

@@ -7,14 +7,13 @@ however it exits. All others just connect, and wait until the node listens.
 """
 
 import contextlib
-import fcntl
 import hashlib
 import os
 import socket
 import subprocess
 import sys
-import tempfile
 import time
+import warnings
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -22,10 +21,12 @@ import attrs
 
 from coord.client.settings import embedded_home
 from coord.errors import ErrorCode, Misuse, Unavailable
+from coord.process.file_sync import NO_SYNC_WARNING
+from coord.transport.addresses import SOCKET_PATH_BYTES_MAX as SOCKET_PATH_BYTES_MAX
 from coord.transport.zmtp_wire import GREETING, ready
 
 NAME = "n1"
-SOCKET_PATH_BYTES_MAX = 107  # maximum length of a local socket's address
+NO_SYNC_VARIABLE = "COORD_EMBEDDED_UNSAFE_NO_FSYNC"
 START_MS_MAX = 10_000.0
 _PAUSE_MS_MAX = 50.0
 _ENDING_PAUSE_MS = 2.0
@@ -67,8 +68,11 @@ def place_of(environment: Mapping[str, str]) -> EmbeddedPlace:
     """Return the place of the embedded store; create its folder, accessible only to this user.
 
     Raises:
-        Misuse: the folder cannot be created, or this user has no home.
+        Misuse: the folder cannot be created, this user has no home, or this is Windows.
     """
+    if sys.platform == "win32":
+        detail = "Windows has no embedded store; name a cluster, such as in COORD_ENDPOINTS"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
     home = embedded_home(environment).absolute()
     try:
         home.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -76,6 +80,8 @@ def place_of(environment: Mapping[str, str]) -> EmbeddedPlace:
         raise Misuse(f"embedded store: {error}", ErrorCode.INVALID_OPTION) from error
     if len(os.fsencode(home / "client")) <= SOCKET_PATH_BYTES_MAX:
         return EmbeddedPlace(home, home)
+    import tempfile  # slow to import, and rarely needed
+
     digest = hashlib.blake2b(os.fsencode(home), digest_size=8).hexdigest()
     return EmbeddedPlace(home, Path(tempfile.gettempdir(), f"coord-{os.getuid()}-{digest}"))
 
@@ -139,6 +145,8 @@ def _link_sockets(place: EmbeddedPlace, is_gone: bool) -> None:
 
 def _take(lock: int) -> bool:
     """Take the lock unless a running process holds it; wait for a process that is being killed."""
+    import fcntl  # not on Windows, whose clients import this module
+
     give_up_s = time.monotonic() + START_MS_MAX / 1000.0
     while True:
         try:
@@ -170,9 +178,13 @@ def _start(place: EmbeddedPlace, lock: int) -> None:
         )
     # Left over from a killed node: nobody is listening, because we hold the lock.
     place.client_socket.unlink(missing_ok=True)
+    command = _command(place)
+    if os.environ.get(NO_SYNC_VARIABLE, "").strip().lower() in ("1", "true", "yes", "on"):
+        command.append("--unsafe-no-fsync")
+        warnings.warn(f"{NO_SYNC_VARIABLE}: {NO_SYNC_WARNING}", RuntimeWarning, stacklevel=1)
     with open(place.home / "node.log", "ab", opener=_open_for_owner) as log:
         node = subprocess.Popen(
-            _command(place),
+            command,
             stdin=subprocess.DEVNULL,
             stdout=log,
             stderr=log,

@@ -22,7 +22,8 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     try:
         import uvloop
     except ImportError:  # not available for this system or interpreter
-        return asyncio.new_event_loop()
+        # The default loop of Windows cannot wait for the sockets of a client.
+        return asyncio.SelectorEventLoop() if sys.platform == "win32" else asyncio.new_event_loop()
     made: asyncio.AbstractEventLoop = uvloop.new_event_loop()
     return made
 

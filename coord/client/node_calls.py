@@ -13,7 +13,6 @@ from coord.client import ops
 from coord.client.driver import Driver
 from coord.client.reads import LEADER
 from coord.client.settings import endpoints_from
-from coord.config import MEMBER_NAME, address_fault
 from coord.errors import CoordError, ErrorCode, Unavailable, error_from
 from coord.protocol.requests import (
     ChangeMembers,
@@ -36,6 +35,8 @@ STATUSES_TIMEOUT_MS = 2_000.0
 
 def _reachable(address: str) -> str:
     """Return a peer address with its scheme."""
+    from coord.config import address_fault  # slow to import, and few clients change members
+
     (written,) = endpoints_from([address], {})
     fault = address_fault("address", written, reachable=True)
     if fault:
@@ -198,6 +199,8 @@ class NodeCalls:
         return await self._change(ChangeMembers(MemberAct.REPLACE, name, where), timeout_ms)
 
     async def _change(self, op: ChangeMembers, timeout_ms: float | None) -> MembersReply:
+        from coord.config import MEMBER_NAME
+
         if not MEMBER_NAME.fullmatch(str(op.name)):
             detail = f"name {op.name!r:.100}: up to 63 letters, digits, '.', '_', '-'"
             raise error_from(ErrorCode.INVALID_OPTION, detail)

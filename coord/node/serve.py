@@ -35,6 +35,7 @@ from coord.node.server.resources import Resources
 from coord.node.server.round_trips import RoundTrips
 from coord.node.settings import NodeSettings
 from coord.process.clock import SystemClock, unix_ms
+from coord.process.file_sync import NO_SYNC_WARNING
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import SnapshotMeta
 from coord.store.packing import Packing
@@ -156,6 +157,8 @@ class _Process:
         report = self._report = report_to(self._log, self._clock)
         for warning in exposure(config):
             self._log.warning(warning)
+        if config.unsafe_no_fsync:
+            self._log.warning(f"--unsafe-no-fsync: {NO_SYNC_WARNING}")
         self._affinity = Affinity(lambda why: report("runs on any processor", {"reason": str(why)}))
         if config.affinity == "auto":
             self._affinity.start(self._clock.now_ms())  # before the threads that inherit it
@@ -164,7 +167,7 @@ class _Process:
         self._failure: BaseException | None = None  # the first one of the storage
         # The folder before the ports: for a second start of a member, its error says more.
         try:
-            self._disk = RealDisk(str(config.data_dir))
+            self._disk = RealDisk(str(config.data_dir), syncs=not config.unsafe_no_fsync)
             self._rescue = Rescue(config.data_dir)
             self._folder = _take_folder(config, self._disk)
         except (Corruption, OSError) as error:

@@ -3,6 +3,8 @@
 import errno
 import os
 
+from coord.process.file_sync import sync_file
+
 # Errors of file systems that cannot sync a folder. None of them means that data was lost.
 _CANNOT = frozenset((errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS))
 
@@ -17,7 +19,7 @@ def sync_directory(fd: int) -> None:
         OSError: it failed; names may be lost.
     """
     try:
-        os.fsync(fd)
+        sync_file(fd)
     except OSError as error:
         if error.errno not in _CANNOT:
             raise

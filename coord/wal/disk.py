@@ -10,17 +10,20 @@ import errno
 import fcntl
 import os
 import secrets
+import sys
 from collections.abc import Sequence
 from contextlib import closing
 from typing import Protocol
 
 from coord.errors import Unavailable
 from coord.process.directory_sync import sync_directory, sync_directory_at
+from coord.process.file_sync import sync_data
 
 Buffer = bytes | memoryview
 
 LOCK_NAME = "lock"
-_IOVECS_MAX = 1024  # IOV_MAX on Linux
+_IOVECS_MAX = 1024  # IOV_MAX on Linux and macOS
+_ZEROS_BYTES = 1024 * 1024
 
 
 def is_full(error: OSError) -> bool:
@@ -176,7 +179,7 @@ class RealFile:
 
     def write_durable(self, offset: int, buffers: Sequence[Buffer]) -> None:
         """Write and sync, if possible in one system call, to release the interpreter lock once."""
-        if hasattr(os, "RWF_DSYNC"):
+        if sys.platform == "linux" and hasattr(os, "RWF_DSYNC"):
             try:
                 self._write(offset, buffers, os.RWF_DSYNC)
             except OSError as error:
@@ -202,7 +205,7 @@ class RealFile:
 
     def sync(self) -> None:
         """Make the file's bytes and length durable."""
-        os.fdatasync(self._fd)
+        sync_data(self._fd)
 
     def truncate(self, size_bytes: int) -> None:
         """Truncate the file; not durable before a sync."""
@@ -211,6 +214,17 @@ class RealFile:
     def close(self) -> None:
         """Close the file."""
         os.close(self._fd)
+
+
+class UnsyncedFile(RealFile):
+    """A file whose writes survive the end of the process, but not that of the machine."""
+
+    def write_durable(self, offset: int, buffers: Sequence[Buffer]) -> None:
+        """Write, and leave the rest to the system."""
+        self.write(offset, buffers)
+
+    def sync(self) -> None:
+        """Leave it to the system."""
 
 
 def _without_prefix(buffers: Sequence[Buffer], size_bytes: int) -> list[Buffer]:
@@ -228,8 +242,8 @@ def _without_prefix(buffers: Sequence[Buffer], size_bytes: int) -> list[Buffer]:
 class RealDisk:
     """A directory of the operating system, created if missing."""
 
-    def __init__(self, directory: str) -> None:
-        """Open `directory`, creating it and its parents.
+    def __init__(self, directory: str, *, syncs: bool = True) -> None:
+        """Open `directory`, creating it and its parents; only development does without `syncs`.
 
         Raises:
             OSError: it cannot be made or opened.
@@ -238,6 +252,7 @@ class RealDisk:
         _make_durable_directory(self._path)
         self._fd = os.open(self._path, os.O_RDONLY | os.O_DIRECTORY)
         self._lock_fd = -1
+        self._file = RealFile if syncs else UnsyncedFile
 
     def by_path(self) -> "PathDisk":
         """Return what is at the path of this directory, also after it was moved or replaced."""
@@ -246,18 +261,22 @@ class RealDisk:
     def create(self, name: str) -> RealFile:
         """Create an empty file and open it for writing."""
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-        return RealFile(os.open(name, flags, 0o600, dir_fd=self._fd))
+        return self._file(os.open(name, flags, 0o600, dir_fd=self._fd))
 
     def open(self, name: str) -> RealFile:
         """Open an existing file for reading and writing."""
-        return RealFile(os.open(name, os.O_RDWR | os.O_CLOEXEC, dir_fd=self._fd))
+        return self._file(os.open(name, os.O_RDWR | os.O_CLOEXEC, dir_fd=self._fd))
 
     def reserve(self, name: str, size_bytes: int) -> None:
         """Create a file of `size_bytes`."""
         flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
         fd = os.open(name, flags, 0o600, dir_fd=self._fd)
         try:
-            os.posix_fallocate(fd, 0, size_bytes)
+            if sys.platform == "darwin":
+                for offset in range(os.fstat(fd).st_size, size_bytes, _ZEROS_BYTES):
+                    RealFile(fd).write(offset, [bytes(min(_ZEROS_BYTES, size_bytes - offset))])
+            else:
+                os.posix_fallocate(fd, 0, size_bytes)
         finally:
             os.close(fd)
 

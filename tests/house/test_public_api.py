@@ -173,7 +173,7 @@ assert threading.active_count() == 1, threading.enumerate()
 
 
 def test_the_client_does_not_bring_the_server_along() -> None:
-    script = "import sys, coord; print(*(name for name in sys.modules if name[:6] == 'coord.'))"
+    script = "import sys, coord.api; print(*(name for name in sys.modules if name[:6] == 'coord.'))"
     done = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, check=True
     )

@@ -32,11 +32,15 @@ class Member:
     @property
     def children(self) -> list[int]:
         """The ids of its child processes."""
-        path = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
-        try:
-            return [int(pid) for pid in path.read_text().split()]
-        except FileNotFoundError:
-            return []
+        if sys.platform == "linux":
+            path = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
+            try:
+                return [int(pid) for pid in path.read_text().split()]
+            except FileNotFoundError:
+                return []
+        else:
+            listing = ["pgrep", "-P", str(self.process.pid), "-f", "coord.workers.child"]
+            return list(map(int, subprocess.run(listing, capture_output=True).stdout.split()))
 
 
 class Fleet:

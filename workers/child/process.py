@@ -4,6 +4,7 @@ import fcntl
 import importlib
 import locale
 import logging
+import math
 import os
 import signal
 import sys
@@ -16,10 +17,12 @@ from typing import Any, NoReturn
 
 import msgspec
 
+from coord.process.usage import own_memory
 from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child_protocol import Failed, Outcome
 
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+_CLOCKS_DIFFER_S = 0.02
 _STATE, _START_TIME = 0, 19  # fields of stat after the name; see proc(5)
 
 
@@ -28,10 +31,11 @@ def lead_group() -> None:
 
     A killed worker cannot clean up, and neither can this process. But when one end of a pipe is
     closed, Linux signals the owner of the other end; see F_SETSIG in fcntl(2). This process holds
-    both ends of such a pipe, their owner is the group, and the signal is KILL.
+    both ends of such a pipe, their owner is the group, and the signal is KILL. Elsewhere, the
+    worker starts a `Guard` for the group.
     """
     os.setpgid(0, 0)
-    if not hasattr(fcntl, "F_SETSIG"):
+    if sys.platform != "linux":
         return
     ends = list(os.pipe())
     for end in ends:
@@ -59,26 +63,46 @@ def ending_programs(outcome: Outcome) -> Outcome:
 
 def _runs_program_younger_than(age_s: float) -> bool:
     """Tell whether this process leads a group with another, recently started process."""
-    if not os.path.isdir("/proc/self"):
-        return False
-    since_ticks = int((time.clock_gettime(time.CLOCK_BOOTTIME) - age_s) * _TICKS_PER_S) - 1
     own = os.getpid()
     try:
-        pids = [int(name) for name in os.listdir("/proc") if name.isdecimal()]
+        if sys.platform == "linux":
+            pids = [int(name) for name in os.listdir("/proc") if name.isdecimal()]
+        else:
+            import psutil
+
+            pids = psutil.pids()
+    except FileNotFoundError:  # no /proc
+        return False
     except OSError:  # the job has used up all descriptors, which is as good a reason
         return True
-    return any(pid != own and _runs(pid, own, since_ticks) for pid in pids)
+    return any(pid != own and _runs(pid, own, age_s) for pid in pids)
 
 
-def _runs(pid: int, group: int, since_ticks: int) -> bool:
+def _runs(pid: int, group: int, age_s: float) -> bool:
     try:
-        if os.getpgid(pid) != group:
-            return False
-        with open(f"/proc/{pid}/stat", "rb") as stat:
-            fields = stat.read().rpartition(b")")[2].split()
+        return os.getpgid(pid) == group and _age_s(pid) <= age_s
     except OSError:  # it has just ended
         return False
-    return fields[_STATE] != b"Z" and int(fields[_START_TIME]) >= since_ticks
+
+
+def _age_s(pid: int) -> float:
+    """Return the least age that a process can have; infinite if it has ended."""
+    if sys.platform == "linux":
+        with open(f"/proc/{pid}/stat", "rb") as stat:
+            fields = stat.read().rpartition(b")")[2].split()
+        started_s = (int(fields[_START_TIME]) + 2) / _TICKS_PER_S  # it is rounded down
+        now_s = time.clock_gettime(time.CLOCK_BOOTTIME)
+        return math.inf if fields[_STATE] == b"Z" else now_s - started_s
+    else:
+        import psutil
+
+        try:
+            found = psutil.Process(pid)
+            if found.status() == psutil.STATUS_ZOMBIE:
+                return math.inf
+            return float(time.time() - found.create_time()) - _CLOCKS_DIFFER_S
+        except psutil.Error:
+            return math.inf
 
 
 # What a job changes in the process is undone, so that the next job finds it unchanged. This covers
@@ -88,10 +112,13 @@ def _runs(pid: int, group: int, since_ticks: int) -> bool:
 
 
 log = logging.getLogger("coord.workers")
-_SIGNALS = sorted(
-    signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
-    - set(range(signal.SIGRTMIN, signal.SIGRTMAX + 1))
-)  # fmt: skip
+if sys.platform == "darwin":
+    INTERRUPT = int(signal.SIGURG)  # only for sockets that ask for it, which hardly any do
+    _UNUSUAL = {INTERRUPT}
+else:
+    INTERRUPT = int(signal.SIGRTMIN)
+    _UNUSUAL = set(range(signal.SIGRTMIN, signal.SIGRTMAX + 1))
+_SIGNALS = sorted(signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP} - _UNUSUAL)
 # signal.getsignal converts the results to enums, which takes fifty times as long.
 _handler_of: Callable[[int], Any] = importlib.import_module("_signal").getsignal
 # Likewise. All of this is checked after every job.
@@ -102,8 +129,6 @@ _HANDLERS: dict[signal.Signals, Callable[[int, FrameType | None], object] | sign
     signal.SIGTERM: signal.SIG_DFL,
     signal.SIGALRM: signal.SIG_DFL,
 }
-_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
-_ADDRESS_SPACE, _RESIDENT = 0, 1  # fields of statm, in pages; see proc(5)
 
 
 class ProcessState:
@@ -235,17 +260,9 @@ class _Forking:
 
 def rss_bytes() -> int:
     """Return the resident memory in bytes; 0 if unknown."""
-    return _statm_bytes(_RESIDENT)
+    return own_memory().resident
 
 
 def address_space_bytes() -> int:
     """Return the size of the address space, which RLIMIT_AS limits, in bytes; 0 if unknown."""
-    return _statm_bytes(_ADDRESS_SPACE)
-
-
-def _statm_bytes(field: int) -> int:
-    try:
-        with open("/proc/self/statm", "rb") as statm:
-            return int(statm.read().split()[field]) * _PAGE_BYTES
-    except (OSError, IndexError, ValueError):
-        return 0
+    return own_memory().address_space

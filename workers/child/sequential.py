@@ -28,7 +28,7 @@ from coord.workers.child.attempt import (
 )
 from coord.workers.child.capture import current
 from coord.workers.child.channel import Channel, Listener
-from coord.workers.child.process import ProcessState, ending_programs
+from coord.workers.child.process import INTERRUPT, ProcessState, ending_programs
 from coord.workers.child_protocol import (
     Begin,
     Cancel,
@@ -45,7 +45,6 @@ from coord.workers.child_protocol import (
 from coord.workers.errors import SoftLimitExceeded
 
 T = TypeVar("T")
-_INTERRUPT = signal.SIGRTMIN
 
 
 class SequentialRunner:
@@ -84,7 +83,7 @@ class SequentialRunner:
 
     def serve(self) -> None:
         """Run jobs until the channel is closed and all that arrived have been run."""
-        signal.signal(_INTERRUPT, self._on_interrupt)
+        signal.signal(INTERRUPT, self._on_interrupt)
         while (run := self._next()) is not None:
             outcome = self._run(run)
             self._channel.answer(outcome)
@@ -165,7 +164,7 @@ class SequentialRunner:
         if running is not None and running.run.run == asked.run:
             running.hear(asked)
             if isinstance(asked, Interrupt):
-                signal.pthread_kill(self._thread, _INTERRUPT)
+                signal.pthread_kill(self._thread, INTERRUPT)
         elif self._is_to_come(asked.run):
             self._asked[asked.run] = asked
 

@@ -15,6 +15,7 @@ import structlog
 
 from coord.client.outlasting import outlasting
 from coord.process.echo import Echo
+from coord.process.parent_death import Guard
 from coord.workers.child_protocol import (
     Asked,
     Begin,
@@ -193,6 +194,14 @@ class ChildProcess(asyncio.SubprocessProtocol):
             stdout=PIPE,
             stderr=PIPE,
         )
+        if sys.platform != "linux" and protocol.pid is not None:
+            # On Linux, the kernel ends the child and its programs with this process.
+            try:
+                guard = Guard(-protocol.pid)
+            except OSError:
+                protocol.kill("it could not be guarded")
+                raise
+            protocol._over.add_done_callback(lambda _: guard.dismiss())
         return protocol
 
     @property
@@ -253,7 +262,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
     def _end_group(self, pid: int) -> None:
         """Kill the processes started by its jobs, whether the child itself is alive or not."""
-        with suppress(ProcessLookupError):  # none left, or the group does not exist yet
+        # None is left, or the group does not exist yet; macOS refuses one that has only zombies.
+        with suppress(ProcessLookupError, PermissionError):
             os.killpg(pid, signal.SIGKILL)
 
     def ask_for_stacks(self) -> None:

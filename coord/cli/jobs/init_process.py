@@ -6,6 +6,7 @@ them. The worker cannot do this, because its event loop waits only for its own c
 
 import os
 import signal
+import sys
 from typing import NoReturn
 
 
@@ -20,6 +21,8 @@ def stay_as_init() -> None:
 
 
 def _serve(worker: int) -> NoReturn:
+    if sys.platform != "linux":
+        raise NotImplementedError("only in a container is a program process 1")
     while True:
         found = signal.sigwaitinfo(signal.valid_signals())
         if found.si_signo == signal.SIGCHLD:

@@ -7,8 +7,8 @@ import math
 import os
 import re
 import secrets
-import signal
 import socket
+import sys
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -232,7 +232,7 @@ def start(**options: Any) -> int:
     Example:
         coord worker start -A shop.jobs:app -Q mail,default -c 4
     """
-    if os.getpid() == 1 and hasattr(signal, "sigwaitinfo"):
+    if sys.platform == "linux" and os.getpid() == 1:
         stay_as_init()
     log = configure_log(options["log_level"], options["log_format"])
     if found := sources():
@@ -274,7 +274,7 @@ def _settings(
         slots,
         options["jobs_per_child_max"],
         options["child_memory_max"],
-        options["child_memory_hard"],
+        _hard_memory(options["child_memory_hard"]),
         options["cancel_grace_ms"],
         tuple(name.strip() for each in include for name in each.split(",")),
     )
@@ -381,3 +381,9 @@ def _summary(name: str, tally: Tally) -> str:
     told = ", ".join(f"{count} {what}" for what, count in counts.items() if count or what == "done")
     back = ", ".join(tally.handed_back) or "nothing"
     return f"worker {name}: {told}; returned {back}"
+
+
+def _hard_memory(limit_bytes: int) -> int:
+    if limit_bytes and sys.platform == "darwin":
+        raise click.UsageError("macOS does not enforce --child-memory-hard; use --child-memory-max")
+    return limit_bytes

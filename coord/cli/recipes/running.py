@@ -6,7 +6,8 @@ this process is killed, because the command must not continue without the lock. 
 unless the terminal has already sent it to both. The command counts as finished when all processes
 it started have exited.
 
-On Linux, `reaper.py` does this; on other systems, only the command itself is signalled.
+On Linux, `reaper.py` does this. Elsewhere, the command counts as finished when it has exited
+itself, and only the command is ended if this process is killed.
 """
 
 import asyncio
@@ -14,6 +15,7 @@ import os
 import signal
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -24,6 +26,8 @@ import click
 
 from coord.cli.exits import ExitCode
 from coord.cli.recipes.reaper import HEARD, NOT_EXECUTABLE, NOT_FOUND
+from coord.process.exits import wait_for_exit
+from coord.process.parent_death import Guard
 
 GRACE_S = 5.0
 IS_LINUX = sys.platform == "linux"
@@ -40,6 +44,7 @@ class Stage:
     def __init__(self, ttl_ms: int = 10_000) -> None:
         self._ttl_ms = ttl_ms
         self._child: asyncio.subprocess.Process | None = None
+        self._ending: asyncio.Future[None] | None = None
         self._starting = False
         self._stopped_by: signal.Signals | None = None
         self._work: asyncio.Task[int] | None = None
@@ -107,6 +112,7 @@ class Stage:
         finally:
             self._starting = False
         self._child = child
+        guard = None if IS_LINUX else Guard(child.pid, min(GRACE_S, self._ttl_ms / 2000))
         if self._stopped_by is not None:
             self._pass_on(self._stopped_by)
         finished = asyncio.ensure_future(child.wait())
@@ -114,6 +120,8 @@ class Stage:
         try:
             await asyncio.wait((finished, over), return_when=asyncio.FIRST_COMPLETED)
             if finished.done():
+                if self._ending is not None:
+                    await self._ending
                 return _shell_code(finished.result())
             await _end(child)
             return None
@@ -121,6 +129,8 @@ class Stage:
             over.cancel()
             await asyncio.gather(over, return_exceptions=True)
             self._child = None
+            if guard is not None and child.returncode is not None:
+                guard.dismiss()
 
     def _on_signal(self, number: signal.Signals) -> None:
         self._stopped_by = number
@@ -133,9 +143,11 @@ class Stage:
             self._pass_on(number)
 
     def _pass_on(self, number: signal.Signals) -> None:
-        if self._child is not None and (IS_LINUX or number is signal.SIGTERM):
+        if self._child is not None and IS_LINUX:
             with suppress(ProcessLookupError):
                 self._child.send_signal(number)
+        elif self._child is not None and number is signal.SIGTERM and self._ending is None:
+            self._ending = asyncio.ensure_future(_end(self._child))
 
     def _reaped(self, command: Sequence[str]) -> Sequence[str]:
         """Return the command line that also stops all processes the command started."""
@@ -172,15 +184,31 @@ def _read_from(given: bytes | None) -> Iterator[IO[bytes] | None]:
 
 
 async def _end(child: asyncio.subprocess.Process) -> None:
-    with suppress(ProcessLookupError):
-        child.terminate()
-    try:
-        async with asyncio.timeout(None if IS_LINUX else GRACE_S):  # the reaper enforces the limit
-            await child.wait()
-    except TimeoutError:
+    """End a command and the processes that it started."""
+    if IS_LINUX:
         with suppress(ProcessLookupError):
-            child.kill()
-        await child.wait()
+            child.terminate()  # the reaper does the rest
+    else:
+        await asyncio.to_thread(_end_tree, child.pid)
+    await child.wait()
+
+
+def _end_tree(pid: int) -> None:
+    import psutil
+
+    try:
+        command = psutil.Process(pid)
+        tree = [command, *command.children(recursive=True)]
+    except psutil.NoSuchProcess:
+        return
+    kill_at_s = time.monotonic() + GRACE_S
+    for each in tree:
+        with suppress(psutil.Error):  # it has ended, or is another user's
+            each.terminate()
+    for each in tree:
+        if not wait_for_exit(each.pid, max(kill_at_s - time.monotonic(), 0)):
+            with suppress(psutil.Error):
+                each.kill()
 
 
 def _shell_code(returned: int) -> int:

@@ -1,10 +1,12 @@
 """Reads what the system lets a member's process use: memory and open files."""
 
 import contextlib
-import os
+import resource
+import sys
 import time
 from pathlib import Path
 
+from coord.process.usage import open_files, own_memory
 from coord.protocol.requests import MachineStatus
 
 _FRESH_S = 5.0
@@ -27,40 +29,32 @@ class Resources:
         now_s = time.monotonic()
         if now_s - self._read_s >= _FRESH_S:
             self._read_s = now_s
-            files_open, files_max = _files()
-            used_bytes, left_bytes = _memory_bytes(), memory_left_bytes()
+            files_open, files_max = open_files(), resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+            used_bytes, left_bytes = own_memory().resident, _memory_left_bytes()
             if self._memory_bytes_max and used_bytes:
                 allowed_bytes = max(self._memory_bytes_max - used_bytes, 0)
                 left_bytes = allowed_bytes if left_bytes < 0 else min(left_bytes, allowed_bytes)
             self._last = MachineStatus(
                 self._data_dir,
                 files_open=files_open,
-                files_max=files_max,
+                files_max=max(0, files_max) if files_open else 0,
                 memory_bytes=used_bytes,
                 memory_left_bytes=left_bytes,
             )
         return self._last
 
 
-def _files() -> tuple[int, int]:
-    try:
-        import resource  # not everywhere
+def _memory_left_bytes() -> int:
+    if sys.platform == "linux":
+        return memory_left_bytes()
+    else:
+        import psutil
 
-        files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        return len(os.listdir(_PROCESS / "fd")), max(0, files_max)
-    except (ImportError, OSError):
-        return 0, 0
-
-
-def _memory_bytes() -> int:
-    try:
-        return int((_PROCESS / "statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
-    except (OSError, ValueError, IndexError):
-        return 0
+        return int(psutil.virtual_memory().available)
 
 
 def memory_left_bytes(process: Path = _PROCESS, groups: Path = _GROUPS) -> int:
-    """Return how much more memory this process can get; -1 if the system does not tell.
+    """Return how much more memory this process can get on Linux; -1 if it does not tell.
 
     That is the least of what the machine has left, and of what the control groups of the process,
     such as a container or a service, allow. Both can reclaim file caches.

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from coord.process.directory_sync import sync_directory_at
+from coord.process.file_sync import sync_file
 
 
 def publish_file(target: Path, write: Callable[[Path], object]) -> None:
@@ -20,7 +21,7 @@ def publish_file(target: Path, write: Callable[[Path], object]) -> None:
     try:
         write(aside)
         with aside.open("rb") as written:
-            os.fsync(written.fileno())
+            sync_file(written.fileno())
         aside.replace(target)
     except BaseException:
         aside.unlink(missing_ok=True)
