@@ -26,7 +26,7 @@ COORD_FOLDERS = {
 TEST_FOLDERS = {
     "coord", "transport", "recipes", "workers",
     "bench", "celery", "contracts", "examples", "fuzz", "golden", "house", "integration", "paper",
-    "scenarios", "sim",
+    "platforms", "scenarios", "sim",
 }  # fmt: skip
 
 

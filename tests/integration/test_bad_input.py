@@ -1,6 +1,5 @@
 """A real cluster and what strangers send it: each is turned away, and nobody else notices."""
 
-import os
 import socket
 import time
 from collections.abc import Callable, Iterator
@@ -34,6 +33,7 @@ from coord.transport.settings import LinkSettings
 from coord.transport.zeromq_channel import ZmqChannel, ZmqDialer
 from coord.transport.zmtp import open_node_transport
 from tests.bench.cpu_time import resident_bytes
+from tests.processes import runs
 
 pytestmark = pytest.mark.integration
 
@@ -284,7 +284,7 @@ def test_a_connection_that_sends_and_never_reads_or_says_goodbye_harms_nobody(
         frame = client_frames.encode(ReadFrame(1, True, (Range(b"\0", b"\0"),) * 50))
         for _ in range(500):
             rude.say(frame)
-    assert all(os.path.exists(f"/proc/{node['pid']}") for node in cluster.state["nodes"])
+    assert all(runs(node["pid"]) for node in cluster.state["nodes"])
 
 
 def test_answers_that_a_client_does_not_take_gather_up_to_a_window_and_it_is_told(

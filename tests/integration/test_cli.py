@@ -18,6 +18,7 @@ from coord.testing.local_cluster import (
     stop,
     wait_for,
 )
+from tests.processes import is_gone
 
 pytestmark = pytest.mark.integration
 
@@ -183,7 +184,7 @@ def test_nodes_do_not_outlive_a_killed_up(tmp_path: Path) -> None:
         pid = cluster.pid("n1")
         cluster.process.kill()
         cluster.process.wait()
-        wait_for(lambda: not Path(f"/proc/{pid}").exists() or _is_zombie(pid), 60.0, cluster.log)
+        wait_for(lambda: is_gone(pid), 60.0, cluster.log)
 
 
 def test_up_refuses_ports_that_are_taken(tmp_path: Path, cluster: LocalProcesses) -> None:
@@ -233,13 +234,6 @@ def test_a_node_ends_cleanly_on_term(tmp_path: Path) -> None:
     node.stderr.close()
     assert node.stdout is not None
     node.stdout.close()
-
-
-def _is_zombie(pid: int | None) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
-    except FileNotFoundError:
-        return True
 
 
 def test_a_new_cluster_begins_with_what_was_saved(

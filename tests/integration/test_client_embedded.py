@@ -13,6 +13,7 @@ import pytest
 import coord
 from coord.client.embedded import place_of
 from coord.testing.local_cluster import wait_for
+from tests.processes import is_gone
 
 pytestmark = pytest.mark.integration
 
@@ -36,14 +37,6 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
 
 def node_pid(home: Path) -> int:
     return int((home / "lock").read_text())
-
-
-def is_gone(pid: int) -> bool:
-    """Whether a process has ended (one nobody waited for counts)."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] == "Z"
-    except FileNotFoundError:
-        return True
 
 
 def test_processes_that_start_at_once_share_one_node(home: Path) -> None:

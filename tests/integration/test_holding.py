@@ -161,7 +161,6 @@ def test_a_lock_taken_away_ends_the_command(cluster: LocalProcesses, client: coo
     assert (ran.returncode, errors) == (1, "coord: the lock was lost\n")
 
 
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="the kernel must tell the child")
 def test_a_command_whose_coord_lock_is_killed_on_the_spot_is_told_to_end(
     cluster: LocalProcesses,
 ) -> None:

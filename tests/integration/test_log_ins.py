@@ -44,8 +44,8 @@ def add(a: int) -> int:
 
 @app.job(queue="mail")
 def spread(n: int) -> list[str]:
-    commands = Path("/proc", str(os.getppid()), "cmdline"), Path("/proc/self/cmdline")
-    assert not [each for each in commands if b"anns" in each.read_bytes()]
+    import psutil
+    assert "anns" not in str([psutil.Process(pid).cmdline() for pid in (os.getpid(), os.getppid())])
     return [str(handle.id) for handle in app.enqueue_many([add.call(i) for i in range(n)])]
 """
 

@@ -6,6 +6,7 @@ import sys
 import tarfile
 from pathlib import Path
 
+import psutil
 import pytest
 
 import coord
@@ -23,9 +24,8 @@ COMMAND = (sys.executable, "-m", "coord.cli")
 
 def command_lines(pid: int) -> str:
     """Return how a process and its children were called, as all on a machine can read it."""
-    own = Path(f"/proc/{pid}/cmdline").read_text().replace("\0", " ")
-    children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    return "\n".join([own, *(command_lines(int(child)) for child in children)])
+    own = psutil.Process(pid)
+    return "\n".join(" ".join(each.cmdline()) for each in (own, *own.children(recursive=True)))
 
 
 def run(environment: dict[str, str], *words: str) -> str:

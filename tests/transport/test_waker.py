@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.process.usage import open_files
 from coord.transport.waker import Waker
 
 PATIENCE_S = 20.0
@@ -78,10 +79,10 @@ def test_files_opened_beside_wakers_that_end_stay_empty(tmp_path: Path) -> None:
 
 def test_a_forgotten_waker_leaves_no_descriptor() -> None:
     gc.collect()
-    before = len(os.listdir("/proc/self/fd"))
+    before = open_files()
     for _ in range(10):
         Waker().ring()
-    assert len(os.listdir("/proc/self/fd")) == before
+    assert open_files() == before
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.process.usage import open_files
 from coord.testing.listening_node import ListeningNode
 from coord.transport import zmtp_listener
 from coord.transport.base import LinkEvent, SendResult
@@ -94,7 +95,7 @@ def test_who_comes_and_goes_leaves_nothing_behind_without_the_cyclic_collector(
 ) -> None:
     gc.collect()
     node.turn(0)
-    before = _alive(Connection), _alive(Decoder), len(os.listdir("/proc/self/fd"))
+    before = _alive(Connection), _alive(Decoder), open_files()
     gc.disable()
     try:
         for number in range(150):
@@ -104,7 +105,7 @@ def test_who_comes_and_goes_leaves_nothing_behind_without_the_cyclic_collector(
                 if number % 3 == 2:
                     visitor.sendall(ready(b"DEALER") + _message(b"hello")[:-2])
                 node.turn(1)
-        node.settle(lambda: len(os.listdir("/proc/self/fd")) <= before[2])
+        node.settle(lambda: open_files() <= before[2])
         assert (_alive(Connection), _alive(Decoder)) == before[:2]
     finally:
         gc.enable()

@@ -215,7 +215,7 @@ def test_a_socket_of_the_wrong_kind_is_not_let_in(
 def few_descriptors() -> Iterator[None]:
     """Leave this process room for a few dozen descriptors only."""
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
-    used = set(map(int, os.listdir("/proc/self/fd")))  # not without gaps, after other tests
+    used = set(map(int, os.listdir("/dev/fd")))  # not without gaps, after other tests
     free = (number for number in range(before[0]) if number not in used)
     resource.setrlimit(resource.RLIMIT_NOFILE, (next(islice(free, 60, None)), before[1]))
     yield

@@ -112,7 +112,7 @@ class Stage:
         finally:
             self._starting = False
         self._child = child
-        guard = None if IS_LINUX else Guard(child.pid, min(GRACE_S, self._ttl_ms / 2000))
+        guard = None if IS_LINUX else self._guard(child)
         if self._stopped_by is not None:
             self._pass_on(self._stopped_by)
         finished = asyncio.ensure_future(child.wait())
@@ -131,6 +131,13 @@ class Stage:
             self._child = None
             if guard is not None and child.returncode is not None:
                 guard.dismiss()
+
+    def _guard(self, child: asyncio.subprocess.Process) -> Guard:
+        try:
+            return Guard(child.pid, min(GRACE_S, self._ttl_ms / 2000))
+        except OSError:
+            child.kill()
+            raise
 
     def _on_signal(self, number: signal.Signals) -> None:
         self._stopped_by = number

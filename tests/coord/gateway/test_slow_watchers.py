@@ -5,11 +5,12 @@ import contextlib
 import json
 import os
 import socket
-from pathlib import Path
 
+import psutil
 import pytest
 
 from tests.coord.gateway.api import Api, etcdserverpb
+from tests.processes import command_lines
 
 pytestmark = pytest.mark.integration
 
@@ -21,13 +22,8 @@ EACH_MAX = 2 << 20
 
 def resident_bytes(address: str) -> int:
     """Return the memory of the process that serves at `address`."""
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            words = (process / "cmdline").read_bytes().split(b"\0")
-            if b"gateway" in words and address.encode() in words:
-                pages = int((process / "statm").read_text().split()[1])
-                return pages * os.sysconf("SC_PAGE_SIZE")
-    raise LookupError(address)
+    (pid,) = (pid for pid, words in command_lines().items() if {"gateway", address} <= set(words))
+    return int(psutil.Process(pid).memory_info().rss)
 
 
 def watching(address: str, key: bytes) -> socket.socket:

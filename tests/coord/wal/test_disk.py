@@ -66,7 +66,7 @@ def test_a_system_without_synced_writes_syncs_after_the_write(
         return whole(fd, buffers, offset)
 
     monkeypatch.setattr(os, "pwritev", plain_only)
-    monkeypatch.setattr(os, "fdatasync", synced.append)
+    monkeypatch.setattr("coord.wal.disk.sync_data", synced.append)
     disk = RealDisk(str(tmp_path))
     file = disk.create("f")
     file.write_durable(0, [b"abc"])
@@ -82,7 +82,7 @@ def fail_directory_syncs(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
         assert stat.S_ISDIR(os.fstat(fd).st_mode)
         raise OSError(number, os.strerror(number))
 
-    monkeypatch.setattr(os, "fsync", fail)
+    monkeypatch.setattr("coord.process.directory_sync.sync_file", fail)
 
 
 @pytest.mark.parametrize("number", [errno.EINVAL, errno.ENOTSUP, errno.ENOSYS])

@@ -39,35 +39,40 @@ FILES_MAX = 10_240
 PATH_BYTES_MAX = 103
 
 
-def is_ours(depth=2):
+def is_ours():
     """Whether the caller of the caller is coord or a test, perhaps through pathlib and the like."""
-    frame = sys._getframe(depth)
-    while frame.f_back and frame.f_globals.get("__name__", "").startswith(("pathlib", "generic")):
+    frame = sys._getframe(1).f_back
+    while frame and frame.f_globals.get("__name__", "").startswith(("pathlib", "genericpath")):
         frame = frame.f_back
-    name = frame.f_globals.get("__package__") or frame.f_globals.get("__name__") or ""
-    return name.partition(".")[0] in ("coord", "tests")
+    name = frame and (frame.f_globals.get("__package__") or frame.f_globals.get("__name__"))
+    return str(name).partition(".")[0] in ("coord", "tests")
+
+
+def mask(module, starts, **shown):
+    """Hide from our code the names of a module that start so, and show it others."""
+    real = vars(module)
+
+    def masked(name):
+        def get(_):
+            names = shown if is_ours() else real
+            if name not in names:
+                raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+            return names[name]
+
+        return property(get)
+
+    def put(_, name, value):
+        real[name] = value
+
+    names = [name for name in real if name.startswith(tuple(starts.split()))]
+    members = {name: masked(name) for name in (*names, *shown)}
+    module.__class__ = type("Masked", (type(module),), {**members, "__setattr__": put})
 
 
 def platform(name):
     if name != "platform":
         raise AttributeError(f"module 'sys' has no attribute {name!r}")
     return SYSTEM if is_ours() else "linux"
-
-
-def mask(module, starts, **added):
-    """Hide names of a module from our code, and show it others."""
-    hidden = {n: vars(module).pop(n) for n in dir(module) if n.startswith(tuple(starts.split()))}
-    before = vars(module).get("__getattr__")
-
-    def find(name):
-        names = added if is_ours() else hidden
-        if name in names:
-            return names[name]
-        if before is not None and name not in hidden:
-            return before(name)
-        raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
-
-    module.__getattr__ = find
 
 
 def replace(owner, name):
@@ -144,9 +149,6 @@ def as_macos():
 
 
 def as_windows():
-    import asyncio  # noqa: F401  uses, within its modules, what is hidden below
-    import subprocess  # noqa: F401
-
     for module in LINUX_ONLY:
         mask(module, f"{LINUX_ONLY[module]} {UNIX_ONLY[module]}")
 
@@ -161,5 +163,5 @@ if SYSTEM:
     {"darwin": as_macos, "win32": as_windows}[SYSTEM]()
     for _owner, _name in ((builtins, "open"), (io, "open"), (os, "listdir"), (os, "stat")):
         replace(_owner, _name)(without_proc)
-    del sys.platform
+    del sys.platform  # not by `mask`, because new modules get the class of `sys`
     sys.__getattr__ = platform

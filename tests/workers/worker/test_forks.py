@@ -15,6 +15,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, working
 from coord.workers.worker.child_process import ChildProcess
+from tests.processes import is_gone
 
 pytestmark = pytest.mark.integration
 
@@ -22,15 +23,6 @@ pytestmark = pytest.mark.integration
 @pytest.fixture
 def store() -> JobStore:
     return JobStore(LocalCluster().client())
-
-
-def is_gone(pid: int) -> bool:
-    """Tell whether a process has ended; one that nobody has collected yet has."""
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text()
-    except FileNotFoundError:
-        return True
-    return stat.rpartition(")")[2].split()[0] == "Z"
 
 
 @in_loop

@@ -1,7 +1,6 @@
 """What one job does to its process, or to itself, harms neither its neighbours nor the next."""
 
 import asyncio
-import os
 from pathlib import Path
 
 import pytest
@@ -11,6 +10,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, shows, working
+from tests.processes import runs
 
 pytestmark = pytest.mark.integration
 
@@ -76,12 +76,4 @@ async def test_the_programs_of_a_job_end_with_its_process(
         ending = await ended(store, job)
         after = await ended(store, Job("look_around"))
     assert (ending.state, after.state) == (State.DEAD, State.DONE)
-    assert not _runs(int((tmp_path / how).read_text()))
-
-
-def _runs(pid: int) -> bool:
-    try:
-        os.kill(pid, 0)
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except (ProcessLookupError, FileNotFoundError):
-        return False
+    assert not runs(int((tmp_path / how).read_text()))

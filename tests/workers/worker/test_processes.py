@@ -19,6 +19,7 @@ from coord.testing.local_cluster import started_cluster, wait_for
 from coord.workers.jobs.job import Ending, Job, decode_ending, encode_job
 from coord.workers.jobs.states import State
 from coord.workers.testing.running_worker import result
+from tests.processes import runs
 
 pytestmark = pytest.mark.integration
 
@@ -118,15 +119,6 @@ def shop(client: coord.Client, endpoints: str, request: pytest.FixtureRequest) -
         process.communicate(timeout=20)
 
 
-def runs(pid: int) -> bool:
-    """Tell whether a process runs; one that nobody has collected yet does not."""
-    try:
-        stat = Path(f"/proc/{pid}/stat").read_text()
-    except FileNotFoundError:
-        return False
-    return stat.rpartition(")")[2].split()[0] != "Z"
-
-
 def test_a_worker_runs_what_is_enqueued_and_sums_up_when_told_to_end(shop: Shop) -> None:
     item = shop.enqueue(Job("double", {"number": 4}))
     worker = shop.worker("w")
@@ -163,6 +155,7 @@ def fill(pipe: int) -> None:
     os.close(own)
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="opens a pipe a second time")
 def test_a_worker_ends_though_nobody_reads_its_log(shop: Shop) -> None:
     unread, log = os.pipe()
     worker = shop.worker("w", log=log)

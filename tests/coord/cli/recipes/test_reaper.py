@@ -1,13 +1,15 @@
 """What a command has started ends before what it runs under is let go, whoever ends and how."""
 
 import os
-import select
 import signal
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from coord.process.exits import wait_for_exit
+from tests.processes import runs
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="what is here needs Linux")
 
@@ -42,25 +44,6 @@ def pid_told(holder: subprocess.Popen[str]) -> int:
     return int(holder.stdout.readline())
 
 
-def lives(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
-    except OSError:
-        return False
-
-
-def ends(pid: int) -> bool:
-    """Wait for the end of a process that is nobody's child here."""
-    try:
-        handle = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return True
-    try:
-        return bool(select.select([handle], [], [], 20)[0])
-    finally:
-        os.close(handle)
-
-
 FAMILIES = {
     "a child": "sh -c 'echo $$; exec sleep 60'; true",
     "a session of its own": "setsid sh -c 'echo $$; exec sleep 60'; true",
@@ -76,7 +59,7 @@ def test_told_to_end_it_ends_when_all_have_ended(family: str, tmp_path: Path) ->
         pid = pid_told(holder)
         holder.terminate()
         assert holder.wait(20) in (143, 137, 0)
-        assert not lives(pid)
+        assert not runs(pid)
 
 
 @pytest.mark.parametrize("family", FAMILIES.values(), ids=FAMILIES)
@@ -84,14 +67,14 @@ def test_killed_it_takes_all_along(family: str, tmp_path: Path) -> None:
     with hold(tmp_path, "sh", "-c", family) as holder:
         pid = pid_told(holder)
         holder.kill()
-        assert ends(pid)
+        assert wait_for_exit(pid, 20)
 
 
 def test_when_the_hold_ends_first_so_does_all(tmp_path: Path) -> None:
     with hold(tmp_path, "sh", "-c", FAMILIES["an orphan"], ends_after_s=1.5) as holder:
         pid = pid_told(holder)
         assert holder.wait(20) == 99
-        assert not lives(pid)
+        assert not runs(pid)
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="only root changes its user")
@@ -101,7 +84,7 @@ def test_a_command_that_changes_its_user_ends_with_its_holder(tmp_path: Path) ->
         pid = pid_told(holder)
         assert "Uid:\t1234" in Path(f"/proc/{pid}/status").read_text()
         holder.kill()
-        assert ends(pid)
+        assert wait_for_exit(pid, 20)
 
 
 def test_what_outlives_the_command_is_waited_for_and_named(tmp_path: Path) -> None:

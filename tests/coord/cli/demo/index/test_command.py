@@ -3,7 +3,6 @@
 import json
 import os
 import pty
-import select
 import signal
 import subprocess
 import sys
@@ -13,6 +12,8 @@ from urllib.request import urlopen
 import pytest
 
 from coord.cli.demo.index.director import CHANGES
+from coord.process.exits import wait_for_exit
+from tests.processes import command_lines
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -97,7 +98,7 @@ def test_no_process_is_left_when_it_is_stopped_half_way(
     process.stderr.close()
     assert process.returncode in {130, 143, -signal.SIGKILL}
     for pid in processes_about(work):
-        await_end(pid)
+        wait_for_exit(pid, 10)
     assert processes_about(work) == []
 
 
@@ -129,27 +130,7 @@ def test_a_corpus_without_source_files_is_refused(tmp_path: Path) -> None:
     assert b"no text files" in ran.stderr
 
 
-def await_end(pid: int) -> None:
-    """Wait, for at most ten seconds, until a process of somebody else has ended."""
-    try:
-        process = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return
-    try:
-        select.select([process], [], [], 10)
-    finally:
-        os.close(process)
-
-
 def processes_about(folder: Path) -> list[int]:
     """Return the processes whose command line names `folder`."""
-    found = []
-    for entry in Path("/proc").iterdir():
-        if entry.name.isdigit() and int(entry.name) != os.getpid():
-            try:
-                words = (entry / "cmdline").read_bytes()
-            except OSError:
-                continue  # it ended while we looked
-            if str(folder).encode() in words:
-                found.append(int(entry.name))
-    return found
+    named = [pid for pid, words in command_lines().items() if str(folder) in " ".join(words)]
+    return [pid for pid in named if pid != os.getpid()]

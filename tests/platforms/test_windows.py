@@ -1,0 +1,51 @@
+"""The client under the mask of Windows, where it uses pyzmq."""
+
+import pytest
+
+pytestmark = pytest.mark.integration
+
+
+def test_keys_watches_locks_and_jobs(windows, cluster):
+    script = """
+import sys, coord
+from coord.recipes.blocking import Lock
+from coord.workers import App
+
+app = App()
+
+@app.job
+def double(number: int) -> int: ...
+
+with coord.connect() as client, client.watch("greeting") as watch:
+    client.put("greeting", "hello")
+    print(next(iter(watch)).events[0].kv.value.decode())
+    with Lock(client, "door/"):
+        print(double.enqueue(21).status().state.value, "zmq" in sys.modules)
+"""
+    assert windows.run("-c", script, COORD_ENDPOINTS=cluster.endpoints) == "hello\nready True\n"
+
+
+def test_the_commands_of_clients(windows, cluster):
+    windows.environment["COORD_ENDPOINTS"] = cluster.endpoints
+    assert windows.run("-m", "coord.cli", "put", "a", "b") == "OK\n"
+    assert windows.run("-m", "coord.cli", "get", "a") == "a\nb\n"
+    assert "n1" in windows.run("-m", "coord.cli", "status")
+
+
+def test_there_is_no_embedded_store(windows):
+    assert "name a cluster" in windows.run("-m", "coord.cli", "get", "a", code=2)
+
+
+def test_a_loop_that_cannot_wait_for_sockets_is_named(windows):
+    script = """
+import asyncio, coord
+
+class Proactor(asyncio.SelectorEventLoop):
+    add_reader = asyncio.AbstractEventLoop.add_reader
+
+async def main():
+    await coord.aio.connect("tcp://127.0.0.1:1")
+
+asyncio.Runner(loop_factory=Proactor).run(main())
+"""
+    assert "loop_factory=asyncio.SelectorEventLoop" in windows.run("-c", script, code=1)
