@@ -274,6 +274,8 @@ class Replay:
         """Name a step or an undo."""
         label = step.label if kind is Kind.STEP else f"@undo.{step.label}"
         call = self.call(strand, kind, label, (step.args, step.kwargs))
+        if step.options.strict and not call.digest:
+            raise _misuse(f"{call} is strict, but its arguments cannot be encoded to compare them")
         call.is_strict |= step.options.strict
         return call
 

@@ -197,9 +197,24 @@ _pack_sorted = msgspec.msgpack.Encoder(enc_hook=_comparable, order="deterministi
 def digest_of(arguments: object) -> bytes:
     """Return a hash of arguments that is the same in every process; b"" if there is none."""
     try:
-        return hashlib.blake2b(_pack_sorted(arguments), digest_size=8).digest()
+        return hashlib.blake2b(_canonical(arguments), digest_size=8).digest()
     except Exception:  # noqa: BLE001 - arguments of steps need not be encodable
         return b""
+
+
+def _canonical(value: object) -> bytes:
+    try:
+        return _pack_sorted(value)
+    except (TypeError, OverflowError):  # keys that are no texts, mixed sets, very large numbers
+        if isinstance(value, dict):
+            return _pack(sorted(map(_canonical, value.items())))
+        if isinstance(value, set | frozenset):
+            return _pack(sorted(map(_canonical, value)))
+        if isinstance(value, list | tuple):
+            return _pack(list(map(_canonical, value)))
+        if isinstance(value, int):
+            return _pack(hex(value))
+        raise
 
 
 def calling_line() -> str:

@@ -44,3 +44,23 @@ def test_the_key_of_a_step() -> None:
         handle = order.enqueue()
         said = f"{handle.id}/{handle.status().created_unix_ms}/0/0/tell#1"
         assert handle.result() == hashlib.sha256(said.encode()).hexdigest()[:32]
+
+
+def test_arguments_without_a_sorted_form_are_compared_too() -> None:
+    unusual = [{1: "a"}, {1: "b"}, {1: "a", "b": 2}, {1, "a"}, {2, "a"}, 2**70, 2**71]
+    digests = {digest_of(((each,), {})) for each in unusual}
+    assert len(digests - {b""}) == len(unusual)
+    assert digest_of({1: "a", "b": 2}) == digest_of({"b": 2, 1: "a"})
+
+
+def test_a_strict_step_refuses_arguments_that_it_cannot_compare() -> None:
+    app = App()
+
+    @app.job(attempts_max=1)
+    def order(flow: Flow) -> int:
+        endless: list[object] = []
+        endless.append(endless)
+        return flow.options(strict=True).step(len, endless)
+
+    with Kit(app):
+        assert "cannot be encoded to compare them" in order.enqueue().wait().cause
