@@ -8,11 +8,15 @@ TESTERS ?= 2
 PYTEST = $(BIN)/python -m pytest -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
 LONG := tests/sim tests/coord/testing tests/recipes/testing tests/workers/testing tests/integration
 LONG += tests/workers/worker tests/workers/console tests/coord/gateway tests/celery tests/examples
+LONG += tests/platforms
+PLANTED := tests/sim/test_planted_bugs.py tests/sim/test_planted_member_bugs.py
+PLANTED += tests/recipes/testing/test_planted_bugs.py
+MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
 PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
-.PHONY: help bytecode proto demo test test-macos test-long check check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
-.PHONY: bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-flows bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
+.PHONY: help bytecode proto demo test test-macos test-long test-planted check check-newest check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
+.PHONY: bench-first bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-flows bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
 help: ## list all targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 16
@@ -33,20 +37,27 @@ test: bytecode ## run the tests, except those of test-long and check
 	$(PYTEST) $(addprefix --ignore=,$(LONG) tests/house)
 
 test-macos: ## run `make test` under a mask that makes Linux look like macOS
-	MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask $(MAKE) test
+	$(MACOS) $(MAKE) test
 
 test-long: bytecode ## run the simulations, and the tests that start clusters, workers and browsers
-	$(PYTEST) --timeout 300 $(LONG)
+	$(PYTEST) --timeout 300 $(addprefix --ignore=,$(PLANTED)) $(LONG)
+
+test-planted: bytecode ## check that the simulators find mistakes planted in Raft, clients and recipes
+	$(PYTEST) --timeout 600 $(PLANTED)
 
 check: bytecode ## run linters, type checks, import contracts and house rules
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
 	$(BIN)/mypy $(PATHS)
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin coord
 	$(BIN)/lint-imports --no-cache
 	$(BIN)/python -m pytest -q tests/house
 
 check-python: ## run the quick tests on another Python: make check-python PYTHON=python3.14
 	@PYTHON="$(PYTHON)" .ci/check-python
+
+check-newest: ## run the quick tests on conda-forge's newest Python, as on macOS; needs micromamba
+	@$(MACOS) NEWEST=1 .ci/check-python
 
 check-oldest: ## run the quick tests with the oldest libraries that pyproject.toml allows
 	@PYTHON="$(PYTHON)" OLDEST=1 .ci/check-python
@@ -118,6 +129,9 @@ test-celery: $(VENV)/.stamp ## run the integration tests of kombu and Celery on 
 bench-tls: $(VENV)/.stamp ## compare connections with and without TLS
 	$(BIN)/python -m tests.bench.tls
 	$(BIN)/python -m tests.bench.tls_cluster
+
+bench-first: $(VENV)/.stamp ## measure the time from installing to a first result; PYTHON may name several
+	$(BIN)/python -m tests.bench.first_result $(or $(PYTHON),python3)
 
 bench-memory: $(VENV)/.stamp ## measure memory, restart and longest pause with a million keys
 	$(BIN)/python -m tests.bench.memory_restart

@@ -29,7 +29,7 @@ class _Descriptors:
 
 
 def _opened() -> _Descriptors:
-    if hasattr(os, "eventfd"):
+    if sys.platform == "linux" and hasattr(os, "eventfd"):
         event = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         return _Descriptors(event, event)
     pipe = _Descriptors(*os.pipe())

@@ -178,3 +178,16 @@ os.wait()
 def test_a_limit_that_macos_would_ignore_is_refused(mac):
     words = ("worker", "start", "-A", "shop:app", "--child-memory-hard", "1G")
     assert "use --child-memory-max" in mac.run(*COORD, *words, code=2)
+
+
+def test_a_store_that_does_not_sync_says_so_and_outlives_its_process(mac):
+    try:
+        said = mac.run(*COORD, "put", "a", "b", COORD_EMBEDDED_UNSAFE_NO_FSYNC="1")
+        assert "writes are not synced" in said
+        assert "--unsafe-no-fsync" in (mac.folder / "home" / "node.log").read_text()
+        node = psutil.Process(int((mac.folder / "home" / "lock").read_text()))
+        node.kill()
+        assert wait_for_exit(node.pid, PATIENCE_S)
+        assert mac.run(*COORD, "get", "a").endswith("a\nb\n")
+    finally:
+        mac.run(*COORD, "embedded", "stop")

@@ -35,19 +35,18 @@ def lead_group() -> None:
     worker starts a `Guard` for the group.
     """
     os.setpgid(0, 0)
-    if sys.platform != "linux":
-        return
-    ends = list(os.pipe())
-    for end in ends:
-        fcntl.fcntl(end, fcntl.F_SETOWN, -os.getpid())
-        fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGKILL)
-        fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
+    if sys.platform == "linux":
+        ends = list(os.pipe())
+        for end in ends:
+            fcntl.fcntl(end, fcntl.F_SETOWN, -os.getpid())
+            fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGKILL)
+            fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
 
-    def close_copies() -> None:
-        while ends:
-            os.close(ends.pop())
+        def close_copies() -> None:
+            while ends:
+                os.close(ends.pop())
 
-    os.register_at_fork(after_in_child=close_copies)
+        os.register_at_fork(after_in_child=close_copies)
 
 
 def ending_programs(outcome: Outcome) -> Outcome:

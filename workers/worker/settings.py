@@ -3,6 +3,7 @@
 import math
 import os
 import re
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -23,9 +24,9 @@ def usable_processors(own_groups: Path = _OWN_GROUPS, groups: Path = _GROUPS) ->
         own_groups: the file that lists the cgroups of this process; see cgroups(7).
         groups: the folder where cgroups are mounted.
     """
-    try:
+    if sys.platform == "linux":
         allowed = len(os.sched_getaffinity(0))
-    except AttributeError:  # not on this system
+    else:
         allowed = os.cpu_count() or 1
     shares = (share for folder in _folders(own_groups, groups) if (share := _share(folder)))
     return max(1, math.ceil(min(allowed, *shares, allowed)))

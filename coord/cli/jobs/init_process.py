@@ -21,15 +21,16 @@ def stay_as_init() -> None:
 
 
 def _serve(worker: int) -> NoReturn:
-    if sys.platform != "linux":
+    if sys.platform == "linux":
+        while True:
+            found = signal.sigwaitinfo(signal.valid_signals())
+            if found.si_signo == signal.SIGCHLD:
+                _collect(worker)
+            elif found.si_code <= 0:
+                # Only signals sent by a process. The worker gets those of a terminal itself.
+                os.kill(worker, found.si_signo)
+    else:
         raise NotImplementedError("only in a container is a program process 1")
-    while True:
-        found = signal.sigwaitinfo(signal.valid_signals())
-        if found.si_signo == signal.SIGCHLD:
-            _collect(worker)
-        elif found.si_code <= 0:
-            # Only signals sent by a process. The worker gets those of a terminal itself.
-            os.kill(worker, found.si_signo)
 
 
 def _collect(worker: int) -> None:

@@ -90,18 +90,14 @@ class Reaper:
         if now_s >= self._term_at_s:
             self._term_at_s = float("inf")
             self._send(signal.SIGTERM, _descendants(os.getpid()))
-        heard: signal.struct_siginfo | None
         if now_s >= self._kill_at_s:
             self._send(signal.SIGKILL, _descendants(os.getpid()))
             # A process created meanwhile is found when its parent exits.
-            heard = signal.sigwaitinfo(HEARD)
+            number, sender = _next_signal(None)
         else:
             next_s = min(self._tell_at_s, self._term_at_s, self._kill_at_s, now_s + 86_400)
-            wait_s = max(0.0, next_s - now_s)
-            heard = signal.sigtimedwait(HEARD, wait_s)
-        if heard is None:
-            return
-        if heard.si_signo == signal.SIGTERM:
+            number, sender = _next_signal(max(0.0, next_s - now_s))
+        if number == signal.SIGTERM:
             grace_s = self._orphan_grace_s if self._is_orphan() else self._grace_s
             self._kill_at_s = min(self._kill_at_s, time.monotonic() + grace_s)
             self._tell_at_s = float("inf")
@@ -110,8 +106,8 @@ class Reaper:
                 self._term_at_s = time.monotonic() + min(PATIENCE_S, grace_s / 2)
             else:
                 self._term_at_s = time.monotonic()
-        elif heard.si_signo == signal.SIGINT:
-            if heard.si_pid != self._parent:
+        elif number == signal.SIGINT:
+            if sender != self._parent:
                 self._interrupted_s = time.monotonic()
             elif time.monotonic() - self._interrupted_s > SAME_S:
                 self._send(signal.SIGINT, _descendants(os.getpid()))
@@ -129,6 +125,15 @@ class Reaper:
                 if not self._is_refused:
                     _say(f"no permission to signal process {pid}; waiting until it exits")
                 self._is_refused = True
+
+
+def _next_signal(wait_s: float | None) -> tuple[int, int]:
+    """Return a signal and the process that sent it; zeros if none came in time."""
+    if sys.platform == "linux":
+        heard = signal.sigwaitinfo(HEARD) if wait_s is None else signal.sigtimedwait(HEARD, wait_s)
+        return (0, 0) if heard is None else (heard.si_signo, heard.si_pid)
+    else:
+        raise NotImplementedError("the reaper needs Linux")
 
 
 def _become(command: Sequence[str]) -> None:

@@ -17,6 +17,7 @@ Pinning only affects speed: if the system refuses it, the process continues with
 import contextlib
 import os
 import socket
+import sys
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -27,6 +28,7 @@ _CHECK_MS = 1_000.0
 _CALM_SHARE = 0.10  # share of a processor's time used by others, below which it counts as ours
 _CROWDED_SHARE = 0.40  # share of a processor's time used by others, above which we leave it
 _IDLE_SHARE = 0.60  # idle share that makes a processor worth moving to
+_CAN_PIN = sys.platform == "linux" and hasattr(os, "sched_setaffinity")
 _IDLE_FIELDS = (3, 4)  # fields of a /proc/stat line: idle, iowait
 
 
@@ -66,11 +68,11 @@ class Affinity:
 
         No effect if the system cannot pin, has only one processor, or all are claimed.
         """
-        if not hasattr(os, "sched_setaffinity"):
+        if not _CAN_PIN:
             return
         self._seen = _look(now_ms)
         try:
-            self._allowed = frozenset(os.sched_getaffinity(0))
+            self._allowed = frozenset(_allowed_now())
         except OSError as error:
             self._note_refusal(error)
             return
@@ -97,7 +99,7 @@ class Affinity:
 
     def _was_moved(self) -> bool:
         """Whether the system no longer allows the processor, as after limiting a container."""
-        return os.sched_getaffinity(0) != {self._cpu}
+        return _allowed_now() != {self._cpu}
 
     def _settle(self, idle: dict[int, float]) -> bool:
         """Claim the least busy processor, if it is idle enough; return whether there was one."""
@@ -130,8 +132,8 @@ class Affinity:
         processors allowed at the start, and the system grants those that still are.
         """
         with contextlib.suppress(OSError):  # none of them is
-            os.sched_setaffinity(0, self._allowed)
-        granted = frozenset(os.sched_getaffinity(0))
+            _allow(0, self._allowed)
+        granted = frozenset(_allowed_now())
         if not granted & self._allowed:
             self._allowed = granted
         return granted
@@ -201,7 +203,7 @@ def _pin_all(cpus: frozenset[int]) -> None:
     for thread in sorted(int(name) for name in os.listdir("/proc/self/task")):
         # A thread may end while this looks.
         with contextlib.suppress(ProcessLookupError):
-            os.sched_setaffinity(thread, cpus)
+            _allow(thread, cpus)
 
 
 def _idle_ms() -> dict[int, float]:
@@ -216,3 +218,15 @@ def _idle_ms() -> dict[int, float]:
         for name, *fields in map(str.split, lines)
         if name.startswith("cpu") and name != "cpu"
     }
+
+
+def _allowed_now() -> set[int]:
+    if sys.platform == "linux":
+        return os.sched_getaffinity(0)
+    else:
+        return set()
+
+
+def _allow(thread: int, cpus: Iterable[int]) -> None:
+    if sys.platform == "linux":
+        os.sched_setaffinity(thread, cpus)

@@ -237,3 +237,14 @@ def test_a_file_that_is_no_snapshot_is_damaged(coord_command: Any, tmp_path: Pat
     result = coord_command("snapshot", "status", str(file))
     assert result.exit_code == 1
     assert "it has no snapshot header" in result.stderr
+
+
+def test_a_snapshot_of_etcd_is_recognized(coord_command: Any, tmp_path: Path) -> None:
+    file, folder = tmp_path / "etcd.db", tmp_path / "n1"
+    start = bytes.fromhex("00000000 00000000 04000000 00000000 edda0ced 02000000 00100000")
+    file.write_bytes(start.ljust(4096, b"\0"))
+    result = restore(coord_command, file, folder)
+    assert result.exit_code == 2
+    assert "is a snapshot of etcd" in result.stderr
+    assert "make-mirror" in result.stderr
+    assert not folder.exists()

@@ -1,9 +1,14 @@
 """Random requests are answered by a gateway as by etcd."""
 
 import random
+import shutil
+import subprocess
 
 import pytest
 
+from coord.cli.snapshot_file import read_pieces
+from coord.errors import Misuse
+from coord.testing.local_cluster import wait_for
 from tests.coord.gateway.api import Api
 from tests.coord.gateway.beside_etcd import differences
 
@@ -15,3 +20,25 @@ def test_random_requests_are_answered_as_by_etcd(fresh_etcd: str, fresh_gateway:
     with Api(fresh_etcd) as etcd, Api(fresh_gateway) as coord:
         found = next(differences(etcd, coord, seed, 2000), None)
     assert found is None, f"seed {seed}\n{found}"
+
+
+@pytest.mark.skipif(not shutil.which("etcdctl"), reason="needs etcdctl")
+def test_make_mirror_copies_an_etcd_whose_snapshot_is_refused(fresh_etcd, fresh_gateway, tmp_path):
+    def etcdctl(address, *words):
+        return subprocess.check_output(["etcdctl", "--endpoints", address, *words], text=True)
+
+    def is_copied(key):
+        return etcdctl(fresh_gateway, "get", key) == f"{key}\nvalue\n"
+
+    etcdctl(fresh_etcd, "put", "before", "value")
+    etcdctl(fresh_etcd, "snapshot", "save", tmp_path / "etcd.db")
+    with pytest.raises(Misuse, match="make-mirror"):
+        next(read_pieces(tmp_path / "etcd.db"))
+    mirror = ["etcdctl", "--endpoints", fresh_etcd, "make-mirror", fresh_gateway]
+    with subprocess.Popen(mirror) as copying:
+        try:
+            wait_for(lambda: is_copied("before"), 30, lambda: "the keys were not copied")
+            etcdctl(fresh_etcd, "put", "meanwhile", "value")
+            wait_for(lambda: is_copied("meanwhile"), 30, lambda: "the change was not copied")
+        finally:
+            copying.kill()

@@ -209,3 +209,15 @@ def test_the_lock_is_held_until_close(tmp_path: Path) -> None:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         disk.close()
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+@pytest.mark.parametrize(("syncs", "count"), [(True, 2), (False, 0)])
+def test_only_a_disk_for_development_does_not_sync(tmp_path, monkeypatch, syncs, count):
+    synced: list[int] = []
+    monkeypatch.setattr("coord.wal.disk.sync_data", synced.append)
+    disk = RealDisk(str(tmp_path), syncs=syncs)
+    for file in (disk.create("f"), disk.open("f")):
+        file.sync()
+        file.close()
+    disk.close()
+    assert len(synced) == count

@@ -11,6 +11,7 @@ from coord.workers.worker.settings import usable_processors
 @pytest.fixture(autouse=True)
 def eight_allowed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8)), raising=False)
+    monkeypatch.setattr(os, "cpu_count", lambda: 8)
 
 
 def number(tmp_path: Path, own: str, files: dict[str, str]) -> int:
