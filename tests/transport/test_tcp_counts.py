@@ -1,10 +1,14 @@
 """What Linux counts for a connection."""
 
 import socket
+import sys
+
+import pytest
 
 from coord.transport.tcp_counts import TcpCounts, tcp_counts
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux counts them")
 def test_packets_of_a_tcp_connection_are_counted() -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as server,

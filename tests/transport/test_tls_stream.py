@@ -199,7 +199,7 @@ def test_part_of_a_record_is_a_sign_of_life(wide: Pair) -> None:
 def test_bytes_that_were_altered_end_the_connection(wide: Pair) -> None:
     one, two = wide
     one.stream._socket.send(b"\x17\x03\x03\x00\x20" + bytes(32))
-    with pytest.raises(StreamFault, match="TLS failed: decryption failed or bad record mac"):
+    with pytest.raises(StreamFault, match=r"TLS failed: (decryption failed|record layer fail)"):
         two.receive()
 
 

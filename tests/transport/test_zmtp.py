@@ -1,6 +1,7 @@
 """Opening, waking and closing a node's transport."""
 
 import resource
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -123,6 +124,7 @@ def test_where_the_system_refuses_to_raise_the_file_limit_it_stays(
     assert raise_file_limit() == resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="tests/platforms has that of macOS")
 def test_the_file_limit_is_raised_to_what_the_system_allows() -> None:
     before = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(256, before[1]), before[1]))

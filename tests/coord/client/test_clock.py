@@ -17,18 +17,14 @@ from coord.recipes.latch import Latch
 from coord.testing.instant_node import InstantDialer, InstantNode
 
 NODE = "tcp://node:1"
-needs_boottime = pytest.mark.skipif(
-    not hasattr(time, "CLOCK_BOOTTIME"), reason="this system has no such clock"
-)
 
 
-@needs_boottime
 def test_a_client_lives_by_the_clock_that_counts_suspensions() -> None:
     assert Settings(draw=random.randint).clock_s is boot_s
-    assert abs(boot_s() - time.clock_gettime(time.CLOCK_BOOTTIME)) < 5
+    clock = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC_RAW)
+    assert abs(boot_s() - time.clock_gettime(clock)) < 5
 
 
-@needs_boottime
 @pytest.mark.parametrize("in_s", [0.05, -1.0])
 def test_an_alarm_rings_by_itself_and_at_once_when_its_time_has_passed(in_s: float) -> None:
     async def main() -> None:

@@ -2,9 +2,12 @@
 
 import os
 
+import pytest
+
 from coord.process import forks as process
 
 
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_fork_has_its_own_id():
     reader, writer = os.pipe()
     child = os.fork()

@@ -133,8 +133,10 @@ def test_a_command_that_is_not_there_costs_no_item_its_attempts(
     (item,) = _put(coord_command, "one")
     result = coord_command("items", "take", "mail", "--count", "0", "--exec", "no-such-command")
     assert result.exit_code == 127
-    assert capfd.readouterr().err == "coord: no-such-command: command not found\n"
-    assert result.stderr.splitlines() == [f"coord: {item} was returned to the queue"]
+    assert (capfd.readouterr().err + result.stderr).splitlines() == [
+        "coord: no-such-command: command not found",
+        f"coord: {item} was returned to the queue",
+    ]
     assert _keys(coord_command, "ready") == [item]
     assert _keys(coord_command, "tries") == []
 

@@ -18,6 +18,7 @@ from coord.cli.demo.index.full_text import IndexSize
 from coord.cli.demo.index.keys import Root
 from coord.cli.demo.index.partials import ParsedFile, parse_file
 from coord.cli.demo.texts import PICTURE, TEXTS
+from tests.coord.cli.demo.index.code_pages import needs_detector
 
 
 @pytest.fixture
@@ -74,6 +75,7 @@ def test_a_character_may_stand_across_the_place_where_a_file_is_judged(tmp_path:
 
 
 @pytest.mark.parametrize("pattern", ["*.py", "*", "b/*.py"])
+@needs_detector
 def test_the_direct_count_agrees_with_the_parser(corpus: Path, pattern: str) -> None:
     for text in TEXTS:
         (corpus / f"{text.name}.py").write_bytes(text.content)

@@ -6,6 +6,7 @@ import pytest
 
 from coord.cli.demo.index.decoding import NotText, Reason, decode
 from coord.cli.demo.texts import PICTURE
+from tests.coord.cli.demo.index.code_pages import needs_detector
 
 FRENCH = "Où êtes-vous né ?\nÇa dépend de l'été.\n"
 RUSSIAN = "Мороз и солнце; день чудесный!\n"
@@ -25,6 +26,7 @@ KOREAN = "어제 저녁 우리는 강을 따라 오래 산책했습니다.\n"
         ("วานตอนเย็นเราเดินเล่น", "cp874"),
     ],
 )  # fmt: skip
+@needs_detector
 def test_code_pages_are_told_by_their_letters(text: str, encoding: str) -> None:
     wanted = text.encode(encoding, "ignore")
     assert decode(wanted) == wanted.decode(encoding)
@@ -42,6 +44,7 @@ def test_wide_text_without_a_mark_is_told_by_its_ascii(text: str, encoding: str)
     assert decode(text.encode(encoding)) == text
 
 
+@needs_detector
 def test_the_first_letter_may_stand_far_into_a_file() -> None:
     text = "x = 1\n" * 300_000 + "# " + "Где же мороз и солнце?\n" * 100_000
     assert decode(text.encode("cp1251")) == text
@@ -52,6 +55,7 @@ def test_mixed_line_ends_become_one_kind() -> None:
     assert decode(b"") == ""
 
 
+@needs_detector
 def test_damage_spoils_a_character_and_not_the_file() -> None:
     assert decode(RUSSIAN.encode() + b"\xd0\n") == RUSSIAN + "\ufffd\n"
     assert decode(b"line\n" * 2000 + b"\0\0more") == "line\n" * 2000 + "\0\0more"
@@ -75,6 +79,7 @@ def test_colours_of_a_terminal_are_no_part_of_a_word() -> None:
         b"\0\0\0\x18ftyp",
     ],
 )
+@needs_detector
 def test_what_has_characters_that_no_text_has_is_binary(data: bytes) -> None:
     with pytest.raises(NotText) as refused:
         decode(data)
