@@ -11,6 +11,7 @@ import contextvars
 import select
 import signal
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
@@ -45,6 +46,7 @@ from coord.workers.child_protocol import (
 from coord.workers.errors import SoftLimitExceeded
 
 T = TypeVar("T")
+WAIT_S_MAX = 0.5  # of a job behind others; a worker that runs has recalled it long before
 
 
 class SequentialRunner:
@@ -64,6 +66,7 @@ class SequentialRunner:
         self._loop = loop or KeptLoop()
         self._tell_rss = wanted.tell_rss
         self._waiting: deque[Run] = deque()
+        self._arrivals_s: deque[float] = deque()  # of those that wait
         self._closed = False
         self._guard = threading.Lock()
         self._listener = Listener(channel, self._take)
@@ -91,6 +94,13 @@ class SequentialRunner:
             # would take its outcome for lost.
             self._in_hand = 0
             self._state.restore()
+            if self._has_waited_too_long():
+                # The worker stands still, and would not hear that these jobs are cancelled.
+                self._take([Recall()])
+
+    def _has_waited_too_long(self) -> bool:
+        with self._guard:
+            return bool(self._waiting) and time.monotonic() - self._arrivals_s[0] > WAIT_S_MAX
 
     def _take(self, messages: list[ToChild] | None) -> None:
         answers: list[Recalled] = []  # several, if the child could not read for a while
@@ -100,6 +110,7 @@ class SequentialRunner:
             for message in messages or ():
                 if isinstance(message, Run):
                     self._waiting.append(message)
+                    self._arrivals_s.append(time.monotonic())
                     self._last = message.run
                 elif isinstance(message, Cancel | Interrupt):
                     self._cancel(message)
@@ -116,6 +127,7 @@ class SequentialRunner:
                     for run in self._waiting:
                         self._log_asked.pop(run.run, None)
                     self._waiting.clear()
+                    self._arrivals_s.clear()
         for answer in answers:
             self._channel.send(answer)
 
@@ -185,6 +197,7 @@ class SequentialRunner:
             if not self._waiting:
                 return None
             run = self._waiting.popleft()
+            self._arrivals_s.popleft()
             self._in_hand = run.run
             return run
 

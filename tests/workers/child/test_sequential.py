@@ -1,7 +1,9 @@
 """A child that runs one job after another."""
 
 from typing import Any
+from unittest.mock import Mock
 
+from coord.workers.child import sequential
 from coord.workers.child.sequential import SequentialRunner
 from coord.workers.child_protocol import Begin, Recall, Recalled, Run
 
@@ -24,3 +26,23 @@ def test_each_of_several_recalls_read_together_is_answered():
         [Run(1, "a", 1, b""), Run(2, "b", 1, b""), Recall(), Run(3, "c", 1, b""), Recall()]
     )
     assert channel.messages == [Recalled((1, 2), (), 2), Recalled((3,), (), 3)]
+
+
+def test_jobs_that_have_waited_long_for_a_worker_that_stands_still_do_not_begin(monkeypatch):
+    channel, begun, now_s = Mock(), [], [0.0]
+    unused: Any = None
+    runner = SequentialRunner(unused, channel, Begin(False), Mock())
+
+    def run(job):
+        begun.append(job.id)
+        now_s[0] += 0.3
+
+    monkeypatch.setattr(sequential, "time", Mock(monotonic=lambda: now_s[0]))
+    monkeypatch.setattr(sequential, "signal", Mock())
+    monkeypatch.setattr(runner, "_run", run)
+    monkeypatch.setattr(runner, "_listener", Mock())
+    runner._take([Run(number, name, 1, b"") for number, name in enumerate("abcd", 1)])
+    runner._take(None)
+    runner.serve()
+    assert begun == ["a", "b"]
+    channel.send.assert_called_once_with(Recalled((3, 4), (), 4))
