@@ -4,10 +4,16 @@ No deadline per example: a loaded machine is not a bug.
 """
 
 import os
+import sys
 
 import pytest
 import structlog
 from hypothesis import settings
+
+from coord.transport.zmtp import raise_file_limit
+
+if sys.platform == "darwin":
+    raise_file_limit()  # from 256
 
 settings.register_profile("short", deadline=None)
 settings.register_profile("fuzz", deadline=None, max_examples=3000)

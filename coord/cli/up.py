@@ -19,6 +19,7 @@ from coord.cli.processes import NodePlan, NodeProcesses, node_config, plan_nodes
 from coord.cli.ready_file import ready_text, write_ready_file
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.client.credentials import Access
+from coord.client.racing import first_of
 from coord.errors import CoordError, Misuse, Refused
 from coord.process.echo import Echo, end_if_unread
 
@@ -136,17 +137,12 @@ class _Cluster:
             self._ready_file.unlink(missing_ok=True)
         for plan in self._plans:
             await self._processes.start(plan)
-        following = asyncio.create_task(self._follow_leader())
-        asked = asyncio.create_task(self._ending.wait())
         try:
-            await asyncio.wait({following, asked}, return_when=asyncio.FIRST_COMPLETED)
-            if following.done():
-                following.result()  # it never returns normally: this raises its error
+            await first_of(self._follow_leader(), self._ending.wait())
         finally:
-            tasks = [task for task in (following, asked, self._helping) if task is not None]
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            if self._helping is not None:
+                self._helping.cancel()
+                await asyncio.gather(self._helping, return_exceptions=True)
             if self._console is not None:
                 await self._console.stop()
             await self._processes.stop()

@@ -11,6 +11,7 @@ import attrs
 import h11
 from wsproto.utilities import RemoteProtocolError
 
+from coord.client.racing import unless
 from coord.errors import CoordError
 from coord.gateway.caller import CALL_BYTES, Caller
 from coord.gateway.callers import fault_for
@@ -224,17 +225,7 @@ class _Request:
 
 async def _until_left(lines: Exchange | WebSocket, work: Coroutine[Any, Any, None]) -> None:
     """Do `work`, but stop when the client has left."""
-    working = asyncio.create_task(work)
-    leaving = asyncio.create_task(lines.left())
-    try:
-        await asyncio.wait({working, leaving}, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        leaving.cancel()
-        if not working.done():
-            working.cancel()
-        await asyncio.gather(working, leaving, return_exceptions=True)
-    if not working.cancelled():
-        working.result()
+    await unless(lines.left(), work, None)
 
 
 def _token(headers: Mapping[bytes, bytes]) -> str:

@@ -9,6 +9,7 @@ import contextlib
 
 import msgspec
 
+from coord.client.racing import first_of
 from coord.errors import CoordError
 from coord.protocol.model import EventKind
 from coord.recipes.gates.conditions import AllOf, Signal, Size
@@ -71,19 +72,12 @@ async def keep(actor: Actor) -> None:
             actor.failed(error)
             await actor.think()
     while not actor.oracle.keys(LATCH):
-        keeping = asyncio.ensure_future(GateWatch(actor.client, PREFIX).run())
-        opened = asyncio.ensure_future(actor.until(lambda: bool(actor.oracle.keys(LATCH))))
+        opened = actor.until(lambda: bool(actor.oracle.keys(LATCH)))
         try:
-            await asyncio.wait((keeping, opened), return_when=asyncio.FIRST_COMPLETED)
-            if keeping.done():
-                keeping.result()
+            await first_of(GateWatch(actor.client, PREFIX).run(), opened)
         except CoordError as error:
             actor.failed(error)
             await actor.think()
-        finally:
-            keeping.cancel()
-            opened.cancel()
-            await asyncio.gather(keeping, opened, return_exceptions=True)
 
 
 async def pass_gate(actor: Actor) -> None:

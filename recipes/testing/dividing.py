@@ -6,6 +6,7 @@ ended, every item must be held by exactly one member, and no member may hold mor
 
 import asyncio
 
+from coord.client.racing import first_of
 from coord.errors import CoordError
 from coord.recipes.partitioner import Partitioner, Share
 from coord.recipes.testing.actor import Actor
@@ -48,16 +49,7 @@ async def belong(actor: Actor) -> None:
 
 async def _membership(actor: Actor, name: str) -> None:
     partitioner = Partitioner(actor.client, PREFIX, name, ttl_ms=actor.ttl_ms)
-    running = asyncio.ensure_future(partitioner.run(lambda share: _work(actor, share)))
-    leaving = asyncio.ensure_future(_leave(actor, partitioner))
-    try:
-        await asyncio.wait((running, leaving), return_when=asyncio.FIRST_COMPLETED)
-        if running.done():
-            running.result()
-    finally:
-        for task in (running, leaving):
-            task.cancel()
-        await asyncio.gather(running, leaving, return_exceptions=True)
+    await first_of(partitioner.run(lambda share: _work(actor, share)), _leave(actor, partitioner))
 
 
 async def _leave(actor: Actor, partitioner: Partitioner) -> None:

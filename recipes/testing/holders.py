@@ -11,6 +11,7 @@ from typing import Any
 
 import attrs
 
+from coord.client.racing import unless
 from coord.errors import CoordError
 from coord.protocol.requests import Compare
 from coord.recipes.election import Election, Leadership
@@ -229,15 +230,7 @@ async def stand(actor: Actor) -> None:
 
 async def _leads(actor: Actor, latch: Latch) -> Leadership | None:
     """Wait until the latch leads. Return None if the run is over first."""
-    leading = asyncio.ensure_future(asked(actor, latch.wait))
-    over = asyncio.ensure_future(actor.until(actor.is_over))
-    try:
-        await asyncio.wait((leading, over), return_when=asyncio.FIRST_COMPLETED)
-        return leading.result() if leading.done() else None
-    finally:
-        leading.cancel()
-        over.cancel()
-        await asyncio.gather(leading, over, return_exceptions=True)
+    return await unless(actor.until(actor.is_over), asked(actor, latch.wait), None)
 
 
 async def observe(actor: Actor) -> None:

@@ -4,8 +4,7 @@ There are more programs than places, and waits to enter are cancelled at any mom
 told to stop, programs enter once more, so that each has to notice that the others are there.
 """
 
-import asyncio
-
+from coord.client.racing import unless
 from coord.errors import CoordError
 from coord.recipes.barrier import DoubleBarrier, Inside
 from coord.recipes.errors import BarrierFull, StillHeld
@@ -68,18 +67,13 @@ async def _enter(actor: Actor, session: KeptLease) -> Inside | None:
     """Wait to enter. Return None if the wait was given up."""
     barrier = DoubleBarrier(actor.client, NAME, PARTICIPANTS)
     patience_ms = actor.luck.choice((5.0, 50.0, 500.0)) if actor.luck.random() < 0.3 else None
-    entering = asyncio.ensure_future(asked(actor, lambda: barrier.enter(session, patience_ms)))
-    alone = asyncio.ensure_future(actor.until(lambda: actor.is_over() and _is_alone(actor)))
+    entering = asked(actor, lambda: barrier.enter(session, patience_ms))
+    alone = actor.until(lambda: actor.is_over() and _is_alone(actor))
     try:
-        await asyncio.wait((entering, alone), return_when=asyncio.FIRST_COMPLETED)
-        return entering.result() if entering.done() else None
+        return await unless(alone, entering, None)
     except StillHeld:
         actor.count("waits given up")
         return None
-    finally:
-        entering.cancel()
-        alone.cancel()
-        await asyncio.gather(entering, alone, return_exceptions=True)
 
 
 def check_meetings(told: Told) -> dict[str, int]:

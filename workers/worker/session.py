@@ -16,6 +16,7 @@ from itertools import takewhile
 import structlog
 
 from coord.client import ops
+from coord.client.racing import first_of
 from coord.errors import CoordError
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
@@ -528,15 +529,9 @@ class WorkerSession:
     async def _let_end(self, shutdown: Shutdown) -> None:
         if shutdown.urgency is Urgency.DRAIN:
             self._tell_what_runs("told to drain", for_s="as long as they take")
-        ending = asyncio.create_task(self._all_ended())
-        now = asyncio.create_task(shutdown.at_least(Urgency.NOW))
-        late = asyncio.create_task(self._grace_over(shutdown))
-        try:
-            await asyncio.wait((ending, now, late), return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for task in (ending, now, late):
-                task.cancel()
-            await asyncio.gather(ending, now, late, return_exceptions=True)
+        await first_of(
+            self._all_ended(), shutdown.at_least(Urgency.NOW), self._grace_over(shutdown)
+        )
 
     async def _all_ended(self) -> None:
         await self._committer.quiet()  # a claim may still be under way

@@ -23,6 +23,7 @@ from coord.cli.jobs.init_process import stay_as_init
 from coord.cli.jobs.reload import call_on_change
 from coord.cli.own_store import own_store
 from coord.cli.settings import ConfigurableCommand, sources
+from coord.client.channel import allow_many_connections
 from coord.client.event_loop import run
 from coord.client.ops import key_bytes
 from coord.client.settings import ReadFrom, endpoints_from, names_cluster
@@ -234,6 +235,8 @@ def start(**options: Any) -> int:
     """
     if sys.platform == "linux" and os.getpid() == 1:
         stay_as_init()
+    if sys.platform == "darwin":
+        allow_many_connections()  # 256 files are too few for the pipes of many children
     log = configure_log(options["log_level"], options["log_format"])
     if found := sources():
         click.echo(f"coord: settings from {found}", err=True)

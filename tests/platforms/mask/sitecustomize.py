@@ -132,6 +132,10 @@ def as_macos():
             return fcntl.ioctl(self, termios.TIOCOUTQ, bytes(*size))
         return real(self, level, name, *size)
 
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft > FILES_MAX:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (256, hard))  # as in a new terminal
+
     @replace(resource, "setrlimit")
     def set_limit(real, kind, limits):
         if kind == resource.RLIMIT_NOFILE and not 0 <= limits[0] <= FILES_MAX:

@@ -31,6 +31,7 @@ time.sleep(20)
 """
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="containers are Linux")
 def test_process_1_collects_what_is_left_behind_and_hands_signals_on() -> None:
     try:
         able = subprocess.run([*OWN_IDS, "true"], capture_output=True, timeout=20).returncode == 0
