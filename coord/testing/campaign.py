@@ -10,6 +10,7 @@ import time
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 
 import attrs
 
@@ -26,6 +27,7 @@ from coord.testing.linearizability import SearchResult
 from coord.testing.member_checks import count_changes
 from coord.testing.minority import draw_minority_run
 from coord.testing.schedule import Schedule, Trace
+from coord.testing.sickness import SICKNESSES, draw_sick_run
 from coord.testing.violation import Violation
 from coord.testing.world import World
 
@@ -91,9 +93,11 @@ class Outcome:
     wall_s: float
 
 
-def draw_run(seed: int) -> tuple[Swarm, tuple[Fault, ...]]:
-    """Return the swarm settings and the fault plan of a seed."""
+def draw_run(seed: int, *, sick: bool = False) -> tuple[Swarm, tuple[Fault, ...]]:
+    """Return the swarm settings and the fault plan of a seed; for `sick`, see `sickness`."""
     schedule = Schedule(seed)
+    if sick:
+        return draw_sick_run(schedule.stream("sick"))
     if (luck := schedule.stream("minority")).random() < _MINORITY_SHARE:
         return draw_minority_run(luck)
     luck = schedule.stream("plan")
@@ -106,7 +110,7 @@ def draw_run(seed: int) -> tuple[Swarm, tuple[Fault, ...]]:
 
 
 def run_seed(
-    seed: int, show: Callable[[str], None] | None = None, *, packs: bool = True
+    seed: int, show: Callable[[str], None] | None = None, *, packs: bool = True, sick: bool = False
 ) -> Outcome:
     """Run one seed.
 
@@ -114,11 +118,12 @@ def run_seed(
         seed: determines the whole run.
         show: called with each line of the trace.
         packs: whether members pack keys at random.
+        sick: whether it is a short run with sick machines.
 
     Returns:
         The result; a violation or any error of the system is a failure, not an exception.
     """
-    swarm, plan = draw_run(seed)
+    swarm, plan = draw_run(seed, sick=sick)
     swarm = attrs.evolve(swarm, packs=packs)
     started = time.monotonic()
     world = World(seed, swarm, Trace(show))
@@ -202,9 +207,9 @@ def count(world: World) -> dict[str, int]:
     }
 
 
-def run_campaign(seeds: Iterable[int], jobs: int) -> Iterator[Outcome]:
+def run_campaign(seeds: Iterable[int], jobs: int, *, sick: bool = False) -> Iterator[Outcome]:
     """Run many seeds, `jobs` at a time; yield outcomes as they complete."""
-    return run_seeds(run_seed, seeds, jobs)
+    return run_seeds(partial(run_seed, sick=True) if sick else run_seed, seeds, jobs)
 
 
 def run_seeds(run: Callable[[int], Outcome], seeds: Iterable[int], jobs: int) -> Iterator[Outcome]:
@@ -217,6 +222,6 @@ def run_seeds(run: Callable[[int], Outcome], seeds: Iterable[int], jobs: int) ->
         yield from pool.imap_unordered(run, seeds, chunksize=1)
 
 
-def never_happened(totals: Counter[str]) -> list[str]:
+def never_happened(totals: Counter[str], *, sick: bool = False) -> list[str]:
     """Return the required events that never occurred."""
-    return [name for name in SOMETIMES if totals[name] == 0]
+    return [name for name in (SICKNESSES if sick else SOMETIMES) if totals[name] == 0]

@@ -5,6 +5,7 @@ violation, or if a required event never occurred.
 """
 
 import sys
+from functools import partial
 
 import attrs
 import click
@@ -20,25 +21,29 @@ from coord.testing.telling import tell_campaign, tell_run
 @click.option("--jobs", default=4, show_default=True, help="How many at a time.")
 @click.option("--trace", is_flag=True, help="With --seed: print every line of the trace.")
 @click.option("--plan", is_flag=True, help="With --seed: print the fault plan first.")
-def main(seed: int | None, seeds: int, first: int, jobs: int, trace: bool, plan: bool) -> None:
+@click.option("--sick", is_flag=True, help="Short runs, all with sick disks and one-way links.")
+def main(
+    seed: int | None, seeds: int, first: int, jobs: int, trace: bool, plan: bool, sick: bool = False
+) -> None:
     """Run whole clusters with seeded faults and check all their behaviour."""
     if seed is not None:
-        sys.exit(_run_one(seed, trace, plan))
-    sys.exit(_run_many(range(first, first + seeds), jobs))
+        sys.exit(_run_one(seed, trace, plan, sick))
+    sys.exit(_run_many(range(first, first + seeds), jobs, sick))
 
 
-def _run_one(seed: int, trace: bool, plan: bool) -> int:
+def _run_one(seed: int, trace: bool, plan: bool, sick: bool) -> int:
     if plan:
-        swarm, faults = draw_run(seed)
+        swarm, faults = draw_run(seed, sick=sick)
         click.echo(f"{attrs.evolve(swarm, packs=True)}")
         for fault in faults:
             click.echo(f"{fault.at_ms:10.1f} {fault.blow}")
-    return tell_run(run_seed(seed, click.echo if trace else None))
+    return tell_run(run_seed(seed, click.echo if trace else None, sick=sick))
 
 
-def _run_many(seeds: range, jobs: int) -> int:
-    replay = "python -m coord.testing.sim --seed {seed} --trace"
-    return tell_campaign(run_campaign(seeds, jobs), len(seeds), replay, never_happened)
+def _run_many(seeds: range, jobs: int, sick: bool) -> int:
+    replay = "python -m coord.testing.sim --seed {seed} --trace" + " --sick" * sick
+    outcomes = run_campaign(seeds, jobs, sick=sick)
+    return tell_campaign(outcomes, len(seeds), replay, partial(never_happened, sick=sick))
 
 
 if __name__ == "__main__":

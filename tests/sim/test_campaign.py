@@ -72,3 +72,10 @@ def test_the_command_names_failed_seeds_and_how_to_repeat_them(
     assert told.exit_code == 1
     assert "seed 4 FAILED: Violation: made up" in told.output
     assert "replay: python -m coord.testing.sim --seed 4 --trace" in told.output
+
+
+def test_sick_runs_have_their_faults_and_keep_every_promise() -> None:
+    outcomes = list(run_campaign(range(6), jobs=1, sick=True))
+    assert [outcome.failure for outcome in outcomes] == [""] * 6
+    for name in ("full disks", "slow disks", "partitions", "files damaged"):
+        assert sum(outcome.counts[name] for outcome in outcomes) > 0, name
