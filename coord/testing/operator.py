@@ -172,6 +172,8 @@ class Operator:
                     host.name, address, learner=blow.observer, timeout_ms=_ASK_MS
                 )
             )
+        while self._is_unfounded:  # the founder still needs its options, which are changed below
+            await pause(_AGAIN_S)
         host.options = Newcomer(
             name=host.name,
             address=address,
@@ -281,6 +283,12 @@ class Operator:
             await pause(_AGAIN_S)
             waited_s += _AGAIN_S
         return True
+
+    @property
+    def _is_unfounded(self) -> bool:
+        """Whether a member that is to create the cluster alone has not done so yet."""
+        waiting = [each.options for each in self._hosts if not each.clusters and not each.process]
+        return any(options and len(options.first_members) == 1 for options in waiting)
 
     def _addresses(self, host: MemberHost) -> tuple[str, ...]:
         """Current addresses of the other members."""
