@@ -91,3 +91,8 @@ def test_one_of_two_voters_can_move() -> None:
     world = World(3, Swarm(nodes=2, fault_ms=3_000.0))
     world.run((Fault(1_000.0, ChangeWish(MemberWish.MOVE, 1)),))
     assert world.hosts[1].address == peer_address(2, moves=1)
+
+
+def test_a_first_member_that_moves_before_the_cluster_exists_is_found() -> None:
+    """The others went on knocking at its old address only, so it never heard them."""
+    assert run_seed(5501381, sick=True).failure == ""

@@ -154,6 +154,7 @@ class Arrival:
         names = self._me.first_members
         if knock.name in names and knock.name != self._me.name and knock.token == self._me.token:
             self._heard[knock.name] = knock
+            self._reach([knock.address])  # it may have moved since the list was written
 
     def _hear_reply(self, reply: KnockReply) -> None:
         if reply.to != self._drawn.node:
