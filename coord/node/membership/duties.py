@@ -94,11 +94,8 @@ class Duties:
     def _lead(self, troubles: Mapping[int, Trouble], now_ms: float) -> None:
         members = self._consensus.core.membership
         alive = self._alive(now_ms)
-        full = frozenset(
-            node
-            for node in all_nodes(members)
-            if Trouble.NO_SPACE in troubles.get(node, Trouble(0))
-        )
+        full = frozenset(node for node, its in troubles.items() if its and Trouble.NO_SPACE in its)
+        full = full and full.intersection(all_nodes(members))
         if has_quorum(members, alive - full):
             self._lacking_since_ms = None
             spared, self.short_of_space = full, frozenset()

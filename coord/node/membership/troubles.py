@@ -87,4 +87,5 @@ class Troubles:
         self._set(Trouble.LOW_MEMORY, 0 <= left_bytes < share * used_bytes)
 
     def _set(self, trouble: Trouble, is_present: bool) -> None:
-        self.now = self.now | trouble if is_present else self.now & ~trouble
+        if is_present != (trouble in self.now):  # the operators of flags are slow for each tick
+            self.now ^= trouble

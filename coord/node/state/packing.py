@@ -17,6 +17,7 @@ class PackingPace:
         """How many are left until the next tick."""
         self._packing = packing
         self._revisions: deque[tuple[float, int]] = deque()  # with the time at which each was seen
+        self._has_begun = False  # most stores never get so large
         self._idle_revision = 0  # this one and all before are old enough
 
     def tick(self, store: Store, now_ms: float) -> None:
@@ -26,9 +27,10 @@ class PackingPace:
             revisions.append((now_ms, store.revision))
         while revisions and now_ms - revisions[0][0] >= packing.idle_ms:
             self._idle_revision = revisions.popleft()[1]
-        most = packing.unpacked_keys
-        excess = (store.key_count - store.packed_count) // most if most else 0
-        self.steps = min(max(excess, 1), _STEPS_MAX)
+        most, packed = packing.unpacked_keys, store.packed_count
+        excess = (store.key_count - packed) // most if most else 0
+        self._has_begun |= bool(excess or packed)
+        self.steps = min(max(excess, 1), _STEPS_MAX) if self._has_begun else 0
 
     def go_on(self, store: Store, time_ms: int) -> None:
         """Do one of the steps; `time_ms` is the cluster time."""
