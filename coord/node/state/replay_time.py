@@ -7,11 +7,8 @@ from coord.store.footprint import Footprint
 
 _LOOK_MS = 1_000.0
 _QUIET_SHARE = 0.1  # of the time spent on applying entries, below which a member has time to spare
-# A snapshot follows the last one only after so many times its own duration.
-_QUIET_PAUSES, _BUSY_PAUSES = 5, 25
-# Above this share, applying limits the rate of writes, so that a snapshot would slow them. It must
-# then save a restart so many times its own duration.
-_FULL_SHARE, _FULL_GAIN = 0.25, 25
+_PAUSES = 5  # a snapshot follows the last one only after so many times its own duration
+_BUSY_GAIN = 25  # on a busy member, it must also save a restart so many times its processor time
 
 
 class ReplayTime:
@@ -24,7 +21,7 @@ class ReplayTime:
         self._now_ms = 0.0
         self._since_ms: float | None = None
         self._looked = (0.0, 0.0)  # when, and `spent_ms` then
-        self._share = _QUIET_SHARE  # of the last second
+        self._is_quiet = False
         self._took_ms = 0.0  # the last snapshot, which a slow disk makes longer than estimated
 
     def tick(self, now_ms: float) -> None:
@@ -34,13 +31,13 @@ class ReplayTime:
             self._since_ms, self._looked = now_ms, (now_ms, 0.0)
         looked_ms, spent_ms = self._looked
         if now_ms - looked_ms >= _LOOK_MS:
-            self._share = (self.spent_ms - spent_ms) / (now_ms - looked_ms)
+            self._is_quiet = self.spent_ms - spent_ms < _QUIET_SHARE * (now_ms - looked_ms)
             self._looked = (now_ms, self.spent_ms)
 
     def restart(self) -> None:
         """Note that a snapshot begins."""
         self._looked = (self._now_ms, 0.0)
-        self._since_ms, self.spent_ms, self._share = self._now_ms, 0.0, _QUIET_SHARE
+        self._since_ms, self.spent_ms, self._is_quiet = self._now_ms, 0.0, False
 
     def ended(self) -> None:
         """Note that the snapshot is over."""
@@ -51,7 +48,6 @@ class ReplayTime:
         if not 0 < self._limit_ms <= self.spent_ms or self._since_ms is None:
             return False
         cost_ms = footprint.snapshot_ms(is_packed)
-        if self._share > _FULL_SHARE and self.spent_ms < _FULL_GAIN * cost_ms:
+        if not self._is_quiet and self.spent_ms < _BUSY_GAIN * cost_ms:
             return False
-        pauses = _QUIET_PAUSES if self._share < _QUIET_SHARE else _BUSY_PAUSES
-        return self._now_ms - self._since_ms >= pauses * max(cost_ms, self._took_ms)
+        return self._now_ms - self._since_ms >= _PAUSES * max(cost_ms, self._took_ms)

@@ -24,7 +24,7 @@ def test_a_small_store_is_saved_when_the_limit_is_reached(limit_ms: int, due_s: 
 def test_a_busy_member_with_a_large_store_waits_until_it_has_time() -> None:
     feed, value = Feed(), bytes(1_000_000)
     feed.many(*[Put(b"%d" % number, value) for number in range(150)])  # a second to save
-    assert _first_due_s(ReplayTime(1_000), feed, 200.0) == 27
+    assert _first_due_s(ReplayTime(1_000), feed, 900.0) == 28
     assert _first_due_s(ReplayTime(1_000), feed, 500.0) == 51  # it shares a processor with others
     after_a_burst = ReplayTime(1_000)
     after_a_burst.spent_ms = 5_000
