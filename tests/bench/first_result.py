@@ -28,7 +28,7 @@ def double(number: int) -> int:
 
 
 def _run(*words: object, **options) -> str:
-    return subprocess.check_output(list(map(str, words)), text=True, **options)
+    return str(subprocess.check_output(list(map(str, words)), text=True, **options))
 
 
 def first_result(python: str, uv: Path | None, source: str, folder: Path) -> tuple[float, float]:
@@ -45,7 +45,7 @@ def first_result(python: str, uv: Path | None, source: str, folder: Path) -> tup
     environment = {**os.environ, "COORD_HOME": str(folder / "home")}
     for name in ("COORD_ENDPOINTS", "PYTHONDONTWRITEBYTECODE"):
         environment.pop(name, None)
-    start = [scripts / "coord", "worker", "start", "-A", "shop:app", "--log-level", "error"]
+    start = [f"{scripts}/coord", "worker", "start", "-A", "shop:app", "--log-level", "error"]
     with subprocess.Popen(start, cwd=folder, env=environment, stderr=subprocess.DEVNULL) as worker:
         try:
             ask = "import shop; print(shop.double.enqueue(21).result(timeout_s=60))"

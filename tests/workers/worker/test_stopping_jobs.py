@@ -16,7 +16,7 @@ from coord.workers.testing.running_worker import ended, result, shows, working
 from coord.workers.worker import child_process as loop_watch
 from coord.workers.worker.held_job import INTERRUPTED
 from coord.workers.worker.shutdown import Urgency
-from tests.workers.worker.test_forks import is_gone
+from tests.processes import is_gone
 
 pytestmark = pytest.mark.integration
 
