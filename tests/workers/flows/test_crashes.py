@@ -397,3 +397,35 @@ async def test_a_worker_that_stops_hands_over_between_steps(shop: Shop) -> None:
     async with world.working("second"):
         assert (await world.store.wait(job_id)).attempt == 1
     assert shop.effects == ["a", "b"]
+
+
+async def last_children_end_together() -> None:
+    """Check that a parent wakes whose last two children end in one transaction."""
+    shop, go, both = Shop(is_async=True), asyncio.Event(), asyncio.Barrier(2)
+    world = World(shop)
+
+    @shop.app.job
+    async def child(number: int) -> int:
+        await go.wait()
+        await both.wait()
+        return number
+
+    @shop.app.job
+    async def parent(flow: AsyncFlow) -> int:
+        handles = await shop.app.enqueue_many_async([child.call(1), child.call(2)])
+        return sum([each.result() async for each in shop.app.results_async(handles)])
+
+    job_id = await world.store.enqueue("default", parent.call().new_job(0).job)
+    done = world.store.places.queue("default").done
+    async with world.working(), world.store.client.watch(done, prefix=True) as watch:
+        await world.asleep(job_id)
+        go.set()
+        first, second = (await anext(aiter(watch))).events[:2]
+        assert first.kv.mod_revision == second.kv.mod_revision
+        assert bytes((await world.store.wait(job_id)).result) == b"3"
+
+
+@pytest.mark.parametrize("times", [3, pytest.param(1_000, marks=pytest.mark.slow)])
+def test_a_parent_wakes_whose_last_children_end_in_one_transaction(times: int) -> None:
+    for _ in range(times):
+        asyncio.run(last_children_end_together())
