@@ -7,11 +7,16 @@ from typing import Any
 
 import pytest
 
-from coord.testing.local_cluster import started_cluster
+from coord.client import ops
+from coord.testing.local_cluster import started_cluster, wait_for
+from coord.workers.flows.records import Kind, Record, Status, encode_record
+from coord.workers.flows.steps import encode_value
 from coord.workers.gates.conditions import Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.durable import Mark, marked
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -185,3 +190,26 @@ def test_a_page_survives_a_killed_leader_and_reports_a_lost_cluster(
         page.wait_for("#live", "live")
         served.do(lambda jobs: jobs.enqueue("mail", Job("send_again")))
         page.wait_for("td", "send_again")
+
+
+def test_a_durable_function_is_signalled_from_its_journal(served: Served, page: Page) -> None:
+    job = marked(Job("fulfil", due_unix_ms=2**42), Mark(1, 0, 1))
+    job_id = served.do(lambda jobs: jobs.enqueue("mail", job))
+    records = {
+        "charge#1": Record(Kind.STEP, Status.DONE, 1, line="shop.py:7", value=encode_value(42)),
+        "@wait.packed#1": Record(Kind.SIGNAL, Status.WAITING, 2),
+    }
+    own = Places().flows + f"{job_id}/".encode()
+    puts = [ops.put(own + f"record/0/{n}".encode(), encode_record(r)) for n, r in records.items()]
+    served.do(lambda jobs: jobs.client.txn(success=puts))
+    page.open(f"{served.address}/jobs/{job_id}")
+    page.wait_for("td", "shop.py:7")
+    page.click("button", "Redo")
+    page.wait_for("dialog", "Forget charge#1")
+    page.click("dialog button", "No, leave it")
+    page.click("button", "Send")
+    wait_for(
+        lambda: served.do(lambda jobs: jobs.client.get(own + b"signal/", prefix=True)).count > 0,
+        30,
+        lambda: "the signal was not stored",
+    )
