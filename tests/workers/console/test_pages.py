@@ -16,7 +16,6 @@ from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.durable import Mark, marked
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import Places
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -199,7 +198,7 @@ def test_a_durable_function_is_signalled_from_its_journal(served: Served, page: 
         "charge#1": Record(Kind.STEP, Status.DONE, 1, line="shop.py:7", value=encode_value(42)),
         "@wait.packed#1": Record(Kind.SIGNAL, Status.WAITING, 2),
     }
-    own = Places().flows + f"{job_id}/".encode()
+    own = served.do(_flows) + f"{job_id}/".encode()
     puts = [ops.put(own + f"record/0/{n}".encode(), encode_record(r)) for n, r in records.items()]
     served.do(lambda jobs: jobs.client.txn(success=puts))
     page.open(f"{served.address}/jobs/{job_id}")
@@ -209,7 +208,11 @@ def test_a_durable_function_is_signalled_from_its_journal(served: Served, page: 
     page.click("dialog button", "No, leave it")
     page.click("button", "Send")
     wait_for(
-        lambda: served.do(lambda jobs: jobs.client.get(own + b"signal/", prefix=True)).count > 0,
+        lambda: served.do(lambda jobs: jobs.client.get(jobs.places.signals, prefix=True)).count > 0,
         30,
         lambda: "the signal was not stored",
     )
+
+
+async def _flows(jobs: JobStore) -> bytes:
+    return jobs.places.flows
