@@ -10,16 +10,12 @@ import select
 import sys
 import time
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
 
+from coord.transport import kqueue
 from coord.transport.kqueue import READABLE as READABLE
 from coord.transport.kqueue import WRITABLE as WRITABLE
 from coord.transport.waker import Waker, new_waker
-
-if sys.platform == "linux":
-    _SystemPoller = select.epoll
-elif sys.platform != "win32":
-    from coord.transport.kqueue import Kqueue as _SystemPoller
 
 _TEND_MS = 10.0
 _yield = getattr(os, "sched_yield", lambda: None)
@@ -50,11 +46,37 @@ class Tended(Protocol):
         ...
 
 
+class _Poll:
+    """Implements the interface of epoll with poll."""
+
+    def __init__(self) -> None:
+        self._inner = select.poll()
+        self.register, self.modify = self._inner.register, self._inner.modify
+        self.unregister = self._inner.unregister
+
+    def poll(self, timeout_s: float) -> list[tuple[int, int]]:
+        return self._inner.poll(math.ceil(timeout_s * 1000))
+
+    def fileno(self) -> int:
+        return -1  # there is no one descriptor to wait for
+
+    def close(self) -> None:
+        pass
+
+
+def _system_poller() -> Any:
+    """Return epoll, or its like; gevent takes both epoll and kqueue away from `select`."""
+    if sys.platform == "linux":
+        return select.epoll() if hasattr(select, "epoll") else _Poll()
+    else:
+        return kqueue.Kqueue() if hasattr(select, "kqueue") else _Poll()
+
+
 class Poller:
     """Waits for descriptors. wait() and the registering are for one thread; wake() for any."""
 
     def __init__(self) -> None:
-        self._inner = _SystemPoller()
+        self._inner = _system_poller()
         self._on_ready: dict[int, OnReady] = {}
         self._parts: list[Tended] = []
         self._next_tend_ms = 0.0
@@ -68,7 +90,7 @@ class Poller:
     @property
     def fileno(self) -> int:
         """A descriptor that is readable while wait() has work."""
-        return self._inner.fileno()
+        return int(self._inner.fileno())
 
     def add(self, descriptor: int, on_ready: OnReady, writes: bool = False) -> None:
         """Watch a descriptor for reading, and with `writes` also for writing.
@@ -130,7 +152,7 @@ class Poller:
     def _look(self, duration_ms: float) -> list[tuple[int, int]]:
         poll, until_s = self._inner.poll, time.perf_counter() + duration_ms / 1000
         while True:
-            ready = poll(0)
+            ready: list[tuple[int, int]] = poll(0)
             if ready or time.perf_counter() >= until_s:
                 return ready
             _yield()

@@ -89,7 +89,8 @@ class Alarm:
         self._ring = ring
         self._pid = process.pid
         self._timer: _Timer | None = None
-        with contextlib.suppress(OSError):  # then the next timer of the loop notices
+        # Without one, the next timer of the loop notices; gevent takes kqueue away.
+        with contextlib.suppress(OSError, AttributeError):
             self._timer = _Timer()
         if self._timer is not None:
             loop.add_reader(self._timer.descriptor, self._rung, self._timer)

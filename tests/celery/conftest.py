@@ -48,6 +48,10 @@ def shop(space_url: str) -> Iterator[Any]:
         for name, value in environment.items():
             patch.setenv(name, value)
         patch.syspath_prepend(str(HERE))
+        # Celery would add the tasks of each import to every later application of this process.
+        importlib.import_module("celery.app.builtins")  # those must stay
+        state = importlib.import_module("celery._state")
+        patch.setattr(state, "_on_app_finalizers", set(state._on_app_finalizers))
         shop = importlib.import_module("shop")
         yield shop
         shop.app.close()

@@ -19,7 +19,7 @@ def double(number: int) -> int: ...
 with coord.connect() as client, client.watch("greeting") as watch:
     client.put("greeting", "hello")
     print(next(iter(watch)).events[0].kv.value.decode())
-    with Lock(client, "door"):
+    with client.session() as session, Lock(client, "door").acquire(session):
         print(double.enqueue(21).status().state.value, "zmq" in sys.modules)
 """
     assert windows.run("-c", script, COORD_ENDPOINTS=cluster.endpoints) == "hello\nready True\n"
