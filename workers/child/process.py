@@ -62,7 +62,7 @@ def ending_programs(outcome: Outcome) -> Outcome:
 
 def _runs_program_younger_than(age_s: float) -> bool:
     """Tell whether this process leads a group with another, recently started process."""
-    own = os.getpid()
+    own, since_s = os.getpid(), _now_s() - age_s  # before the search, which takes time itself
     try:
         if sys.platform == "linux":
             pids = [int(name) for name in os.listdir("/proc") if name.isdecimal()]
@@ -74,34 +74,41 @@ def _runs_program_younger_than(age_s: float) -> bool:
         return False
     except OSError:  # the job has used up all descriptors, which is as good a reason
         return True
-    return any(pid != own and _runs(pid, own, age_s) for pid in pids)
+    return any(pid != own and _runs(pid, own, since_s) for pid in pids)
 
 
-def _runs(pid: int, group: int, age_s: float) -> bool:
+def _runs(pid: int, group: int, since_s: float) -> bool:
     try:
-        return os.getpgid(pid) == group and _age_s(pid) <= age_s
+        return os.getpgid(pid) == group and _started_s(pid) >= since_s
     except OSError:  # it has just ended
         return False
 
 
-def _age_s(pid: int) -> float:
-    """Return the least age that a process can have; infinite if it has ended."""
+def _now_s() -> float:
+    """Return the time of the clock by which the system records the starts of processes."""
+    if sys.platform == "linux":
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    else:
+        return time.time()
+
+
+def _started_s(pid: int) -> float:
+    """Return the latest time at which a process can have started; -inf if it has ended."""
     if sys.platform == "linux":
         with open(f"/proc/{pid}/stat", "rb") as stat:
             fields = stat.read().rpartition(b")")[2].split()
         started_s = (int(fields[_START_TIME]) + 2) / _TICKS_PER_S  # it is rounded down
-        now_s = time.clock_gettime(time.CLOCK_BOOTTIME)
-        return math.inf if fields[_STATE] == b"Z" else now_s - started_s
+        return -math.inf if fields[_STATE] == b"Z" else started_s
     else:
         import psutil
 
         try:
             found = psutil.Process(pid)
             if found.status() == psutil.STATUS_ZOMBIE:
-                return math.inf
-            return float(time.time() - found.create_time()) - _CLOCKS_DIFFER_S
+                return -math.inf
+            return float(found.create_time()) + _CLOCKS_DIFFER_S
         except psutil.Error:
-            return math.inf
+            return -math.inf
 
 
 # What a job changes in the process is undone, so that the next job finds it unchanged. This covers
