@@ -2,6 +2,8 @@
 
 import gc
 import os
+import subprocess
+import sys
 import threading
 import weakref
 from collections.abc import Callable, Iterator
@@ -17,7 +19,6 @@ from celery.exceptions import TimeoutError as CeleryTimeoutError
 from celery.result import GroupResult, ResultSet
 
 from coord.celery.result_watches import SINGLE_MAX
-from coord.process.usage import open_files
 from coord.testing.local_cluster import wait_for
 
 pytestmark = [pytest.mark.integration]
@@ -131,20 +132,31 @@ def test_each_state_is_passed_on_before_the_result(app: Celery) -> None:
     assert seen == ["PROGRESS", "SUCCESS"]
 
 
-def test_waiting_in_many_short_threads_leaves_no_descriptor(app: Celery) -> None:
+SHORT_THREADS = f"""
+import os, sys, threading
+from celery import Celery
+
+app = Celery("threads", backend=sys.argv[1])
+
+def ask():
+    answers.append(app.AsyncResult("price").get(timeout={PATIENCE_S}))
+
+answers = []
+ask()
+before = len(os.listdir("/dev/fd"))
+for _ in range(50):
+    thread = threading.Thread(target=ask)
+    thread.start()
+    thread.join()
+assert answers == [5] * 51
+assert len(os.listdir("/dev/fd")) == before
+"""
+
+
+def test_waiting_in_many_short_threads_leaves_no_descriptor(app: Celery, space_url: str) -> None:
     end(app, price=5)
-
-    def ask() -> None:
-        assert app.AsyncResult("price").get(timeout=PATIENCE_S) == 5
-
-    ask()
-    gc.collect()  # the applications of other tests
-    before = open_files()
-    for _ in range(50):
-        thread = threading.Thread(target=ask)
-        thread.start()
-        thread.join()
-    assert open_files() <= before
+    # In this process, the connections of other tests' applications close at any time.
+    subprocess.run([sys.executable, "-c", SHORT_THREADS, space_url], check=True, timeout=100)
 
 
 def test_an_application_that_is_dropped_takes_its_connection_along(space_url: str) -> None:
