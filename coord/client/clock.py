@@ -27,9 +27,11 @@ if sys.platform == "darwin":
     _NOTE_MACH_CONTINUOUS_TIME = 0x80  # of sys/event.h: the timer goes on during sleep
 
     class _Timer:
-        """A descriptor that becomes readable at a time of `boot_s`."""
+        """A descriptor that becomes readable at a time of `boot_s`; OSError if there is none."""
 
         def __init__(self) -> None:
+            if not hasattr(select, "kqueue"):
+                raise OSError("gevent has taken kqueue away")
             self._queue = Kqueue()
             self.descriptor = self._queue.fileno()
             self.close = self._queue.close
@@ -89,8 +91,7 @@ class Alarm:
         self._ring = ring
         self._pid = process.pid
         self._timer: _Timer | None = None
-        # Without one, the next timer of the loop notices; gevent takes kqueue away.
-        with contextlib.suppress(OSError, AttributeError):
+        with contextlib.suppress(OSError):  # then the next timer of the loop notices
             self._timer = _Timer()
         if self._timer is not None:
             loop.add_reader(self._timer.descriptor, self._rung, self._timer)

@@ -1,4 +1,4 @@
-"""Short runs of few clients in which machines are always sick, for long campaigns on that alone.
+"""Short runs of few clients in which machines are often sick, for long campaigns on that alone.
 
 Of the ordinary runs, only some have such faults, and most of their time goes to the clients.
 """

@@ -21,7 +21,7 @@ from coord.testing.telling import tell_campaign, tell_run
 @click.option("--jobs", default=4, show_default=True, help="How many at a time.")
 @click.option("--trace", is_flag=True, help="With --seed: print every line of the trace.")
 @click.option("--plan", is_flag=True, help="With --seed: print the fault plan first.")
-@click.option("--sick", is_flag=True, help="Short runs, all with sick disks and one-way links.")
+@click.option("--sick", is_flag=True, help="Short runs with many sick disks and one-way links.")
 def main(
     seed: int | None, seeds: int, first: int, jobs: int, trace: bool, plan: bool, sick: bool = False
 ) -> None:

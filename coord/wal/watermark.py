@@ -79,11 +79,8 @@ class WatermarkFile:
     def advance(self, mark: Watermark) -> None:
         """Note a record that has become durable."""
         if self._file is not None:
-            try:  # not `_unless_full`: each write waits for this
+            with _unless_full():
                 self._file.write(0, [encode_watermark(mark)])
-            except OSError as error:
-                if not is_full(error):
-                    raise
         self._mark = mark
 
     def sync(self) -> None:
