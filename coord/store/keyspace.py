@@ -14,10 +14,11 @@ removed while packed.
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import repeat
 from operator import attrgetter
+from typing import Any
 
 from coord.protocol.model import Cause, KeyValue
 from coord.store.by_number import KeyOrders
@@ -33,7 +34,7 @@ from coord.store.history import (
     plain_cause,
     tombstone,
 )
-from coord.store.lease_keys import in_order
+from coord.store.lease_keys import drained, in_order
 from coord.store.leases import Leases
 from coord.store.order import OrderedKeys
 from coord.store.packed.table import PackedKeys, merged
@@ -308,7 +309,8 @@ class Keyspace:
         if self._is_run(self.count(low, high)):
             start = len(self.pending)
             cut = self.packed.cut(low, high, 0, self.pause)
-            keys = self._remove_run(self.live.slice(low, high), Cause.DELETED, *cut)
+            portions = iter(partial(self.live.slice, low, high, PORTION_KEYS), [])
+            keys = self._remove_run(portions, Cause.DELETED, *cut)
             self.leases.detach_range(low, high)
             for key in self.origin_order.slice(low, high):
                 self.undone_origins[start + bisect_left(keys, key)] = self.origins[key]
@@ -321,12 +323,15 @@ class Keyspace:
 
     def remove_unclaimed(self, lease_id: int, cause: Cause) -> None:
         """Delete all keys of an ending lease without claims, in order, as with `remove`."""
-        if lease_id in self.packed.lease_counts and self._is_run(self.count_keys_of(lease_id)):
-            cut = self.packed.cut(b"", None, lease_id, self.pause)
-            self._remove_run(in_order(self.unpacked_keys_of(lease_id)), cause, *cut)
-        else:
+        if not self._is_run(self.count_keys_of(lease_id)):
             self.unpack_lease(lease_id)
-            self.remove_all(in_order(self.unpacked_keys_of(lease_id)), cause)
+            self._remove_each(in_order(self.unpacked_keys_of(lease_id)), cause)
+            return
+        portions = drained(self.unpacked_keys_of(lease_id), PORTION_KEYS)
+        if lease_id in self.packed.lease_counts:
+            self._remove_run(portions, cause, *self.packed.cut(b"", None, lease_id, self.pause))
+        else:
+            self._remove_run(portions, cause)
 
     def remove_all(self, keys: list[bytes], cause: Cause) -> None:
         """Delete unpacked, unclaimed keys of an ending lease, given in order, as with `remove`.
@@ -334,7 +339,7 @@ class Keyspace:
         All calls for one revision must have the same cause.
         """
         if self._is_run(len(keys)):
-            self._remove_run(keys, cause)
+            self._remove_run(drained(keys, PORTION_KEYS), cause)
         else:
             self._remove_each(keys, cause)
 
@@ -343,7 +348,7 @@ class Keyspace:
 
     def _remove_run(
         self,
-        keys: list[bytes],
+        portions: Iterable[list[bytes]],
         cause: Cause,
         cut_keys: Collection[bytes] = (),
         cut_from: PackedKeys | None = None,
@@ -351,7 +356,7 @@ class Keyspace:
         """Delete keys without looking at their versions.
 
         Args:
-            keys: unpacked ones, in ascending order.
+            portions: unpacked ones, in ascending order.
             cause: the reason of the changes.
             cut_keys: others, from `PackedKeys.cut`.
             cut_from: their versions, from there too.
@@ -359,11 +364,18 @@ class Keyspace:
         Returns:
             All of them in ascending order.
         """
-        for portion in self._portions(keys):
-            self.live.remove_sorted(portion)
-        listed = sorted([*cut_keys, *keys]) if cut_keys else keys
         start, packed = len(self.pending), cut_from if cut_keys else None
-        self.removals.begin(keys, listed, self.pending)
+        listed = keys = list[bytes]()
+        # Even copying a list visits each key in memory, so all is done while a portion is cached.
+        for portion in portions:
+            if keys:
+                self.pause()
+            self.live.remove_sorted(portion)
+            keys += portion
+            self.pending += portion
+        if cut_keys:
+            self.pending[start:] = listed = sorted([*cut_keys, *keys])
+        self.removals.begin(keys, listed, self.pending, start)
         self._choose_lookups()
         self.undone_origins += repeat(None, len(listed))
         stop = len(self.pending)
@@ -371,15 +383,11 @@ class Keyspace:
         return listed
 
     def _remove_each(self, keys: list[bytes], cause: Cause) -> None:
-        for portion in self._portions(keys):
-            for key in portion:
-                self.remove(key, cause)
-
-    def _portions(self, keys: list[bytes]) -> Iterator[list[bytes]]:
         for at in range(0, len(keys), PORTION_KEYS):
             if at:
                 self.pause()
-            yield keys[at : at + PORTION_KEYS]
+            for key in keys[at : at + PORTION_KEYS]:
+                self.remove(key, cause)
 
     def _fill_pending(self, start: int) -> None:
         """Get the versions that the pending changes from `start` on have removed."""
@@ -678,18 +686,35 @@ class Keyspace:
                 if at:
                     self.pause()
                 end = min(at + PORTION_KEYS, stop)
-                changes = record.changes[at:end]
                 if is_run:
-                    keys = [each if type(each) is bytes else key_of(each) for each in changes]
+                    keys = _KeysOf(record.changes, range(at, end))
                     for scan in self.key_scans:
                         scan.before_removal(keys, partial(_removed_versions, record, at, end))
                 else:
-                    for change in changes:
+                    for change in record.changes[at:end]:
                         self._tell_scans_one(key_of(change), before_of(change))
 
     def _tell_scans_one(self, key: bytes, before: KeyValue | None) -> None:
         for scan in self.key_scans:
             scan.before_change(key, before if before and before.version else None)
+
+
+class _KeysOf(Sequence[bytes]):
+    """The keys of some changes, which are only visited when they are needed."""
+
+    def __init__(self, changes: list[Changed], places: range) -> None:
+        self._changes, self._places = changes, places
+
+    def __len__(self) -> int:
+        return len(self._places)
+
+    def __getitem__(self, at: Any) -> Any:
+        if isinstance(at, slice):
+            return _KeysOf(self._changes, self._places[at])
+        return key_of(self._changes[self._places[at]])
+
+    def __iter__(self) -> Iterator[bytes]:
+        return map(key_of, self._changes[self._places.start : self._places.stop])
 
 
 def _removed_versions(record: Record, start: int, stop: int) -> list[KeyValue]:

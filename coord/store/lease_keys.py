@@ -42,6 +42,19 @@ class SortedKeys:
         """Remove all keys of [low, high)."""
         self._count -= len(self.order.take(low, high))
 
+    def drain(self, count: int) -> Iterator[list[bytes]]:
+        """Remove all keys, and yield them in ascending order, about `count` at a time."""
+        self._count = 0
+        return self.order.drain(count)
+
+
+def drained(keys: Collection[bytes], count: int) -> Iterator[list[bytes]]:
+    """Yield the keys of an ending lease in order, about `count` at a time; may empty `keys`."""
+    if isinstance(keys, SortedKeys):
+        return keys.drain(count)
+    ordered = sorted(keys)
+    return (ordered[at : at + count] for at in range(0, len(ordered), count))
+
 
 def in_order(keys: Collection[bytes]) -> list[bytes]:
     """Return the keys of a lease in ascending order."""

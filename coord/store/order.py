@@ -9,6 +9,7 @@ Ranges are half open, [low, high); `high` None means no upper limit.
 """
 
 from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterator
 from itertools import filterfalse
 from typing import Generic, TypeVar
 
@@ -131,6 +132,16 @@ class OrderedKeys(Generic[K]):
         if taken:
             self.remove_sorted(taken)
         return taken
+
+    def drain(self, count: int) -> Iterator[list[K]]:
+        """Remove all keys, and yield them in ascending order, about `count` at a time."""
+        self.fold()
+        chunks, self._chunks, self._greatest = self._chunks[::-1], [], []
+        while chunks:
+            keys = chunks.pop()
+            while chunks and len(keys) < count:
+                keys += chunks.pop()
+            yield keys
 
     def _replace(self, first: int, last: int, keys: list[K]) -> None:
         """Replace chunks by new ones with the given sorted keys."""

@@ -52,14 +52,15 @@ class Removals:
         self.left = 0
         """Number of removed keys that are still in `latest`."""
 
-    def begin(self, keys: list[bytes], listed: list[bytes], changes: list[Changed]) -> None:
-        """Remove existing keys, and append `listed`, which includes them, to `changes`.
+    def begin(
+        self, keys: list[bytes], listed: list[bytes], changes: list[Changed], start: int
+    ) -> None:
+        """Remove existing keys; `listed` includes them, and is in `changes` from `start` on.
 
         Both are in ascending order.
         """
         if keys:
-            self._unfinished.append(_Removal(keys, listed, changes, len(changes)))
-        changes += listed
+            self._unfinished.append(_Removal(keys, listed, changes, start))
         self.left += len(keys)
 
     def current(self, key: bytes) -> KeyValue | None:

@@ -7,7 +7,7 @@ returns, and memory is needed only for changed values.
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush
 from typing import Generic, TypeVar
 
@@ -28,7 +28,7 @@ def next_int(key: int) -> int:
     return key + 1
 
 
-def _last_key(removed: tuple[list[K], object]) -> K:
+def _last_key(removed: tuple[Sequence[K], object]) -> K:
     return removed[0][-1]
 
 
@@ -55,7 +55,7 @@ class FrozenScan(Generic[K, T, V]):
         self._following: Callable[[K], K] = following
         self._kept: dict[K, V | None] = {}
         self._changed: list[K] = []  # heap of the keys in _kept that existed at the start
-        self._removed: deque[tuple[list[K], Callable[[], list[T]]]] = deque()
+        self._removed: deque[tuple[Sequence[K], Callable[[], list[T]]]] = deque()
         """Keys of large deletes, ascending, that are not in _kept yet."""
         self.done = False
 
@@ -71,7 +71,7 @@ class FrozenScan(Generic[K, T, V]):
             self._kept[key] = self._freeze(key, value)
             heappush(self._changed, key)
 
-    def before_removal(self, keys: list[K], values: Callable[[], list[T]]) -> None:
+    def before_removal(self, keys: Sequence[K], values: Callable[[], list[T]]) -> None:
         """Like `before_change`, for many removed keys in ascending order.
 
         Their values are requested when the scan reaches them.
