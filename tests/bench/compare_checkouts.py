@@ -1,61 +1,146 @@
-"""coord's side of `compare_jobs` for several checkouts, in turns; each needs its own .venv.
+"""The loads of `make bench-etcd` and `make bench-jobs` on two checkouts, each with its own .venv.
 
-    python -m tests.bench.compare_checkouts ../last-release .
+    python -m tests.bench.compare_checkouts ../last-release . [keys] [gateway] [jobs]
 
-It adds the processor time of each part, which other load on the machine changes little.
+The speed of a shared machine changes within seconds. Both checkouts therefore keep their clusters
+running, and take turns with runs of about a second, while the other's processes are stopped. A
+figure is the median of the ratios of such pairs, with its 95 % confidence interval. The exit status
+is 1 if the whole interval of a figure is on the worse side of 1.
 """
 
 import json
+import os
 import statistics
 import subprocess
+import sys
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, suppress
+from math import comb
 from pathlib import Path
+from typing import Any
 
 import click
+import psutil
 
-from tests.bench.compare_jobs import HEAD, Run, medians, told
+from tests.bench import checkout_loads
+from tests.bench.coord_cluster import pause
 
-# Runs in each checkout, with the code of that checkout.
-ONE_RUN = """
-import attrs, json, os, pathlib, sys, tempfile
-from tests.bench.compare_jobs import SYSTEMS, Sizes, run
-from tests.bench.cpu_time import cpu_seconds
-
-class Timed(SYSTEMS[sys.argv[1]]):
-    def stop(self):
-        try:
-            worker, *children = self.pids().workers
-            self.used_s = list(map(cpu_seconds, ([os.getpid()], [worker], children, self.nodes())))
-        finally:
-            super().stop()
-
-system = Timed()
-with tempfile.TemporaryDirectory() as folder:
-    found = run(system, Sizes(2_000, 20_000, 300), pathlib.Path(folder, "run"))
-print(json.dumps([attrs.astuple(found), system.used_s]))
-"""
-PARTS = ("program", "worker", "children", "nodes")
+BASE_PORTS = (25_200, 25_400)
+AWAKE_S = 0.15  # processes that were stopped first catch up with their timers
+Pair = tuple[float, float]
 
 
-@click.command()
-@click.argument(
-    "checkouts", nargs=-1, required=True, type=click.Path(resolve_path=True, path_type=Path)
-)
-@click.option("--rounds", type=click.IntRange(1), default=5, help="Runs of each checkout.")
-@click.option("--system", type=click.Choice(["coord", "embedded"]), default="coord")
-def main(checkouts: tuple[Path, ...], rounds: int, system: str) -> None:
-    """Print the medians of each checkout."""
-    runs: dict[Path, list[Run]] = {checkout: [] for checkout in checkouts}
-    used_s: dict[Path, list[list[float]]] = {checkout: [] for checkout in checkouts}
-    for checkout in checkouts * rounds:
-        command = [str(checkout / ".venv/bin/python"), "-c", ONE_RUN, system]
-        figures, parts = json.loads(subprocess.check_output(command, cwd=checkout).splitlines()[-1])
-        runs[checkout].append(Run(*figures))
-        used_s[checkout].append(parts)
-    click.echo(HEAD + "".join(f"{part:>10}" for part in PARTS))
-    for checkout in checkouts:
-        times_s = map(statistics.median, zip(*used_s[checkout], strict=True))
-        line = told(checkout.name[:9], medians(runs[checkout]))
-        click.echo(line + "".join(f"{each:>8.2f} s" for each in times_s))
+class Checkout:
+    """The processes of one checkout, which are stopped except during its runs."""
+
+    def __init__(self, folder: Path, suite: str, port: int) -> None:
+        self._process = subprocess.Popen(
+            [folder / ".venv/bin/python", "-P", checkout_loads.__file__, suite, str(port)],
+            cwd=folder,
+            env={**os.environ, "PYTHONPATH": str(folder)},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        self.loads: list[str] = self._read()
+        self._stopped: list[psutil.Process] = []
+        self._stop()
+
+    def run(self, load: str) -> dict[str, float]:
+        """Return the figures of one run, and the processor time of all processes."""
+        self._continue()
+        pause(AWAKE_S)
+        before_s = self._used_s()
+        print(load, file=self._process.stdin, flush=True)
+        figures: dict[str, float] = self._read()
+        self._stop()
+        return figures | {f"{load}, processor s": self._used_s() - before_s}
+
+    def close(self) -> None:
+        """End all processes."""
+        self._continue()
+        self._process.communicate()
+
+    def _used_s(self) -> float:
+        return sum(sum(each.cpu_times()[:4]) for each in self._stopped if each.is_running())
+
+    def _read(self) -> Any:
+        assert self._process.stdout is not None
+        return json.loads(self._process.stdout.readline())
+
+    def _stop(self) -> None:
+        root = psutil.Process(self._process.pid)
+        self._stopped = [root, *root.children(recursive=True)]
+        for process in self._stopped:
+            process.suspend()
+
+    def _continue(self) -> None:
+        for process in self._stopped:
+            with suppress(psutil.NoSuchProcess):
+                process.resume()
+
+
+def one_round(
+    folders: tuple[Path, Path], suite: str, pairs: int, only: str
+) -> Iterator[tuple[str, Pair]]:
+    """Start both checkouts anew, and yield the figures of each pair of runs."""
+    with ExitStack() as stack:
+        old, new = (
+            stack.enter_context(closing(Checkout(folder, suite, port)))
+            for folder, port in zip(folders, BASE_PORTS, strict=True)
+        )
+        for load in (load for load in new.loads if only in load):
+            for pair in range(pairs):
+                found = {each: each.run(load) for each in ((old, new), (new, old))[pair % 2]}
+                yield from ((name, (found[old][name], found[new][name])) for name in found[new])
+
+
+def interval(values: list[float]) -> Pair:
+    """Return a 95 % confidence interval of the median, by the sign test; needs six values."""
+    count, outside = len(values), 0
+    while sum(comb(count, some) for some in range(outside + 2)) <= 0.025 * 2**count:
+        outside += 1
+    return sorted(values)[outside], sorted(values)[-1 - outside]
+
+
+def tell(name: str, pairs: list[Pair]) -> bool:
+    """Print the row of a figure, and return whether it is worse."""
+    ratios = [new / old for old, new in pairs]
+    low, high = interval(ratios)
+    is_worse, is_better = (high < 1, low > 1) if name.endswith("/s") else (low > 1, high < 1)
+    medians = (statistics.median(side) for side in zip(*pairs, strict=True))
+    sides = " | ".join(f"{each:,.{0 if each > 99 else 2}f}" for each in medians)
+    ratio = f"{statistics.median(ratios):.2f} ({low:.2f} to {high:.2f})"
+    verdict = "worse" if is_worse else "better" if is_better else ""
+    click.echo(f"| {name} | {sides} | {ratio} | {verdict} |")
+    return is_worse
+
+
+FOLDER = click.Path(exists=True, resolve_path=True, path_type=Path)
+
+
+@click.command(help=__doc__)
+@click.argument("folders", nargs=2, type=FOLDER, metavar="OLD NEW")
+@click.argument("suites", nargs=-1, type=click.Choice(list(checkout_loads.SUITES)))
+@click.option("--rounds", type=click.IntRange(1), default=3, help="Starts of the clusters.")
+@click.option("--pairs", type=click.IntRange(1), default=4, help="Of each load in each round.")
+@click.option("--only", default="", help="Only loads whose name contains this.")
+def main(
+    folders: tuple[Path, Path], suites: tuple[str, ...], rounds: int, pairs: int, only: str
+) -> None:
+    """Print a table for each suite."""
+    if rounds * pairs < 6:
+        raise click.UsageError("an interval needs six pairs or more")
+    worse = 0
+    for suite in suites or checkout_loads.SUITES:
+        found: defaultdict[str, list[Pair]] = defaultdict(list)
+        for _ in range(rounds):
+            for name, pair in one_round(folders, suite, pairs, only):
+                found[name].append(pair)
+        click.echo(f"\n| {suite} | old | new | new / old | |\n|---|---|---|---|---|")
+        worse += sum(tell(name, each) for name, each in found.items())
+    sys.exit(1 if worse else 0)
 
 
 if __name__ == "__main__":
