@@ -46,6 +46,7 @@ from coord.transport.base import ClientListener, PeerTransport
 from coord.wal.interfaces import SnapshotSaved, Storage
 
 _PEER_MESSAGES_PER_TURN = 512
+_SLOW_TICKS = 5  # between looks at what changes seldom, such as the health of the members
 _TICKS_PER_TURN_MAX = 3  # after a pause, handle messages before catching up on missed ticks
 
 
@@ -260,10 +261,13 @@ class Node:
         before = self._ticks
         self._ticks += self._tick(now_ms)
         self._consensus.send_news(to_all=True)
-        self._group.tick(before, self._ticks, now_ms)
-        self._frontend.tick(before, self._ticks, now_ms)
+        is_slow_tick = before == 0 or before // _SLOW_TICKS != self._ticks // _SLOW_TICKS
+        if is_slow_tick:
+            self._group.tick(before, self._ticks, now_ms)
+            self._frontend.tick(before, self._ticks, now_ms)
+            self._see_to_alarms(now_ms)
         self._do_chores(now_ms)
-        self._replica.tick(now_ms)
+        self._replica.tick(now_ms, is_slow_tick)
 
     def _tick(self, now_ms: float) -> int:
         """Tell the core how much time has passed; return the number of due ticks."""
@@ -283,7 +287,7 @@ class Node:
             self._tick(self._clock.now_ms())
 
     def _do_chores(self, now_ms: float) -> None:
-        """Make the node's own writes: compactions, ends of leases, and space alarms."""
+        """Make the node's own writes: compactions and ends of leases."""
         chores, writes = self._replica.chores, self._connections.writes
         if self._consensus.serves:
             compaction = chores.compaction_due(self.store)
@@ -295,6 +299,10 @@ class Node:
                 and not self._frontend.proposing.propose(Drain(), now_ms)
             ):
                 chores.start_afresh()  # refused: try again at the next tick
+
+    def _see_to_alarms(self, now_ms: float) -> None:
+        """Write a change of a space alarm, or the entry that a new snapshot needs."""
+        writes = self._connections.writes
         if self._replica.saving.entry_due(self._applying.index, now_ms):
             writes.take_internal(internal_frame(NOTHING))
         alarm = self._group.alarm_due(now_ms)

@@ -72,6 +72,7 @@ repeated writes, so it must stay the same; nodes put the names in when they send
 _SORTED_CHANGES = 8192  # changes sorted by one call: a few milliseconds
 # More than the grants that fit into one entry: ENTRY_BYTES_MAX / 3 bytes is 2 ** 22.
 _GRANTS_BITS = 22
+_RENEWALS = {LeaseKeepAlive}
 
 assert limits.ENTRY_BYTES_MAX // 3 <= 1 << _GRANTS_BITS
 
@@ -257,6 +258,11 @@ class Store:
 
     def _run(self, ops: tuple[WriteOp, ...]) -> list[Reply]:
         """Run operations in order; sequences of simple puts take the fast path."""
+        kinds = set(map(type, ops))
+        if kinds == _RENEWALS:  # they cannot fail, and make no revision
+            return list(map(self._keep_alive, ops))  # type: ignore[arg-type]
+        if Put not in kinds:
+            return list(map(self._execute, ops))
         replies: list[Reply] = []
         rest = iter(ops)
         while (op := self._next_general(rest, replies)) is not None:

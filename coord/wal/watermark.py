@@ -79,8 +79,11 @@ class WatermarkFile:
     def advance(self, mark: Watermark) -> None:
         """Note a record that has become durable."""
         if self._file is not None:
-            with _unless_full():
+            try:  # without `_unless_full`, which costs as much as the write
                 self._file.write(0, [encode_watermark(mark)])
+            except OSError as error:
+                if not is_full(error):
+                    raise
         self._mark = mark
 
     def sync(self) -> None:

@@ -20,12 +20,12 @@ from coord.protocol import limits
 from coord.protocol.codec import client_frames, encode_batch, node_frames
 from coord.protocol.frames import Batch, WriteFrame, WriteRejected, WriteReply
 from coord.protocol.ids import LogIndex
-from coord.protocol.requests import ErrorReply, PutReply, Reply
+from coord.protocol.requests import ErrorReply, LeaseKeepAliveReply, PutReply, Reply
 from coord.raft.messages import Entry
 from coord.store.sizes import answer_bytes
 
 _ENTRY_FRAMES_BYTES_MAX = limits.DRAIN_BYTES_MAX + limits.FRAME_BYTES_MAX
-_PLAIN = {PutReply}
+_PLAIN, _RENEWED = {PutReply}, {LeaseKeepAliveReply}
 _previous = attrgetter("prev_kv")
 _LOST = ErrorReply(
     int(ErrorCode.LOST_ANSWER), "repeat the request: not all answers fit into one message"
@@ -219,8 +219,9 @@ class Writes:
 
 
 def _are_small(replies: tuple[Reply, ...]) -> bool:
-    """Whether all are answers to plain puts: the usual case, found fast."""
-    return set(map(type, replies)) == _PLAIN and not any(map(_previous, replies))
+    """Whether all are answers to plain puts, or to renewals: the usual cases, found fast."""
+    kinds = set(map(type, replies))
+    return not any(map(_previous, replies)) if kinds == _PLAIN else kinds == _RENEWED
 
 
 def _what_fits(replies: tuple[Reply, ...], most_bytes: int) -> tuple[Reply, ...]:

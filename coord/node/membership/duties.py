@@ -57,7 +57,7 @@ class Duties:
         self._hand_over_from_ms = 0.0
 
     def look(self, own: Trouble, now_ms: float) -> None:
-        """Act on the present troubles; called at every tick.
+        """Act on the present troubles; called every few ticks.
 
         Args:
             own: the troubles of this member.

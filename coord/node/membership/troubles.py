@@ -48,7 +48,7 @@ class Troubles:
         self._set(Trouble.NO_SPACE, free_bytes < (2 if is_full else 1) * reserve)
 
     def note_writes(self, requested: int, durable: int, now_ms: float) -> None:
-        """Note the progress of the log; called at every tick.
+        """Note the progress of the log; called every few ticks.
 
         Args:
             requested: number of the last requested write.

@@ -17,7 +17,8 @@ class PackingPace:
         """How many are left until the next tick."""
         self._packing = packing
         self._revisions: deque[tuple[float, int]] = deque()  # with the time at which each was seen
-        self._has_begun = False  # most stores never get so large
+        self.has_begun = False
+        """Whether the store has ever been large enough; most are not."""
         self._idle_revision = 0  # this one and all before are old enough
 
     def tick(self, store: Store, now_ms: float) -> None:
@@ -29,8 +30,8 @@ class PackingPace:
             self._idle_revision = revisions.popleft()[1]
         most, packed = packing.unpacked_keys, store.packed_count
         excess = (store.key_count - packed) // most if most else 0
-        self._has_begun |= bool(excess or packed)
-        self.steps = min(max(excess, 1), _STEPS_MAX) if self._has_begun else 0
+        self.has_begun |= bool(excess or packed)
+        self.steps = min(max(excess, 1), _STEPS_MAX) if self.has_begun else 0
 
     def go_on(self, store: Store, time_ms: int) -> None:
         """Do one of the steps; `time_ms` is the cluster time."""

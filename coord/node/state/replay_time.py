@@ -7,6 +7,7 @@ from coord.store.footprint import Footprint
 
 _LOOK_MS = 1_000.0
 _QUIET_SHARE = 0.1  # of the time spent on applying entries, below which a member has time to spare
+_QUIET_LOOKS = 5  # in a row: a snapshot in a short lull would slow down the next load
 _PAUSES = 5  # a snapshot follows the last one only after so many times its own duration
 _BUSY_GAIN = 25  # on a busy member, it must also save a restart so many times its processor time
 
@@ -21,7 +22,7 @@ class ReplayTime:
         self._now_ms = 0.0
         self._since_ms: float | None = None
         self._looked = (0.0, 0.0)  # when, and `spent_ms` then
-        self._is_quiet = False
+        self._quiet_looks = 0
         self._took_ms = 0.0  # the last snapshot, which a slow disk makes longer than estimated
 
     def tick(self, now_ms: float) -> None:
@@ -31,13 +32,14 @@ class ReplayTime:
             self._since_ms, self._looked = now_ms, (now_ms, 0.0)
         looked_ms, spent_ms = self._looked
         if now_ms - looked_ms >= _LOOK_MS:
-            self._is_quiet = self.spent_ms - spent_ms < _QUIET_SHARE * (now_ms - looked_ms)
+            is_quiet = self.spent_ms - spent_ms < _QUIET_SHARE * _LOOK_MS
+            self._quiet_looks = self._quiet_looks + 1 if is_quiet else 0
             self._looked = (now_ms, self.spent_ms)
 
     def restart(self) -> None:
         """Note that a snapshot begins."""
         self._looked = (self._now_ms, 0.0)
-        self._since_ms, self.spent_ms, self._is_quiet = self._now_ms, 0.0, False
+        self._since_ms, self.spent_ms = self._now_ms, 0.0
 
     def ended(self) -> None:
         """Note that the snapshot is over."""
@@ -48,6 +50,6 @@ class ReplayTime:
         if not 0 < self._limit_ms <= self.spent_ms or self._since_ms is None:
             return False
         cost_ms = footprint.snapshot_ms(is_packed)
-        if not self._is_quiet and self.spent_ms < _BUSY_GAIN * cost_ms:
+        if self._quiet_looks < _QUIET_LOOKS and self.spent_ms < _BUSY_GAIN * cost_ms:
             return False
         return self._now_ms - self._since_ms >= _PAUSES * max(cost_ms, self._took_ms)

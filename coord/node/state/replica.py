@@ -41,6 +41,7 @@ class Replica:
         self._report = report
         self._packing = PackingPace(settings.packing)
         self._compact_mark = LogIndex(0)
+        self._ticked_index = LogIndex(0)
         self._more_to_tidy = False
         self._changes = 0  # revisions at the last tidying of the store
 
@@ -79,9 +80,15 @@ class Replica:
         is_own = self.applying.term == self._consensus.standing.term
         return is_own and not self._consensus.committed
 
-    def tick(self, now_ms: float) -> None:
-        """Start a snapshot if one is due; checked only at ticks, so that it costs a put nothing."""
+    def tick(self, now_ms: float, is_slow: bool) -> None:
+        """Start a snapshot if one is due; checked only at ticks, so that it costs a put nothing.
+
+        While no entries are applied, only slow ticks look, unless they have to pace the packing.
+        """
         applying = self.applying
+        if not is_slow and applying.index == self._ticked_index and not self._packing.has_begun:
+            return
+        self._ticked_index = applying.index
         self.saving.replay.tick(now_ms)
         self._packing.tick(applying.store, now_ms)
         if self.saving.maybe_start(

@@ -44,3 +44,14 @@ def test_snapshots_on_a_slow_disk_do_not_follow_each_other_without_pause() -> No
     assert not replay.is_due(footprint, is_packed=False)
     replay.tick(301_000.0)
     assert replay.is_due(footprint, is_packed=False)
+
+
+def test_short_lulls_between_loads_start_no_snapshot() -> None:
+    feed, value = Feed(), bytes(100_000)
+    feed.many(*[Put(b"%d" % number, value) for number in range(300)])
+    replay, due = ReplayTime(1_000), []
+    for second, busy_ms in enumerate([0, 900, 900, 0, 0, 0, 900, 0, 0, 0, 0, 0], 1):
+        replay.spent_ms += busy_ms
+        replay.tick(1000.0 * second)
+        due.append(replay.is_due(feed.store.footprint, is_packed=False))
+    assert due == [False] * 11 + [True]
