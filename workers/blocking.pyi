@@ -7,6 +7,7 @@ from typing import Any
 from coord.client.blocking import Client
 from coord.recipes.face import Face as Face
 from coord.recipes.parts.timer import Timer
+from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.store import FlowView
 from coord.workers.gates.gate import Gate, GateState, Note
 from coord.workers.gates.reading import GateExplanation
@@ -98,21 +99,23 @@ class JobStore:
         """Enqueue one job, in one transaction, or two if its queue is under a limit."""
     def enqueue_many(self, news: Iterable[NewJob]) -> builtins.list[JobId]:
         """Enqueue jobs in order, about a thousand per transaction."""
-    def find(self, job_id: JobId) -> Found | None:
+    def find(self, job_id: JobId | str) -> Found | None:
         """Return a job as it is now; None if it is unknown, or no longer known."""
-    def wait(self, job_id: JobId) -> Ending:
+    def wait(self, job_id: JobId | str) -> Ending:
         """Wait until a job has ended, with a watch, and return its ending."""
     def endings(
-        self, job_ids: Iterable[JobId], timeout_s: float | None = ...
+        self, job_ids: Iterable[JobId | str], timeout_s: float | None = ...
     ) -> Iterator[builtins.list[Told]]:
         """Wait for many jobs; yield their endings in batches, as they become known."""
-    def cancel(self, job_id: JobId, reason: str = ..., *, now: bool = ..., by: str = ...) -> State:
+    def cancel(
+        self, job_id: JobId | str, reason: str = ..., *, now: bool = ..., by: str = ...
+    ) -> State:
         """Cancel a job: at once if it waits, by a stored request to its worker if it runs."""
-    def wake(self, job_id: JobId, *, by: str = ...) -> State:
+    def wake(self, job_id: JobId | str, *, by: str = ...) -> State:
         """Let a job that waits for a time go on now. If it runs, its next snooze ends at once."""
     def signal(self, job_id: JobId | str, name: str, value: object = ..., *, by: str = ...) -> None:
         """Send a signal to a durable function, for its next `wait` of this name."""
-    def replay(self, job_id: JobId, *, by: str = ...) -> None:
+    def replay(self, job_id: JobId | str, *, by: str = ...) -> None:
         """Return a dead job to its old place in the queue, with its attempts counted from 0."""
     def list(self, queue: str, state: State, limit: int = ..., after: str = ...) -> Page:
         """Return a page of a queue's jobs of one state, by priority and time of arrival."""
@@ -156,6 +159,7 @@ class PipelineStore:
         places: Places | None = ...,
         timer: Timer | None = ...,
         before_start: Callable[[Pipeline], Pipeline] | None = ...,
+        codecs: Codecs | None = ...,
     ) -> None: ...
     @property
     def site(self) -> Site: ...

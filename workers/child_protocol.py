@@ -86,6 +86,16 @@ class Told(msgspec.Struct, frozen=True, array_like=True, tag=9):
     body: bytes
 
 
+class Lost(msgspec.Struct, frozen=True, array_like=True, tag=10):
+    """Tell the hooks of an attempt that ended with another process; see `Loss`."""
+
+    id: str
+    value: bytes
+    attempt: int
+    cause: str
+    is_fatal: bool
+
+
 # --- from the child -----------------------------------------------------------------------------
 
 
@@ -99,6 +109,8 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         space: the space of the application; b"" if it names none.
         endpoints: the addresses that the application names; none if it leaves them open.
         rss_bytes: memory in use before the first job; 0 if unknown.
+        hears_losses: whether a hook wants to be told of lost attempts.
+        covers_output: whether the output of jobs may only be stored encoded.
     """
 
     functions: dict[str, str]
@@ -107,6 +119,8 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     space: bytes = b""
     endpoints: tuple[str, ...] = ()
     rss_bytes: int = 0
+    hears_losses: bool = False
+    covers_output: bool = False
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
@@ -159,6 +173,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
             that cannot be stopped.
         is_misfit: whether the function was not called because it is unknown here or has other
             parameters.
+        is_lost: whether it ended with its process, so that no hook has seen its end.
     """
 
     run: int
@@ -170,6 +185,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     rss_bytes: int = 0
     replace: bool = False
     is_misfit: bool = False
+    is_lost: bool = False
 
 
 class PutOff(msgspec.Struct, frozen=True, array_like=True, tag=15):
@@ -236,7 +252,7 @@ class Said(msgspec.Struct, frozen=True, array_like=True, tag=17):
     is_last: bool = False
 
 
-ToChild = Begin | Run | Cancel | Recall | TellLog | Stopping | Interrupt | Probe | Told
+ToChild = Begin | Run | Cancel | Recall | TellLog | Stopping | Interrupt | Probe | Told | Lost
 Outcome = Finished | Failed | PutOff | Stopped
 FromChild = Loaded | NotLoaded | Report | Checkpoint | Outcome | Recalled | Said | Probed | Asked
 
@@ -304,6 +320,8 @@ class Tail:
     """The end of the output of any number of threads; one listener can follow it."""
 
     _first = 0
+    fields: Callable[[], dict[str, object]] = dict
+    """Returns what names the job whose output this is."""
 
     def __init__(self, bytes_max: int = LOG_BYTES_MAX) -> None:
         self._bytes_max = bytes_max

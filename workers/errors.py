@@ -34,6 +34,13 @@ class WorkerStopping(BaseException):
     """
 
 
+class Cancelled(BaseException):
+    """Raised once in a durable function that was cancelled; the message is the reason given.
+
+    Steps in `finally` and `except Cancelled` still run. Then the job ends as cancelled.
+    """
+
+
 class AppNotLoaded(Exception):
     """A child process could not import the application; the reason is on standard error."""
 

@@ -29,7 +29,7 @@ def enqueuer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]
     has the permissions to pause a queue.
     """
     at = Places(space)
-    for_jobs = [at.due, at.uniques, at.groups, at.cancels, at.logs]
+    for_jobs = [at.due, at.uniques, at.groups, at.cancels, at.logs, at.outbox]
     if not queues:
         return _writing(space, [*for_jobs, at.queues, at.limits, at.pipelines])
     for_jobs.append(at.debounce_limits)

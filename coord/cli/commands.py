@@ -19,6 +19,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         "pipeline": ("jobs.pipeline:pipeline", "Run stages of jobs that wait for each other."),
         "gate": ("jobs.gate:gate", "Keep a queue closed until a condition is met."),
         "limit": ("jobs.limit:limit", "Limit how many jobs run at once or start per period."),
+        "outbox": ("jobs.outbox:outbox", "Enqueue the jobs that a database has committed."),
         "celery": ("celery:celery", "Show the queues and tasks of Celery applications."),
     },
     "Read and write keys": {

@@ -4,16 +4,43 @@ import asyncio
 import atexit
 import functools
 import inspect
+import logging
 import os
+import sys
 import threading
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, contextmanager
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Callable,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Sequence,
+)
+from contextlib import (
+    AbstractAsyncContextManager,
+    AsyncExitStack,
+    aclosing,
+    asynccontextmanager,
+    contextmanager,
+)
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, Unpack, cast, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    ClassVar,
+    Concatenate,
+    ParamSpec,
+    Self,
+    TypeVar,
+    Unpack,
+    cast,
+    overload,
+)
 from weakref import WeakKeyDictionary
 
 import msgspec
-from attrs import frozen
+from attrs import evolve, frozen
 
 from coord import aio, workers
 from coord.client.credentials import Access
@@ -26,7 +53,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.recipes.face import Face
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.app.arguments import Signature
-from coord.workers.app.call import Call, JobOptions, OptionChanges
+from coord.workers.app.call import Call, JobOptions, OptionChanges, Sending, hooked
 from coord.workers.app.context import Context, Declaration, DurableContext, body_here
 from coord.workers.app.function import (
     Declaring,
@@ -46,11 +73,15 @@ from coord.workers.app.handle import (
     collected,
     results_of,
 )
-from coord.workers.app.hooks import Hooks
+from coord.workers.app.hooks import Hooks, checked_hooks
 from coord.workers.app.running import Runnable, conducted
-from coord.workers.app.stages import with_hooks
+from coord.workers.app.stages import changed_calls, with_codecs, with_hooks
+from coord.workers.codecs.chain import Codecs, unblocking
+from coord.workers.codecs.codec import Codec, Undecodable
 from coord.workers.errors import UnknownFunction
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.encoded import is_marked
+from coord.workers.jobs.headers import TRACE_HEADERS
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
 from coord.workers.jobs.new_job import NewJob, WhenTaken
@@ -68,10 +99,10 @@ Connect = Callable[[], AbstractAsyncContextManager[JobClient]]
 
 @frozen
 class _Connected:
-    """A connected client, and the exit stack that closes it."""
+    """A connected client, and the generator that closes it."""
 
     store: JobStore
-    leaving: AsyncExitStack
+    leaving: AsyncGenerator[JobClient, None]
 
 
 class Connections:
@@ -144,15 +175,36 @@ class Connections:
             portal.run(self.leave())
             portal.stop()
 
+    def move_to(self, places: Places) -> None:
+        """Close the client of the application's own thread, so that the next one is a new one.
+
+        Raises:
+            Misuse: the client of an event loop is open.
+        """
+        self.close()
+        self._forget_closed()
+        if self._by_loop and self._pid == os.getpid():
+            detail = "an event loop is connected; configure first, or await app.aclose()"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        self._places = places
+
     def _forget_closed(self) -> None:
         """Forget clients whose event loop was closed without `leave`; they ended with the loop."""
         for loop in [loop for loop in self._by_loop if loop.is_closed()]:
             del self._by_loop[loop]
 
     async def _enter(self) -> _Connected:
-        leaving = AsyncExitStack()
-        client = await leaving.enter_async_context(self._connect())
-        return _Connected(JobStore(client, self._places, self._timer), leaving)
+        leaving = self._kept_open()
+        return _Connected(JobStore(await anext(leaving), self._places, self._timer), leaving)
+
+    async def _kept_open(self) -> AsyncGenerator[JobClient, None]:
+        """Yield a client. A loop closes its generators when it ends, and so also this client."""
+        pid, closing = os.getpid(), AsyncExitStack()
+        try:
+            yield await closing.enter_async_context(self._connect())
+        finally:
+            if os.getpid() == pid:  # a fork must not end what its parent uses
+                await closing.aclose()
 
 
 #     app = App()
@@ -174,6 +226,9 @@ P = ParamSpec("P")
 class App:
     """The job functions of one application."""
 
+    outer_hooks: ClassVar[tuple[Hooks, ...]] = ()
+    """Hooks of all applications of this process, outside their own; for instrumentation."""
+
     def __init__(
         self,
         endpoints: str | Iterable[str] | None = None,
@@ -184,6 +239,7 @@ class App:
         connect: Connect | None = None,
         read_from: ReadFrom = "leader",
         include: Iterable[str] = (),
+        codecs: Iterable[Codec] = (),
         **access: Unpack[Access],
     ) -> None:
         """Create an application without job functions.
@@ -201,23 +257,67 @@ class App:
             include: further modules with job functions, such as "shop.mail". For a package, all its
                 modules except tests and `__main__`. Workers import them, and so do commands that
                 load the application.
+            codecs: encode arguments and results, in this order: Compression, Encryption,
+                LargeValues.
             access: `user`, `password`, `cacert` and so on, as for `coord.connect`. Workers use
                 their own options and environment instead.
         """
         self.places = Places(key_bytes(space))
         self.timer = timer or WallTimer()
-        self.hooks = tuple(hooks)
-        self.before_start = functools.partial(with_hooks, hooks=self.hooks) if self.hooks else None
-        """Shows the jobs of a pipeline to the hooks, for a `PipelineStore`; None without hooks."""
+        self._hooks = checked_hooks(hooks)
+        given = tuple(codecs)
+        self.codecs = Codecs(given) if given else None
+        self._has_warned = False
         self.include = _modules(include)
         self._endpoints = tuple(endpoints) if isinstance(endpoints, Iterator) else endpoints
         self._read_from = read_from
         self._access = access
         self._connections = Connections(connect or self._connect, self.places, self.timer)
+        self._own_connections = self._connections
         self._stores: WeakKeyDictionary[JobStore, dict[object, object]] = WeakKeyDictionary()
         self._jobs: dict[str, JobType[..., Any]] = {}
         self._runnables: dict[str, Runnable] = {}
         self._origins: dict[str, Origin] = {}
+
+    def configure(
+        self,
+        endpoints: str | Iterable[str] | None = None,
+        *,
+        space: Text | None = None,
+        **access: Unpack[Access],
+    ) -> None:
+        """Give the application its cluster later, as factories of web applications do.
+
+        What is not given stays; see the constructor. Handles from before may no longer work.
+
+        Raises:
+            Misuse: an address is invalid, or an event loop is still connected with other settings;
+                nothing is changed.
+        """
+        named = self.endpoints if endpoints is None else endpoints_from(endpoints or None, {})
+        places = self.places if space is None else Places(key_bytes(space))
+        merged: Access = {**self._access, **access}
+        if (named, places, merged) != (self.endpoints, self.places, self._access):
+            self._own_connections.move_to(places)
+            self._endpoints, self.places, self._access = named or None, places, merged
+
+    @property
+    def hooks(self) -> tuple[Hooks, ...]:
+        """All its hooks, outermost first."""
+        return App.outer_hooks + self._hooks
+
+    @hooks.setter
+    def hooks(self, hooks: Iterable[Hooks]) -> None:
+        self._hooks = checked_hooks(each for each in hooks if each not in App.outer_hooks)
+
+    def add_hooks(self, *hooks: Hooks) -> None:
+        """Add hooks inside those it has, also for job functions that are declared already."""
+        self._hooks += checked_hooks(hooks)
+
+    @property
+    def before_start(self) -> Callable[[Pipeline], Pipeline] | None:
+        """Applies hooks and codecs to a pipeline, for a `PipelineStore`; None without any."""
+        return self._prepared if self.hooks or self.codecs else None
 
     # --- declaring ------------------------------------------------------------------------------
 
@@ -251,6 +351,7 @@ class App:
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
+        plain_result: bool = False,
         **options: Unpack[OptionChanges],
     ) -> Declaring: ...
     def job(  # type: ignore[misc]  # mypy does not see that **Any takes every Unpack
@@ -262,6 +363,7 @@ class App:
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
+        plain_result: bool = False,
         **options: Any,
     ) -> Any:
         """Declare a job function: `@app.job` or `@app.job(queue="mail")`.
@@ -276,6 +378,7 @@ class App:
             no_retry_for: exception types, including their subclasses, after which the job is not
                 retried, like after `NoRetry`.
             version: the version of a durable function, from 1; see `Flow.version`.
+            plain_result: keep codecs from its result, so that pipelines can pass it on.
             options: see JobOptions.
 
         Raises:
@@ -302,7 +405,7 @@ class App:
             run = conducted(function, Declaration(self, number, hopeless)) if number else function
             self._runnables[job_name] = Runnable(
                 place, is_async, run, signature, self.hooks, self.timer, hopeless, given.limits,
-                number,
+                number, self.codecs, plain_result, self.wait,
             )  # fmt: skip
             self._origins[job_name] = origin
             job = self._jobs[job_name] = JobType(self, job_name, function, signature, given)
@@ -331,7 +434,10 @@ class App:
 
     def find(self, name: str) -> Runnable | None:
         """Return the function with a name, ready to run on a worker; None if there is none."""
-        return self._runnables.get(name)
+        found, hooks = self._runnables.get(name), self.hooks
+        if found is not None and found.hooks != hooks:
+            found = self._runnables[name] = evolve(found, hooks=hooks)
+        return found
 
     def job_type(self, name: str) -> JobType[..., Any]:
         """Return the job function with a name.
@@ -353,18 +459,30 @@ class App:
         """Enqueue a call; see `JobType.enqueue_async`."""
         if body_here.get() is not None:
             return (await self.enqueue_many_async([call]))[0]
-        call = self._hooked(call)
-        new = call.new_job(self.timer.now_unix_ms())
+        if not (hooks := self.hooks):
+            return await self._enqueue(call)
+        sending = Sending([call])
+        with sending.within(hooks) as (call,):
+            handle = await self._enqueue(call)
+            sending.ids = [handle.id]
+        return handle
+
+    async def _enqueue(self, call: Call[R]) -> AsyncJobHandle[R]:
+        if call.codecs is None and self.codecs is None:
+            new = call.new_job(self.timer.now_unix_ms())
+        else:
+            (new,) = await self.new_jobs_async([call])
         store = await self.store()
         job_id = await store.enqueue(
             new.queue, new.job, new.priority, new.when_taken, new.wait_max_ms
         )
-        return _handle(store, job_id, call)
+        return self._handle(store, job_id, call)
 
     def enqueue(self, call: Call[R]) -> JobHandle[R]:
         """Enqueue a call, blocking."""
         if body_here.get() is not None:
             return self.enqueue_many([call])[0]
+        self._warn_in_a_loop("enqueue")
         return self._blocking(self.wait(self.enqueue_async(call)))
 
     async def enqueue_many_async(self, calls: Iterable[Call[Any]]) -> list[AsyncJobHandle[Any]]:
@@ -376,21 +494,30 @@ class App:
         Raises:
             DuplicateJob, NotDone, MaybeDone: as for `JobType.enqueue_async`.
         """
-        hooked = [self._hooked(call) for call in calls]
         if (body := self._body()) is not None:
-            return self._children(await body.enqueue_recorded_async(self._new(hooked)), hooked)
-        now = self.timer.now_unix_ms()
-        store = await self.store()
-        ids = await store.enqueue_many(call.new_job(now) for call in hooked)
-        return [_handle(store, job_id, call) for job_id, call in zip(ids, hooked, strict=True)]
+            seen = [hooked(call, self.hooks) for call in calls]
+            return self._children(await body.enqueue_recorded_async(self.new_jobs(seen)), seen)
+        sending = Sending(list(calls), is_batch=True)
+        with sending.within(self.hooks) as given:
+            store = await self.store()
+            sending.ids = await store.enqueue_many(await self.new_jobs_async(given))
+        return [self._handle(store, *pair) for pair in zip(sending.ids, given, strict=True)]
 
     def enqueue_many(self, calls: Iterable[Call[Any]]) -> list[JobHandle[Any]]:
         """Enqueue calls, blocking; see `enqueue_many_async`."""
         if (body := self._body()) is not None:
-            hooked = [self._hooked(call) for call in calls]
-            children = self._children(body.enqueue_recorded(self._new(hooked)), hooked)
+            seen = [hooked(call, self.hooks) for call in calls]
+            children = self._children(body.enqueue_recorded(self.new_jobs(seen)), seen)
             return [self._blocking(handle) for handle in children]
+        self._warn_in_a_loop("enqueue_many")
         return [self._blocking(handle) for handle in self.wait(self.enqueue_many_async(calls))]
+
+    def new_jobs(self, calls: Iterable[Call[Any]]) -> list[NewJob]:
+        """Return the jobs for some calls, as of now and with encoded arguments; no hooks run."""
+        now_unix_ms, codecs = self.timer.now_unix_ms(), self.codecs
+        if codecs is not None:  # also for calls that were built by hand
+            calls = (call if call.codecs else evolve(call, codecs=codecs) for call in calls)
+        return [call.new_job(now_unix_ms) for call in calls]
 
     async def schedule_async(
         self,
@@ -425,16 +552,23 @@ class App:
         Raises:
             Misuse: the schedule is invalid, or would never be due; nothing was changed.
         """
-        rule = rule_of(when, zone)
+        rule, hooks = rule_of(when, zone), (*self.hooks, _Untraced()) if self.hooks else ()
         if isinstance(call, Pipeline):
-            schedule = Schedule.of_pipeline(name, with_hooks(call, self.hooks), rule, **settings)
+            schedule = Schedule.of_pipeline(name, self._prepared(call, hooks), rule, **settings)
         else:
-            schedule = schedule_for(name, rule, self._hooked(call).new_job(0), **settings)
+            call = evolve(hooked(call, hooks), codecs=call.codecs or self.codecs)
+            schedule = schedule_for(name, rule, call.new_job(0), **settings)
         store = await self.store()
         schedules = workers.ScheduleStore(store.client, self.places, self.timer)
         found = await schedules.get(name)
         if found is not None and found.schedule.paused and "paused" not in settings:
             schedule = msgspec.structs.replace(schedule, paused=True)
+        if (
+            found is not None
+            and self.codecs
+            and _same_decoded(self.codecs, found.schedule, schedule)
+        ):
+            schedule = found.schedule  # each encryption gives other bytes
         return await schedules.set(schedule, by=by, why=why)
 
     def schedule(self, name: str, when: When, call: Call[Any] | Pipeline, **settings: Any) -> int:
@@ -520,7 +654,8 @@ class App:
             Misuse: the id is invalid.
         """
         parsed = job_id if isinstance(job_id, JobId) else JobId.parse(job_id)
-        return AsyncJobHandle(self.store if body_here.get() else await self.store(), parsed)
+        store = self.store if body_here.get() else await self.store()
+        return AsyncJobHandle(store, parsed, codecs=self.codecs)
 
     def handle(self, job_id: JobId | str) -> JobHandle[Any]:
         """Return a blocking handle for any job id; see `handle_async`."""
@@ -548,9 +683,8 @@ class App:
     @property
     def pipelines(self) -> "blocking.PipelineStore":
         """The pipelines, with blocking versions of all methods of PipelineStore."""
-        return cast(
-            "blocking.PipelineStore", self._facing(workers.PipelineStore, self.before_start)
-        )
+        store = self._facing(workers.PipelineStore, self.before_start, self.codecs)
+        return cast("blocking.PipelineStore", store)
 
     @property
     def gates(self) -> "blocking.GateStore":
@@ -591,6 +725,18 @@ class App:
         """Close the connection of the running event loop."""
         await self._connections.leave()
 
+    @asynccontextmanager
+    async def lifespan(self, web_app: object = None) -> AsyncIterator[None]:
+        """The lifespan for Starlette, FastAPI and Litestar: closes all connections at the end.
+
+        It opens none, so the web application also starts while the cluster is down.
+        """
+        try:
+            yield
+        finally:
+            await self.aclose()
+            await asyncio.to_thread(self.close)
+
     def __enter__(self) -> Self:
         return self
 
@@ -623,19 +769,26 @@ class App:
         async def made() -> object:
             jobs = await self.store()
             stores = self._stores.setdefault(jobs, {})
-            if kind not in stores:
-                stores[kind] = kind(jobs.client, self.places, self.timer, *more)
-            return stores[kind]
+            if (kind, more) not in stores:
+                stores[kind, more] = kind(jobs.client, self.places, self.timer, *more)
+            return stores[kind, more]
 
         return self._face(self.wait(made()))
 
     def _face(self, store: object) -> Face:
         return _StoreFace(self._connections.portal, store)
 
-    def _hooked(self, call: Call[R]) -> Call[R]:
-        for each in self.hooks:
-            call = cast("Call[R]", each.before_enqueue(call))
-        return call
+    def _prepared(self, pipeline: Pipeline, hooks: Sequence[Hooks] | None = None) -> Pipeline:
+        pipeline = with_hooks(pipeline, self.hooks if hooks is None else hooks)
+        plain = {name for name, each in self._runnables.items() if each.plain_result}
+        return pipeline if self.codecs is None else with_codecs(pipeline, self.codecs, plain)
+
+    def _warn_in_a_loop(self, method: str) -> None:
+        if not self._has_warned and asyncio._get_running_loop() and not hasattr(sys, "ps1"):
+            self._has_warned = True
+            logging.getLogger("coord.workers").warning(
+                "%s() stops the event loop while it waits; await %s_async()", method, method
+            )
 
     def _body(self) -> DurableContext | None:
         """Return the durable function whose body is calling, if there is one."""
@@ -645,13 +798,22 @@ class App:
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         return body
 
-    def _new(self, calls: list[Call[Any]]) -> list[NewJob]:
-        now_unix_ms = self.timer.now_unix_ms()
-        return [call.new_job(now_unix_ms) for call in calls]
+    async def new_jobs_async(self, calls: Sequence[Call[Any]]) -> list[NewJob]:
+        """Like `new_jobs`, without letting codecs block the event loop."""
+        if self._connections is not self._own_connections:
+            return self.new_jobs(calls)  # the test kit waits for no thread
+        return await unblocking(self.codecs, functools.partial(self.new_jobs, calls))
+
+    def _handle(self, store: JobStore | Reach, job_id: JobId, call: Call[R]) -> AsyncJobHandle[R]:
+        # With the policy "keep", it may be the handle of an earlier job with other options.
+        unique = call.options.unique
+        is_own = unique is None or unique.policy is not WhenTaken.KEEP
+        is_kept = call.options.result_ttl_ms != 0 or not is_own
+        return AsyncJobHandle(store, job_id, call.returns, is_kept=is_kept, codecs=self.codecs)
 
     def _children(self, ids: list[JobId], calls: list[Call[Any]]) -> list[AsyncJobHandle[Any]]:
         """Return handles that connect only when they are asked for more than the result."""
-        return [_handle(self.store, job_id, call) for job_id, call in zip(ids, calls, strict=True)]
+        return [self._handle(self.store, *pair) for pair in zip(ids, calls, strict=True)]
 
     def _blocking(self, handle: AsyncJobHandle[R]) -> JobHandle[R]:
         return JobHandle(self.wait, handle)
@@ -689,9 +851,27 @@ def _error_types(given: object) -> tuple[type[BaseException], ...]:
     return found
 
 
-def _handle(store: JobStore | Reach, job_id: JobId, call: Call[R]) -> AsyncJobHandle[R]:
-    # With the policy "keep", it may be the handle of an earlier job with other options.
-    unique = call.options.unique
-    is_own = unique is None or unique.policy is not WhenTaken.KEEP
-    is_kept = call.options.result_ttl_ms != 0 or not is_own
-    return AsyncJobHandle(store, job_id, call.returns, is_kept=is_kept)
+class _Untraced(Hooks):
+    """Keeps the trace of the program that sets a schedule from all its future jobs."""
+
+    def before_enqueue(self, call: Call[object]) -> Call[object]:
+        headers = call.options.headers
+        kept = {name: headers[name] for name in headers if name not in TRACE_HEADERS}
+        return evolve(call, options=evolve(call.options, headers=kept))
+
+
+def _same_decoded(codecs: Codecs, one: Schedule, other: Schedule) -> bool:
+    """Tell whether two schedules have the same arguments, codecs and everything else."""
+
+    def decoded(job: Any, *_: object) -> Any:
+        marks = {name: True for name in job.args if is_marked([name])}
+        return msgspec.structs.replace(job, args=codecs.decode_args(job.name, job.args) | marks)
+
+    def opened(each: Schedule) -> Schedule:
+        pipeline = None if each.pipeline is None else changed_calls(each.pipeline, decoded)
+        return msgspec.structs.replace(each, job=decoded(each.job), pipeline=pipeline)
+
+    try:
+        return opened(one).says_the_same(opened(other))
+    except Undecodable:  # its key is gone, so it has to be replaced
+        return False

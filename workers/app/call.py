@@ -1,15 +1,17 @@
 """A call of a job function: its options, and the job that is built from it."""
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from datetime import datetime
-from typing import Any, Generic, Literal, TypedDict, TypeVar, get_args
+from typing import Any, Generic, Literal, Protocol, TypedDict, TypeVar, get_args
 
 import attrs
 import msgspec
 from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse, error_from
+from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.checks import (
     ATTEMPTS_MAX,
     DEFAULT_BACKOFF,
@@ -21,7 +23,8 @@ from coord.workers.jobs.checks import (
     check_names,
     check_whole,
 )
-from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job, rank
+from coord.workers.jobs.headers import check_headers
+from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job, JobId, rank
 from coord.workers.jobs.names import check_group, check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.templates import filled, limit_names
@@ -90,6 +93,7 @@ class OptionChanges(TypedDict, total=False):
     delay_ms: int
     at: datetime | None
     group: str
+    headers: dict[str, str]
 
 
 def _names(value: tuple[str, ...] | list[str] | str) -> tuple[str, ...]:
@@ -120,6 +124,7 @@ class JobOptions:
         delay_ms: the job does not start earlier than so long after enqueuing.
         at: the job does not start before this time, which needs a time zone.
         group: the group the job belongs to.
+        headers: texts for programs, by name; at most 16 KiB. Jobs that it spawns get them too.
     """
 
     queue: str = "default"
@@ -137,6 +142,7 @@ class JobOptions:
     delay_ms: int = 0
     at: datetime | None = None
     group: str = ""
+    headers: dict[str, str] = attrs.field(factory=dict, hash=False)
 
     def __attrs_post_init__(self) -> None:
         check_name("queue", self.queue)
@@ -148,6 +154,7 @@ class JobOptions:
         check_backoff(self.backoff)
         check_names("tags", self.tags, TAGS_MAX)
         check_names("limits", self.limits, JOB_LIMITS_MAX)
+        check_headers(self.headers)
         if self.unique is not None and not isinstance(self.unique, Unique):
             raise Misuse(f"unique {self.unique!r:.100}; a Unique or None", ErrorCode.INVALID_OPTION)
         if self.at is not None and not isinstance(self.at, datetime):
@@ -201,6 +208,7 @@ def new_job(
     now_unix_ms: int,
     *,
     checked: bool = False,
+    codecs: Codecs | None = None,
 ) -> NewJob:
     """Return the job to enqueue.
 
@@ -210,6 +218,7 @@ def new_job(
         args: the checked arguments, in plain form.
         now_unix_ms: the current time, from which delays and periods are counted.
         checked: whether the arguments were checked against the function.
+        codecs: encode the arguments, after templates and the unique key have used them.
 
     Raises:
         BadArguments: a template names an argument that was not given.
@@ -219,7 +228,7 @@ def new_job(
     unique = options.unique
     job = Job(
         name,
-        args,
+        args if codecs is None else codecs.encode_args(name, args),
         options.tags,
         created_unix_ms=now_unix_ms,
         due_unix_ms=_due(options, now_unix_ms),
@@ -230,11 +239,12 @@ def new_job(
         hard_limit_ms=options.hard_limit_ms,
         total_limit_ms=options.total_limit_ms,
         result_ttl_ms=options.result_ttl_ms,
-        unique=_unique_hash(name, options.queue, unique, args) if unique else "",
+        unique=_unique_hash(name, options.queue, unique, args, codecs) if unique else "",
         unique_until_unix_ms=_after(now_unix_ms, unique.window_ms) if unique else 0,
         limits=limit_names(name, options.limits, args),
         group=options.group,
         checked=checked,
+        headers=options.headers,
     )
     if 0 < job.expires_unix_ms <= job.due_unix_ms:
         early_ms = job.due_unix_ms - job.expires_unix_ms
@@ -254,13 +264,17 @@ def _after(now_unix_ms: int, span_ms: int) -> int:
     return now_unix_ms + span_ms if span_ms else 0
 
 
-def _unique_hash(name: str, queue: str, unique: Unique, args: dict[str, object]) -> str:
+def _unique_hash(
+    name: str, queue: str, unique: Unique, args: dict[str, object], codecs: Codecs | None
+) -> str:
     if callable(unique.key):
         key = str(unique.key(**args)).encode()
     elif unique.key == ARGS:
         key = _encoder.encode(args)
     else:
         key = filled(name, unique.key, args).encode()
+    if codecs is not None:
+        key = codecs.fingerprint(key)
     within = {"job": name, "queue": queue, "space": ""}[unique.scope]
     scoped = f"{unique.scope}:{within}".encode() + b"\0" + key
     return hashlib.sha256(scoped).hexdigest()[:HASH_CHARS]
@@ -279,6 +293,7 @@ class Call(Generic[R_co]):
         options: the options of the job.
         returns: the annotated return type of the function.
         checked: whether the arguments were checked against the function.
+        codecs: those of its application, if that has any.
     """
 
     name: str
@@ -286,11 +301,67 @@ class Call(Generic[R_co]):
     options: JobOptions
     returns: Any = Any
     checked: bool = False
+    codecs: Codecs | None = attrs.field(default=None, eq=False, repr=False)
+
+    def with_headers(self, headers: Mapping[str, str]) -> "Call[R_co]":
+        """Return the call with further headers, which replace those of the same names."""
+        options = attrs.evolve(self.options, headers={**self.options.headers, **headers})
+        return attrs.evolve(self, options=options)
 
     def new_job(self, now_unix_ms: int) -> NewJob:
         """Return the job to enqueue now.
 
         Raises:
-            BadArguments, Misuse: see `building.new_job`.
+            BadArguments, Misuse: see `new_job`.
+            StorageUnavailable: a large argument cannot be stored now.
         """
-        return new_job(self.name, self.options, self.args, now_unix_ms, checked=self.checked)
+        return new_job(
+            self.name,
+            self.options,
+            self.args,
+            now_unix_ms,
+            checked=self.checked,
+            codecs=self.codecs,
+        )
+
+
+class EnqueueHook(Protocol):
+    """The part of `Hooks` that sees jobs come into being."""
+
+    def around_enqueue(self, sending: "Sending") -> AbstractContextManager[object]:
+        """Return a context manager to enqueue the calls in."""
+
+    def before_enqueue(self, call: Call[object]) -> Call[object]:
+        """Return the call to enqueue."""
+
+
+@attrs.define
+class Sending:
+    """Calls that are enqueued together, spawned, or added to an outbox.
+
+    Attributes:
+        calls: the calls, as they were given.
+        is_batch: whether they were given as many, even if there is only one.
+        ids: the ids of their jobs, once they are enqueued; none for spawns and outboxes.
+    """
+
+    calls: Sequence[Call[Any]]
+    is_batch: bool = False
+    ids: Sequence[JobId] = ()
+
+    @contextmanager
+    def within(self, hooks: Sequence[EnqueueHook]) -> Iterator[Sequence[Call[Any]]]:
+        """Enter `around_enqueue` of some hooks, and yield the calls after `before_enqueue`."""
+        with ExitStack() as stack:
+            for each in hooks:
+                stack.enter_context(each.around_enqueue(self))
+            yield [hooked(call, hooks) for call in self.calls] if hooks else self.calls
+
+
+def hooked(call: Call[R_co], hooks: Iterable[EnqueueHook]) -> Call[R_co]:
+    """Return a call after `before_enqueue` of some hooks."""
+    seen: Call[Any] = call
+    for each in hooks:
+        seen = each.before_enqueue(seen)
+    # A hook that builds a call of its own must not switch off the encryption.
+    return seen if seen.codecs is call.codecs else attrs.evolve(seen, codecs=call.codecs)

@@ -4,7 +4,7 @@ import asyncio
 import contextvars
 import logging
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 from typing import Any, ClassVar, Protocol
@@ -14,7 +14,8 @@ from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
-from coord.workers.app.call import Call
+from coord.workers.app.call import Call, EnqueueHook, Sending
+from coord.workers.errors import Cancelled, WorkerStopping
 from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.new_job import NewJob
@@ -165,6 +166,29 @@ class Running(Protocol):
         ...
 
     @property
+    def job(self) -> Job:
+        """The job as stored."""
+        ...
+
+    @property
+    def log_fields(self) -> dict[str, object]:
+        """What each line of its log says about it."""
+        ...
+
+    @property
+    def is_called_off(self) -> bool:
+        """Whether it was cancelled, or interrupted because its worker stops."""
+        ...
+
+    def is_fatal(self, error: BaseException) -> bool:
+        """Tell whether this failure leaves the job no further attempt."""
+        ...
+
+    def is_hopeless(self, error: BaseException) -> bool:
+        """Tell whether this failure is of a kind that is never retried."""
+        ...
+
+    @property
     def unhooked(self) -> Job | None:
         """The job, if `before_enqueue` has yet to see it."""
         ...
@@ -176,13 +200,6 @@ class Running(Protocol):
     def enqueue_when_done(self, queue: str, priority: int, job: Job, stage: str = "") -> None:
         """Enqueue a job when this one is completed, in the same group or in a later stage."""
         ...
-
-
-class EnqueueHook(Protocol):
-    """The part of `Hooks` that sees the jobs that a job spawns."""
-
-    def before_enqueue(self, call: Call[object]) -> Call[object]:
-        """Return the call to enqueue."""
 
 
 class Linked(Running, Protocol):
@@ -207,6 +224,9 @@ class Context:
         cancelled: true once the job is asked to end; check it regularly in long loops.
     """
 
+    is_coroutine = False
+    """Whether the function is an `async def`."""
+
     def __init__(self, running: Running, timer: Timer, hooks: Sequence[EnqueueHook] = ()) -> None:
         self._hooks = hooks
         self._running = running
@@ -219,6 +239,47 @@ class Context:
         self.tags = running.tags
         self.deadline_unix_ms = running.deadline_unix_ms
         self.cancelled = running.cancelled
+
+    @property
+    def job(self) -> Job:
+        """The job as stored: its options, when it was enqueued, and its earlier attempts."""
+        return self._running.job
+
+    @property
+    def headers(self) -> Mapping[str, str]:
+        """The headers of the job."""
+        return self._running.job.headers
+
+    @property
+    def attempts_max(self) -> int:
+        """The number of attempts after which the job is dead."""
+        return self._running.job.attempts_max
+
+    @property
+    def is_last_attempt(self) -> bool:
+        """Whether the job is dead if this attempt fails, with whatever error."""
+        return self.attempt >= self.attempts_max
+
+    def is_failure(self, error: BaseException | None) -> bool:
+        """Tell whether an exception fails this attempt; a snooze, cancel or stop does not."""
+        is_ending = isinstance(error, Snooze | WorkerStopping | Cancelled)
+        return not (error is None or is_ending or self._running.is_called_off)
+
+    def is_fatal(self, error: BaseException | None) -> bool:
+        """Tell whether the job is dead after this exception."""
+        return error is not None and self.is_failure(error) and self._running.is_fatal(error)
+
+    def is_expected(self, error: BaseException) -> bool:
+        """Tell whether an exception is NoRetry, or one of the function's `no_retry_for`."""
+        return self._running.is_hopeless(error)
+
+    @property
+    def log_fields(self) -> dict[str, object]:
+        """What the worker's log adds to each line of this attempt; the job may add more.
+
+        They are `job_id`, `job_name`, `queue`, `attempt`, and `trace_id` if the job has a trace.
+        """
+        return self._running.log_fields
 
     @cached_property
     def log(self) -> logging.Logger:
@@ -278,13 +339,12 @@ class Context:
                 `enqueue` for jobs with a unique key, as it can report that the key is taken.
             Exception: whatever a `before_enqueue` hook raises; the job is not spawned.
         """
-        for each in self._hooks:
-            call = each.before_enqueue(call)
-        new = call.new_job(self._timer.now_unix_ms())
-        if new.job.unique:
-            detail = "a job with a unique key is enqueued, not spawned: its key may be taken"
-            raise Misuse(f"{new.job.name}: {detail}", ErrorCode.INVALID_OPTION)
-        self._running.enqueue_when_done(new.queue, new.priority, new.job, stage)
+        with Sending([call]).within(self._hooks) as (call,):
+            new = call.new_job(self._timer.now_unix_ms())
+            if new.job.unique:
+                detail = "a job with a unique key is enqueued, not spawned: its key may be taken"
+                raise Misuse(f"{new.job.name}: {detail}", ErrorCode.INVALID_OPTION)
+            self._running.enqueue_when_done(new.queue, new.priority, new.job, stage)
 
 
 @frozen
@@ -339,6 +399,11 @@ body_here: contextvars.ContextVar[DurableContext | None] = contextvars.ContextVa
 )
 """The durable function whose body runs here; None in its steps, and in all other code."""
 _job_here: contextvars.ContextVar[Context | None] = contextvars.ContextVar("job", default=None)
+
+
+def current_job() -> Context | None:
+    """Return the context of the job that is calling; None outside of jobs."""
+    return _job_here.get()
 
 
 class part_of:

@@ -26,6 +26,7 @@ from coord.workers.app.arguments import Signature, signature_of
 from coord.workers.app.call import Call, JobOptions, OptionChanges
 from coord.workers.app.context import Context
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
+from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.names import check_name
 
@@ -36,7 +37,9 @@ S = TypeVar("S")
 
 
 class Enqueuing(Protocol):
-    """The methods of an application that a job function uses."""
+    """The parts of an application that a job function uses."""
+
+    codecs: Codecs | None
 
     def enqueue(self, call: Call[R]) -> JobHandle[R]:
         """Enqueue a call, blocking."""
@@ -73,6 +76,11 @@ class JobType(Generic[P, R]):
         """Call the function directly, in this process; pass its context if it takes one."""
         return self.function(*args, **kwargs)
 
+    @property
+    def app(self) -> Enqueuing:
+        """The application that has declared it."""
+        return self._app
+
     def __repr__(self) -> str:
         return f"<job {self.name}>"
 
@@ -92,7 +100,8 @@ class JobType(Generic[P, R]):
             BadArguments: an argument does not match the function; the message names it.
         """
         plain = self.signature.bind(args, kwargs)
-        return Call(self.name, plain, self.default_options, self.signature.returns, checked=True)
+        returns, codecs = self.signature.returns, self._app.codecs
+        return Call(self.name, plain, self.default_options, returns, True, codecs)
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
         """Enqueue a job, blocking; see `enqueue_async`."""

@@ -3,6 +3,7 @@
 import sys
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 import msgspec
@@ -15,6 +16,7 @@ from coord.recipes.parts.interfaces import only
 from coord.recipes.progress import Progress
 from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.app.context import body_here, said_to_wait
+from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
 from coord.workers.jobs.finding import Found, find, find_surely
 from coord.workers.jobs.job import Ending, JobId
@@ -32,9 +34,16 @@ class AsyncJobHandle(Generic[R]):
     """One job, for asyncio. `JobHandle` is the same, blocking."""
 
     def __init__(
-        self, store: JobStore | Reach, job_id: JobId, returns: Any = Any, *, is_kept: bool = True
+        self,
+        store: JobStore | Reach,
+        job_id: JobId,
+        returns: Any = Any,
+        *,
+        is_kept: bool = True,
+        codecs: Codecs | None = None,
     ) -> None:
         self._store = store
+        self.codecs = codecs  #: decode its result
         self.returns = returns  #: the annotated return type of its function
         self.id = job_id
         self.is_kept = is_kept  #: False if its ending is known not to be stored
@@ -74,8 +83,10 @@ class AsyncJobHandle(Generic[R]):
         Raises:
             JobFailed: the job did not succeed; the message says why.
             TimeoutError, UnknownJob, NotKept: see `wait`.
+            Undecodable, StorageUnavailable: the codecs cannot read the result.
         """
-        result: R = result_of(self.id, await self.wait(timeout_s), self.returns)
+        read = partial(result_of, self.id, await self.wait(timeout_s), self.returns, self.codecs)
+        result: R = await unblocking(self.codecs, read)
         return result
 
     async def cancel(self, reason: str = "", *, now: bool = False) -> State:
@@ -138,6 +149,7 @@ class JobHandle(Generic[R]):
         self.returns = handle.returns
         self.id = handle.id
         self.is_kept = handle.is_kept
+        self.codecs = handle.codecs
 
     def status(self) -> Found:
         """See AsyncJobHandle.status."""
@@ -163,7 +175,7 @@ class JobHandle(Generic[R]):
             Misuse: an event loop runs in this thread, which this call would stop.
         """
         self._refuse_to_stop_loop("result")
-        result: R = result_of(self.id, self.wait(timeout_s), self.returns)
+        result: R = result_of(self.id, self.wait(timeout_s), self.returns, self.codecs)
         return result
 
     def cancel(self, reason: str = "", *, now: bool = False) -> State:
@@ -186,7 +198,9 @@ class JobHandle(Generic[R]):
         refuse_to_stop_loop(f"{method}() of a blocking job handle", twin)
 
 
-def result_of(job_id: JobId, ending: Ending, returns: Any = Any) -> Any:
+def result_of(
+    job_id: JobId, ending: Ending, returns: Any = Any, codecs: Codecs | None = None
+) -> Any:
     """Return the result of a job that has ended.
 
     Args:
@@ -194,22 +208,32 @@ def result_of(job_id: JobId, ending: Ending, returns: Any = Any) -> Any:
         ending: how it ended.
         returns: the annotated return type of its function. A result of another type, such as from
             another version of the function, is returned in plain form.
+        codecs: those of its application.
 
     Raises:
         JobFailed: the job did not succeed.
     """
     if ending.state is not State.DONE:
-        raise JobFailed(job_id, ending)
+        raise _failed(job_id, ending, codecs)
     if ending.result_msgpack:
         plain = msgspec.msgpack.decode(ending.result_msgpack)
     else:
         plain = msgspec.json.decode(ending.result)
+    if codecs is not None:
+        plain = codecs.decode(ending.name, RESULT, plain)
     if returns is Any:
         return plain
     try:
         return from_plain(plain, returns)
     except msgspec.ValidationError:
         return plain
+
+
+def _failed(job_id: JobId, ending: Ending, codecs: Codecs | None) -> JobFailed:
+    if codecs is not None:
+        cause = codecs.decode_output(ending.name, ending.cause)
+        ending = msgspec.structs.replace(ending, cause=cause)
+    return JobFailed(job_id, ending)
 
 
 def missing(handle: AsyncJobHandle[Any] | JobHandle[Any], error: UnknownJob) -> CoordError:
@@ -252,7 +276,7 @@ class JobResult(Generic[R]):
         if self.error is not None:
             raise self.error
         assert self.ending is not None
-        result: R = result_of(self.id, self.ending, self.handle.returns)
+        result: R = result_of(self.id, self.ending, self.handle.returns, self.handle.codecs)
         return result
 
 
@@ -297,7 +321,7 @@ def _result(
         end = missing(handle, end)
     if not isinstance(end, Ending):
         return JobResult(handle, None, end)
-    failed = None if end.state is State.DONE else JobFailed(handle.id, end)
+    failed = None if end.state is State.DONE else _failed(handle.id, end, handle.codecs)
     return JobResult(handle, end, failed)
 
 

@@ -5,7 +5,8 @@ go.
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -15,12 +16,42 @@ from contextlib import (
 )
 from typing import Any
 
-from coord.workers.app.call import Call
+from attrs import frozen
+
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.call import Call, Sending
 from coord.workers.app.context import Context
+from coord.workers.jobs.job import Job, JobId
+
+
+@frozen
+class Loss:
+    """An attempt that ended with its process, so that no hook saw its end.
+
+    Attributes:
+        id: the id of the job.
+        job: the job as stored.
+        attempt: the number of the attempt, from 1.
+        cause: what happened, for people: a hard limit, a crash, or the loss of its worker.
+        is_fatal: whether the job is dead now.
+    """
+
+    id: JobId
+    job: Job
+    attempt: int
+    cause: str
+    is_fatal: bool
 
 
 class Hooks:
     """A hook that does nothing; override the methods you need."""
+
+    def around_enqueue(self, sending: Sending) -> AbstractContextManager[object]:
+        """Return a context manager around `before_enqueue` and the enqueuing of some calls.
+
+        An exception is raised to the caller: on entering, nothing is enqueued.
+        """
+        return nullcontext()
 
     def before_enqueue(self, call: Call[object]) -> Call[object]:
         """Return the call to enqueue: this one, or a changed copy (`attrs.evolve`).
@@ -47,20 +78,32 @@ class Hooks:
         """
         return nullcontext()
 
-    def around_run(self, context: Context) -> AbstractContextManager[object]:
+    def around_run(
+        self, context: Context
+    ) -> AbstractContextManager[object] | AbstractAsyncContextManager[object]:
         """Return a context manager to run the function in, such as a trace or a log context.
 
-        It is also used for async functions. Runs where the job runs. An exception counts as one of
+        Both kinds work for both kinds of function. An async one runs in the task of an async
+        function, and for any other in the application's own thread. An exception counts as one of
         the job.
         """
         return nullcontext()
 
-    def after_end(self, context: Context, error: BaseException | None) -> None:
+    def after_end(self, context: Context, error: BaseException | None) -> Awaitable[None] | None:
         """Called when the function has ended; `error` is the exception it raised, if any.
 
         Runs where the job ran, before its verdict is stored: the attempt may still prove to be
-        stale. An exception is logged with the attempt and has no other effect.
+        stale. It may be `async`. An exception is logged with the attempt and has no other effect.
         """
+        return None
+
+    def after_loss(self, loss: Loss) -> Awaitable[None] | None:
+        """Called for an attempt that was killed, has crashed, or was lost with its worker.
+
+        Runs in another process of the worker that has noticed it, unless that stops first. It may
+        be `async`. An exception goes to the worker's log.
+        """
+        return None
 
 
 def enter_process(
@@ -73,12 +116,17 @@ def enter_process(
         run: runs a coroutine in the event loop of the jobs.
     """
     with ExitStack() as stack:
-        for around in (each.around_process() for each in hooks):
-            if isinstance(around, AbstractContextManager):
-                stack.enter_context(around)
-            else:
-                stack.enter_context(_blocking(around, run))
+        for each in hooks:
+            stack.enter_context(as_blocking(each.around_process(), run))
         return stack.pop_all()
+
+
+def as_blocking(
+    around: AbstractContextManager[object] | AbstractAsyncContextManager[object],
+    run: Callable[[Coroutine[Any, Any, Any]], Any],
+) -> AbstractContextManager[object]:
+    """Return a context manager for `with`; an async one stays in the event loop of `run`."""
+    return around if isinstance(around, AbstractContextManager) else _blocking(around, run)
 
 
 @contextmanager
@@ -87,33 +135,65 @@ def _blocking(
 ) -> Iterator[None]:
     """Stay in an async context manager; one task enters and leaves it, as task groups require."""
     entered, over = asyncio.Event(), asyncio.Event()
+    error: BaseException | None = None
 
-    async def stay() -> None:
+    async def stay() -> BaseException | None:
+        """Return the exception of the block, unless the context manager suppresses it."""
         try:
             async with around:
                 entered.set()
                 await over.wait()
+                if error is not None:
+                    raise error
+        except BaseException as raised:
+            if raised is not error:
+                raise
+            return raised  # a task that raised SystemExit would end its loop
         finally:
             entered.set()
+        return None
 
-    async def enter() -> asyncio.Task[None]:
-        staying = asyncio.create_task(stay(), name="around_process")
+    async def enter() -> asyncio.Task[BaseException | None]:
+        staying = asyncio.create_task(stay(), name="async hook")
         await entered.wait()
         if staying.done():
             staying.result()
         return staying
 
-    async def leave(staying: asyncio.Task[None]) -> None:
+    async def leave(staying: asyncio.Task[BaseException | None]) -> BaseException | None:
         over.set()
-        await staying
+        return await staying
 
     staying = run(enter())
     try:
         yield
-    finally:
+    except BaseException as raised:
+        error = raised
+        if run(leave(staying)) is not None:
+            raise
+    else:
         run(leave(staying))
 
 
 def seeing_calls(hooks: Iterable[Hooks]) -> list[Hooks]:
     """Return the hooks that override `before_enqueue`."""
     return [each for each in hooks if type(each).before_enqueue is not Hooks.before_enqueue]
+
+
+def hear_losses(hooks: Iterable[Hooks]) -> bool:
+    """Tell whether any hook overrides `after_loss`."""
+    return any(type(each).after_loss is not Hooks.after_loss for each in hooks)
+
+
+def checked_hooks(hooks: Iterable[Hooks]) -> tuple[Hooks, ...]:
+    """Return hooks as a tuple.
+
+    Raises:
+        Misuse: `before_enqueue` of one is async; `spawn` and blocking calls could not await it.
+    """
+    given = tuple(hooks)
+    for each in given:
+        if inspect.iscoroutinefunction(getattr(each, "before_enqueue", None)):
+            detail = f"{type(each).__name__}.before_enqueue cannot be async"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return given

@@ -8,6 +8,7 @@ from types import ModuleType
 
 from coord.errors import ErrorCode
 from coord.workers.app.app import App
+from coord.workers.app.django_setup import DjangoConnections, set_up_django
 from coord.workers.errors import AppNotFound
 
 NAMES_TOLD = 10
@@ -15,6 +16,8 @@ NAMES_TOLD = 10
 
 def load_app(path: str, include: Iterable[str] = ()) -> App:
     """Import an application and the modules that it includes.
+
+    If DJANGO_SETTINGS_MODULE is set, Django is set up first, and its connections are looked after.
 
     Args:
         path: "package.module:attribute", or only a module. That module, or its submodule `app`,
@@ -28,6 +31,7 @@ def load_app(path: str, include: Iterable[str] = ()) -> App:
     name, colon, attribute = path.partition(":")
     if not name or (colon and not attribute):
         raise _not_found(f"{path!r} is not of the form package.module:attribute")
+    uses_django = set_up_django()  # before any module imports a model
     if colon:
         found = getattr(_imported(path, name), attribute, None)
         if not isinstance(found, App):
@@ -36,6 +40,8 @@ def load_app(path: str, include: Iterable[str] = ()) -> App:
         found = _only_app(name)
     for each in dict.fromkeys((*found.include, *include)):
         _import_all(_imported(each, each))
+    if uses_django and not any(isinstance(each, DjangoConnections) for each in found.hooks):
+        found.add_hooks(DjangoConnections())
     return found
 
 

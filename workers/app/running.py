@@ -1,33 +1,41 @@
 """A job function ready to run: with converted arguments, its context, and hooks around it."""
 
+import asyncio
 import copy
 import hashlib
 import inspect
+import logging
 import re
-from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
 import msgspec
 from attrs import frozen
 
+from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
-from coord.workers.app.arguments import Signature
+from coord.workers.app.arguments import Signature, to_plain
 from coord.workers.app.call import Call, options_like
 from coord.workers.app.context import (
+    LOGGER,
     Context,
     Declaration,
     DurableContext,
     NoRetry,
     Running,
+    Snooze,
     part_of,
 )
-from coord.workers.app.hooks import Hooks, seeing_calls
+from coord.workers.app.hooks import Hooks, as_blocking, seeing_calls
 from coord.workers.app.pydantic_types import validator_of
+from coord.workers.codecs.chain import RESULT, Codecs, unblocking
+from coord.workers.codecs.codec import StorageUnavailable, Undecodable
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import Job, JobId, own_args
 
+STORAGE_AGAIN_MS = 5_000
 _HASH_CHARS = 8
 _ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+")
 _Kind = inspect.Parameter
@@ -43,79 +51,157 @@ class Runnable:
         no_retry_for: exception types after which the job is not retried.
         limits: the limits it is declared with, as names or templates.
         version: the version of a durable function; 0 for any other.
+        codecs: those of its application; with `plain_result`, only for its arguments.
     """
 
     run_in: str
     is_async: bool
     _function: Callable[..., object]
     _signature: Signature
-    _hooks: Sequence[Hooks]
+    hooks: Sequence[Hooks]
     _timer: Timer
     no_retry_for: tuple[type[BaseException], ...] = ()
     limits: tuple[str, ...] = ()
     version: int = 0
+    codecs: Codecs | None = None
+    plain_result: bool = False
+    _wait: Callable[[Coroutine[Any, Any, Any]], Any] = asyncio.run
 
     @property
     def parameters(self) -> Parameters:
         """Its parameters, as workers publish them."""
-        found = told(self._signature.parameters)
-        return msgspec.structs.replace(found, limits=self.limits, version=self.version)
+        found, codecs = told(self._signature.parameters), self.codecs.names if self.codecs else ()
+        return msgspec.structs.replace(
+            found, limits=self.limits, version=self.version, codecs=codecs
+        )
 
     def call(self, running: Running, args: Mapping[str, object]) -> object:
         """Call the function within the hooks; for an async function, return the coroutine.
 
         Raises:
             BadArguments: the arguments do not match; the function was not called.
-            NoRetry: a hook has refused the job; the function was not called.
+            NoRetry: a hook has refused the job, or an argument cannot be decoded; likewise.
         """
+        if self.codecs is None:
+            return self._call(running, args)
+        coding = _Coding(self.codecs, running.name, self.plain_result)
+        if self.is_async:
+            return coding.around(partial(self._call, running), args)
+        result = self._call(running, coding.decoded(args))
+        return coding.after(result) if isinstance(result, Coroutine) else coding.encoded(result)
+
+    def _call(self, running: Running, args: Mapping[str, object]) -> Any:
         flow = self._signature.flow
         positional, named = self._signature.unpack(own_args(dict(args)) if flow else args)
-        context = (flow or Context)(running, self._timer, self._hooks)
-        if self._hooks and (job := running.unhooked) is not None:
-            _before_enqueue(self._hooks, context, job)
+        context = (flow or Context)(running, self._timer, self.hooks)
+        if self.hooks and (job := running.unhooked) is not None:
+            _before_enqueue(self.hooks, context, job, dict(args))
         if self._signature.takes_context:
             positional.insert(0, context)
         if self.is_async:
-            return self._call_async(context, positional, named)
-        if not self._hooks:
+            context.is_coroutine = True
+            return self._finish(context, partial(self._function, *positional, **named))
+        if not self.hooks:
             with part_of(context):
                 result = self._function(*positional, **named)
-            if isinstance(result, Coroutine):
-                return self._finish(context, ExitStack(), result)
-            return result
+            return (
+                self._finish(context, lambda: result) if isinstance(result, Coroutine) else result
+            )
+        result = None  # if a hook suppresses an exception
         try:
-            with part_of(context), _all_around(self._hooks, context) as around:
+            with part_of(context), ExitStack() as around:
+                for each in self.hooks:
+                    around.enter_context(as_blocking(each.around_run(context), self._wait))
                 result = self._function(*positional, **named)
                 if isinstance(result, Coroutine):  # an async function behind a decorator
-                    return self._finish(context, around.pop_all(), result)
+                    return self._finish(context, lambda: result, around.pop_all())
         except BaseException as error:
-            _after_end(self._hooks, context, error)
+            self._after_end_blocking(context, error)
             raise
-        _after_end(self._hooks, context, None)
+        self._after_end_blocking(context, None)
         return result
-
-    async def _call_async(
-        self, context: Context, positional: list[object], named: dict[str, object]
-    ) -> object:
-        function: Callable[..., Coroutine[Any, Any, object]] = self._function  # type: ignore[assignment]
-        try:
-            around = _all_around(self._hooks, context)
-        except BaseException as error:
-            _after_end(self._hooks, context, error)
-            raise
-        return await self._finish(context, around, function(*positional, **named))
 
     async def _finish(
-        self, context: Context, around: ExitStack, work: Coroutine[Any, Any, object]
+        self, context: Context, begin: Callable[[], Any], entered: ExitStack | None = None
     ) -> object:
+        """Await the coroutine that `begin` returns, within the hooks unless they are `entered`."""
+        if not self.hooks:
+            with part_of(context):
+                return await begin()
+        result = None
         try:
-            with part_of(context), around:
-                result = await work
+            with part_of(context):
+                async with AsyncExitStack() as around:
+                    for hook in (
+                        [entered] if entered else (h.around_run(context) for h in self.hooks)
+                    ):
+                        if isinstance(hook, AbstractContextManager):
+                            around.enter_context(hook)
+                        else:
+                            await around.enter_async_context(hook)
+                    result = await begin()
         except BaseException as error:
-            _after_end(self._hooks, context, error)
+            await _awaited(context, self._after_end(context, error))
             raise
-        _after_end(self._hooks, context, None)
+        await _awaited(context, self._after_end(context, None))
         return result
+
+    def _after_end(self, context: Context, error: BaseException | None) -> list[Awaitable[None]]:
+        """Call `after_end` of all hooks; return what has to be awaited of them."""
+        returned: list[object] = []
+        for each in reversed(self.hooks):
+            try:
+                returned.append(each.after_end(context, error))
+            except Exception:  # logged with the attempt
+                context.log.exception("hook %s failed after the end", type(each).__name__)
+        return [each for each in returned if isinstance(each, Awaitable)]
+
+    def _after_end_blocking(self, context: Context, error: BaseException | None) -> None:
+        if unfinished := self._after_end(context, error):
+            self._wait(_awaited(context, unfinished))
+
+
+@frozen
+class _Coding:
+    """Decodes the arguments of one attempt, and encodes its result."""
+
+    _codecs: Codecs
+    _job: str
+    _plain_result: bool
+
+    def decoded(self, args: Mapping[str, object]) -> Mapping[str, object]:
+        with _waiting_for_storage():
+            try:
+                return self._codecs.decode_args(self._job, args)
+            except Undecodable as error:
+                raise NoRetry(str(error)) from None
+
+    def encoded(self, result: object) -> object:
+        if self._plain_result or result is None:
+            return result
+        with _waiting_for_storage():
+            try:
+                return self._codecs.encode(self._job, RESULT, to_plain(result))
+            except (Misuse, TypeError, ValueError, OverflowError, RecursionError) as error:
+                raise NoRetry(f"the result cannot be kept: {error}") from None
+
+    async def around(
+        self, call: Callable[[Mapping[str, object]], Awaitable[object]], args: Mapping[str, object]
+    ) -> object:
+        return await self.after(call(await unblocking(self._codecs, partial(self.decoded, args))))
+
+    async def after(self, work: Awaitable[object]) -> object:
+        return await unblocking(self._codecs, partial(self.encoded, await work))
+
+
+@contextmanager
+def _waiting_for_storage() -> Iterator[None]:
+    """Let the job run again later, without counting this attempt, if the storage is down."""
+    try:
+        yield
+    except StorageUnavailable as error:
+        logging.getLogger(LOGGER).warning("%s; the job runs again later", error)
+        raise Snooze(STORAGE_AGAIN_MS) from None
 
 
 def conducted(function: Callable[..., object], declared: Declaration) -> Callable[..., object]:
@@ -127,7 +213,9 @@ def conducted(function: Callable[..., object], declared: Declaration) -> Callabl
     return conduct
 
 
-def _before_enqueue(hooks: Iterable[Hooks], context: Context, job: Job) -> None:
+def _before_enqueue(
+    hooks: Iterable[Hooks], context: Context, job: Job, args: dict[str, object]
+) -> None:
     """Show hooks a job made outside the application, which they can still refuse or tag."""
     hooks = seeing_calls(hooks)
     if not hooks:
@@ -140,7 +228,7 @@ def _before_enqueue(hooks: Iterable[Hooks], context: Context, job: Job) -> None:
         group="" if job.is_staged else job.group,
     )
     # A copy, because the function's arguments may have passed the hooks in a template.
-    call: Call[object] = Call(job.name, copy.deepcopy(own_args(job.args)), options, checked=True)
+    call: Call[object] = Call(job.name, copy.deepcopy(own_args(args)), options, checked=True)
     try:
         for each in hooks:
             call = each.before_enqueue(call)
@@ -149,19 +237,12 @@ def _before_enqueue(hooks: Iterable[Hooks], context: Context, job: Job) -> None:
     context.tags = tuple(dict.fromkeys(call.options.tags))
 
 
-def _all_around(hooks: Iterable[Hooks], context: Context) -> ExitStack:
-    with ExitStack() as stack:
-        for each in hooks:
-            stack.enter_context(each.around_run(context))
-        return stack.pop_all()
-
-
-def _after_end(hooks: Sequence[Hooks], context: Context, error: BaseException | None) -> None:
-    for each in reversed(hooks):
+async def _awaited(context: Context, hooks: Iterable[Awaitable[None]]) -> None:
+    for each in hooks:
         try:
-            each.after_end(context, error)
+            await each
         except Exception:  # logged with the attempt
-            context.log.exception("hook %s failed after the end", type(each).__name__)
+            context.log.exception("a hook failed after the end")
 
 
 def told(parameters: Sequence[inspect.Parameter]) -> Parameters:

@@ -4,7 +4,8 @@ Stage("parse", listed(*(parse.call(path) for path in paths)))
 Stage("merge", collect=Collect(("parse",), template(merge), "counts"))
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Container, Sequence
+from functools import partial
 from typing import Any
 
 import attrs
@@ -16,7 +17,9 @@ from coord.workers.app.call import Call as AppCall
 from coord.workers.app.call import JobOptions, new_job, options_like
 from coord.workers.app.function import JobType
 from coord.workers.app.hooks import Hooks, seeing_calls
-from coord.workers.jobs.templates import named_early
+from coord.workers.codecs.chain import Codecs
+from coord.workers.jobs.headers import tags_apart
+from coord.workers.jobs.templates import named_early, without
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.spec import Call, CheckedCall, Pipeline, Stage
 
@@ -59,23 +62,60 @@ def with_hooks(pipeline: Pipeline, hooks: Sequence[Hooks]) -> Pipeline:
     if not seeing_calls(hooks):
         return pipeline
     check(pipeline)
-    return replace(pipeline, stages=tuple(_hooked_stage(each, hooks) for each in pipeline.stages))
+    return changed_calls(pipeline, partial(_hooked, hooks=hooks))
 
 
-def _hooked_stage(stage: Stage, hooks: Sequence[Hooks]) -> Stage:
-    calls = tuple(_hooked(call, stage, hooks) for call in stage.calls)
+def with_codecs(pipeline: Pipeline, codecs: Codecs, plain_results: Container[str]) -> Pipeline:
+    """Return a pipeline with encoded arguments.
+
+    Args:
+        pipeline: the pipeline.
+        codecs: those of the application.
+        plain_results: the job functions whose results they leave alone.
+
+    Raises:
+        Misuse: the pipeline cannot run, or the steward would have to read an encoded value.
+    """
+    check(pipeline)
+    for stage in pipeline.stages:
+        passed_on = [stage.for_each.stage] if stage.for_each else []
+        passed_on += stage.collect.stages if stage.collect and stage.collect.arg else ()
+        for call in (call for name in passed_on for call in pipeline.stage(name).calls):
+            if call.name not in plain_results:
+                detail = f"stage {stage.name!r}: the cluster passes on the results of {call.name}"
+                detail += ", so it must read them; declare that job with plain_result=True"
+                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return changed_calls(pipeline, partial(_encoded, codecs=codecs))
+
+
+def _encoded(call: Call, stage: Stage, codecs: Codecs) -> Call:
+    args = codecs.encode_args(call.name, call.args)
+    limits = named_early(call.name, call.limits, call.args)
+    if without(limits, [name for name in call.args if args[name] is not call.args[name]]) != limits:
+        detail = f"stage {stage.name!r}: a limit is named after both an encoded argument and one"
+        raise Misuse(f"{detail} that the pipeline adds", ErrorCode.INVALID_OPTION)
+    return replace(call, args=args, limits=limits)
+
+
+def changed_calls(pipeline: Pipeline, change: Callable[[Call, Stage], Call]) -> Pipeline:
+    """Return a pipeline in which each listed job and template is changed."""
+    stages = (_with_calls(each, [change(c, each) for c in each.calls]) for each in pipeline.stages)
+    return replace(pipeline, stages=tuple(stages))
+
+
+def _with_calls(stage: Stage, calls: list[Call]) -> Stage:
     if stage.for_each is not None:
         return replace(stage, for_each=replace(stage.for_each, call=calls[0]))
     if stage.collect is not None:
         return replace(stage, collect=replace(stage.collect, call=calls[0]))
-    return replace(stage, jobs=calls)
+    return replace(stage, jobs=tuple(calls))
 
 
 def _hooked(call: Call, stage: Stage, hooks: Sequence[Hooks]) -> Call:
     checked = isinstance(call, CheckedCall)
-    shown: AppCall[object] = AppCall(
-        call.name, dict(call.args), options_like(call), checked=checked
-    )
+    tags, headers = tags_apart(call.tags)
+    options = options_like(call, tags=tags, headers=headers)
+    shown: AppCall[object] = AppCall(call.name, dict(call.args), options, checked=checked)
     for each in hooks:
         try:
             shown = each.before_enqueue(shown)

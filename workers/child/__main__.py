@@ -1,6 +1,6 @@
 """A child process of a worker: imports the application, then runs jobs, one by one or concurrently.
 
-Started as `python -m coord.workers.child PARENT_PID APP MODULE,... [MEMORY_BYTES_MAX]`.
+Started as `python -m coord.workers.child PARENT_PID APP MODULE,... [MEMORY_BYTES_MAX] [--json]`.
 Jobs arrive on standard input. Answers are written to the original standard output, and the output
 of jobs goes to standard error. The child has no connection to the cluster. An exception in a job is
 an answer, too, and when the pipe closes, the process ends.
@@ -28,6 +28,7 @@ from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.channel import Channel
 from coord.workers.child.concurrent import serve_beside_each_other
 from coord.workers.child.exception_text import import_failure
+from coord.workers.child.log_lines import JobLogHandler
 from coord.workers.child.process import (
     ProcessState,
     address_space_bytes,
@@ -44,7 +45,7 @@ NOT_LOADED = 3
 
 def main(arguments: list[str]) -> None:
     """Serve jobs until the worker closes the pipe."""
-    parent, app, include, *memory = arguments
+    parent, app, include, *memory = (each for each in arguments if each != "--json")
     die_with_parent(int(parent), signal.SIGKILL)
     lead_group()
     # These signals may come from anywhere; only the worker decides what happens to a job. They get
@@ -54,9 +55,12 @@ def main(arguments: list[str]) -> None:
         signal.signal(number, _pass_over)
     mind_signals_in_forks()
     channel = Channel(os.dup(sys.stdin.fileno()), os.dup(sys.stdout.fileno()))
-    logs = JobLogs()
+    logs = JobLogs(as_json="--json" in arguments)
     streams = _part_from_worker(logs)
     functions = _load(app, include, channel)
+    if not logging.getLogger().handlers:
+        handler = JobLogHandler(logs.fields, logs.write, as_json=logs.as_json)
+        logging.basicConfig(level=logging.INFO, handlers=[handler])
     with closing(KeptLoop()) as loop, _started(functions, loop, channel):
         if memory:
             _limit_memory(int(memory[0]), app, channel)
@@ -99,12 +103,9 @@ def _part_from_worker(logs: JobLogs) -> StandardStreams:
 def _load(app: str, include: str, channel: Channel) -> App:
     sys.path.insert(0, "")  # like `python -m`, so that applications in the current folder are found
     try:
-        functions = load_app(app, filter(None, include.split(",")))
+        return load_app(app, filter(None, include.split(",")))
     except Exception as error:  # noqa: BLE001 - importing user code may raise anything
         _give_up(channel, *import_failure(error))
-    if not logging.getLogger().handlers:
-        logging.basicConfig(level=logging.INFO, format="%(levelname)s %(name)s: %(message)s")
-    return functions
 
 
 def _started(app: App, loop: KeptLoop, channel: Channel) -> ExitStack:

@@ -4,6 +4,7 @@ The job's function gets a context, by which it reports progress, learns that it 
 requests jobs to be enqueued when it is done.
 """
 
+import contextvars
 import math
 import os
 import sys
@@ -22,6 +23,7 @@ from coord.errors import ErrorCode, error_from
 from coord.workers.app.app import App
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.context import NoRetry, Retry, Snooze
+from coord.workers.app.hooks import hear_losses
 from coord.workers.child.capture import current
 from coord.workers.child.exception_text import (
     ANSWER_S,
@@ -51,9 +53,11 @@ from coord.workers.child_protocol import (
     TellLog,
     sendable,
 )
+from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
 from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.headers import trace_id_of
 from coord.workers.jobs.job import RESULT_BYTES_MAX, Job, decode_job, encode_job, is_json
 from coord.workers.pipelines.spawning import joined
 
@@ -167,9 +171,14 @@ class JobContext:
         stopping: true once the worker was told to stop.
         position: the last checkpoint as JSON; "" if there is none.
         pipe: set by runners that have no other thread to receive answers.
+        job, is_called_off: see Running.
+        is_overdue: whether it was interrupted at its total limit.
+        no_retry_for: exception types after which the job is not retried.
     """
 
     pipe: Pipe | None = None
+    is_called_off = is_overdue = False
+    no_retry_for: tuple[type[BaseException], ...] = ()
 
     def __init__(self, run: Run, job: Job, send: Send, stopping: CancelFlag | None = None) -> None:
         self.id = run.id
@@ -188,7 +197,7 @@ class JobContext:
         self.cancel_reason = ""
         self.spawned: list[Spawned] = []
         self._spawned_bytes = 0
-        self._job = job
+        self.job = job
         self._reports = Reports(run.run, send)
 
     def checkpoint(self, position: object) -> None:
@@ -216,7 +225,34 @@ class JobContext:
     @cached_property
     def link(self) -> FlowLink:
         """See Linked."""
-        return FlowLink(self, self._run, self._job, self._send)
+        return FlowLink(self, self._run, self.job, self._send)
+
+    @cached_property
+    def log_fields(self) -> dict[str, object]:
+        """See Running."""
+        fields = {"job_id": self.id, "job_name": self.name, "queue": self.queue}
+        trace = {"trace_id": found} if (found := trace_id_of(self.job.headers)) else {}
+        return {**fields, "attempt": self.attempt, **trace}
+
+    def get_log_fields(self) -> dict[str, object]:
+        """Return `log_fields`, which few jobs need."""
+        return self.log_fields
+
+    def is_fatal(self, error: BaseException) -> bool:
+        """See Running."""
+        return self.attempt >= self.job.attempts_max or self.is_overdue or self.is_hopeless(error)
+
+    def is_hopeless(self, error: BaseException) -> bool:
+        """Whether the job must not be retried because of this error, or of any error in a group."""
+        kinds: tuple[type[BaseException], ...] = (NoRetry, *self.no_retry_for)
+        errors = [error]
+        while errors:  # no recursion: nested groups can exceed Python's stack
+            found = errors.pop()
+            if isinstance(found, kinds):
+                return True
+            if isinstance(found, BaseExceptionGroup):
+                errors += found.exceptions
+        return False
 
     @property
     def last_report(self) -> tuple[int, int, str] | None:
@@ -227,7 +263,7 @@ class JobContext:
     @property
     def unhooked(self) -> Job | None:
         """See Running."""
-        return self._job if self._job.needs_hooks else None
+        return self.job if self.job.needs_hooks else None
 
     def progress(self, done: int, total: int = 0, message: str = "") -> None:
         """Report the progress of the job. This is cheap; the report is lost if the worker is.
@@ -251,7 +287,7 @@ class JobContext:
             Misuse: with the new job, this one has enqueued more than SPAWNED_MAX jobs or
                 SPAWNED_BYTES_MAX bytes; or the new job cannot join that stage.
         """
-        value = encode_job(joined(self._job, job, stage))
+        value = encode_job(joined(self.job, job, stage))
         if len(self.spawned) == SPAWNED_MAX:
             raise _too_much(f"more than {SPAWNED_MAX} jobs", ErrorCode.INVALID_OPTION)
         self._spawned_bytes += len(value)
@@ -367,6 +403,7 @@ def loaded(functions: Functions) -> Loaded:
     said = Loaded(
         {name: function.run_in for name, function in found.items()},
         {name: function.parameters for name, function in found.items()},
+        hears_losses=hear_losses(getattr(functions, "hooks", ())),
     )
     if isinstance(functions, App):
         return msgspec.structs.replace(
@@ -374,6 +411,7 @@ def loaded(functions: Functions) -> Loaded:
             queues=functions.queues,
             space=functions.places.space,
             endpoints=functions.endpoints,
+            covers_output=functions.codecs is not None and functions.codecs.covers_output,
         )
     return said
 
@@ -404,6 +442,8 @@ class Attempt:
     """The exception with which a task of the job ended the event loop, and thus the job."""
     interruption: type[BaseException] | None = None
     """The exception with which the worker wants it interrupted."""
+    variables: contextvars.Context = field(factory=contextvars.copy_context)
+    """Of a function that is not a coroutine, and of one that it returns; they end with the job."""
 
     def hear(self, asked: Cancel | Interrupt) -> None:
         """Tell the job through its context that it has to end."""
@@ -411,6 +451,8 @@ class Attempt:
             self.context.cancel_reason = asked.reason
         else:
             self.interruption = SoftLimitExceeded if asked.is_overdue else WorkerStopping
+        self.context.is_overdue = self.interruption is SoftLimitExceeded
+        self.context.is_called_off = not self.context.is_overdue
         self.context.link.is_over = True
         self.context.cancelled.set()
 
@@ -445,7 +487,7 @@ class Attempt:
             self._took_us(),
             as_json,
             as_msgpack,
-            self.tail.text(),
+            self._log(),
             tuple(self.context.spawned),
             self._rss_bytes(),
         )
@@ -463,14 +505,14 @@ class Attempt:
 
     def _raised(self, error: BaseException) -> Outcome:
         if isinstance(error, WorkerStopping) and self.context.stopping:
-            return Stopped(self.run.run, self._took_us(), self.tail.text())
+            return Stopped(self.run.run, self._took_us(), self._log())
         if isinstance(error, Snooze):
             after_ms = _wait_ms(error)
             if after_ms is not None:
                 return self.put_off(after_ms)
         if isinstance(error, Retry):
             return self.failed(_with_what_led_to_it(error), after_ms=_wait_ms(error))
-        again = not self._is_hopeless(error)
+        again = not self.context.is_hopeless(error)
         if isinstance(error, NoRetry):
             return self.failed(_with_what_led_to_it(error), again=again)
         if isinstance(error, BadArguments) and application_trace(error) is None:
@@ -483,17 +525,20 @@ class Attempt:
             cause = f"out of memory\n{cause}"
         return self.failed(cause, again=again)
 
-    def _is_hopeless(self, error: BaseException) -> bool:
-        """Whether the job must not be retried because of this error, or of any error in a group."""
-        kinds: tuple[type[BaseException], ...] = (NoRetry, *self.function.no_retry_for)
-        errors = [error]
-        while errors:  # no recursion: nested groups can exceed Python's stack
-            found = errors.pop()
-            if isinstance(found, kinds):
-                return True
-            if isinstance(found, BaseExceptionGroup):
-                errors += found.exceptions
-        return False
+    def _log(self) -> str:
+        text = self.tail.text()
+        return text and self._covered(text)
+
+    def _covered(self, text: str) -> str:
+        """Return an error or a log as it may be stored."""
+        if (codecs := self._covering) is None:
+            return text
+        return str(codecs.encode(self.job.name, OUTPUT, text))
+
+    @property
+    def _covering(self) -> Codecs | None:
+        codecs: Codecs | None = getattr(self.function, "codecs", None)
+        return codecs if codecs is not None and codecs.covers_output else None
 
     def failed(
         self,
@@ -503,27 +548,31 @@ class Attempt:
         after_ms: int | None = None,
         replace: bool = False,
         is_misfit: bool = False,
+        is_lost: bool = False,
     ) -> Failed:
         """Return a failure of this attempt; see `Failed` for the arguments."""
         return Failed(
             self.run.run,
             self._took_us(),
-            sendable(_shortened(cause)),
+            self._covered(sendable(_shortened(cause))),
             again,
             -1 if after_ms is None else after_ms,
-            self.tail.text(),
+            self._log(),
             self._rss_bytes(),
             replace,
             is_misfit,
+            is_lost,
         )
 
     def put_off(self, after_ms: int) -> PutOff:
         """Return the outcome of a job that asked to be run later."""
-        log, progress = self.tail.text(), self.context.last_report
+        log, progress = self._log(), self.context.last_report
         return PutOff(self.run.run, self._took_us(), after_ms, log, self._rss_bytes(), progress)
 
     def tell_log(self, asked: TellLog, send: Callable[[Said], None]) -> None:
         """Send the output of the job once there is any beyond `asked.beyond`; see `TellLog`."""
+        if self._covering is not None:
+            return  # it would pass through the cluster as it is
         self.tail.ask(
             asked.beyond,
             lambda start, data, is_last: send(Said(self.run.run, start, data, is_last)),
@@ -563,7 +612,9 @@ def begin(
         known = ", ".join(functions.names) or "none"
         why = f"no job function named {job.name!r}; there are: {known}"
         raise NotRunnable(why, is_misfit=True)
-    return Attempt(run, job, function, JobContext(run, job, send, stopping), tell_rss=tell_rss)
+    context, tail = JobContext(run, job, send, stopping), Tail()
+    context.no_retry_for, tail.fields = function.no_retry_for, context.get_log_fields
+    return Attempt(run, job, function, context, tail, tell_rss)
 
 
 def not_runnable(run: Run, error: NotRunnable) -> Failed:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
+from coord.workers.child.log_lines import JsonLines
 from coord.workers.child_protocol import Tail
 
 current: contextvars.ContextVar[Tail | None] = contextvars.ContextVar("tail", default=None)
@@ -26,8 +27,13 @@ current: contextvars.ContextVar[Tail | None] = contextvars.ContextVar("tail", de
 class JobLogs:
     """The logs of the running jobs of this process; tells which one belongs to the caller."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, as_json: bool = False) -> None:
+        """With `as_json`, the worker gets all output as lines of JSON."""
+        self.as_json = as_json
+        self.beyond: io.BufferedIOBase = io.BytesIO()
+        """Where all output goes in addition to the logs."""
         self._open: list[Tail] = []
+        self._lines: dict[Tail | None, JsonLines] = {}
 
     def begin(self, log: Tail) -> None:
         """Add the log of a job that starts."""
@@ -36,6 +42,37 @@ class JobLogs:
     def end(self, log: Tail) -> None:
         """Remove the log of a job that has ended."""
         self._open.remove(log)
+        if self._lines and (lines := self._lines.pop(log, None)) is not None:
+            self._pass_on(lines.rest())
+
+    def fields(self) -> dict[str, object]:
+        """Return what names the calling job."""
+        log = self.of_caller()
+        return {} if log is None else log.fields()
+
+    def write(self, data: bytes, for_worker: bytes | None = None) -> None:
+        """Add output to the caller's log, and give it to the worker, unless that gets another."""
+        log = self.of_caller()
+        if log is not None:
+            log.add(data)
+        if for_worker is None and self.as_json:
+            writer = log if log in self._open else None  # a thread may outlive its job
+            lines = JsonLines(dict if writer is None else writer.fields)
+            for_worker = self._lines.setdefault(writer, lines).add(data)
+        self._pass_on(data if for_worker is None else for_worker)
+        if log is not None and b"\n" in data:
+            log.tell()
+
+    def flush(self) -> None:
+        """Flush `beyond`, and send new output to those who follow the caller's log."""
+        self.beyond.flush()
+        if (log := self.of_caller()) is not None:
+            log.tell()
+
+    def _pass_on(self, data: bytes) -> None:
+        self.beyond.write(data)
+        if b"\n" in data:
+            self.beyond.flush()
 
     def of_caller(self) -> Tail | None:
         """Return the log of the calling job; without a context, that of the only running job."""
@@ -47,10 +84,10 @@ class JobLogs:
 
 
 class JobOutput(io.BufferedIOBase):
-    """The binary file of a child's standard stream: writes to the job's log and to `beyond`."""
+    """The binary file of a child's standard stream: writes to the logs."""
 
     def __init__(self, logs: JobLogs, fd: int, name: str) -> None:
-        """Create one; `beyond` is still a buffer in memory.
+        """Create one.
 
         Args:
             logs: the logs of the running jobs.
@@ -62,8 +99,6 @@ class JobOutput(io.BufferedIOBase):
         self._fd = fd
         self.name = name
         self.mode = "wb"
-        self.beyond = io.BytesIO()
-        """Where all output goes in addition to the logs."""
 
     @property
     def raw(self) -> "JobOutput":
@@ -71,14 +106,9 @@ class JobOutput(io.BufferedIOBase):
         return self
 
     def write(self, data: "ReadableBuffer", /) -> int:
-        """Write all of `data` to both."""
+        """Write all of `data`."""
         written = bytes(data)
-        log = self._logs.of_caller()
-        if log is not None:
-            log.add(written)
-        self.beyond.write(written)
-        if b"\n" in written:
-            self.flush()
+        self._logs.write(written)
         return len(written)
 
     def writable(self) -> bool:
@@ -86,11 +116,8 @@ class JobOutput(io.BufferedIOBase):
         return True
 
     def flush(self) -> None:
-        """Flush `beyond`, and send new output to those who follow the log."""
-        self.beyond.flush()
-        log = self._logs.of_caller()
-        if log is not None:
-            log.tell()
+        """Pass on what is buffered."""
+        self._logs.flush()
 
     def close(self) -> None:
         """Only flush, because later jobs write here, too."""
@@ -106,6 +133,7 @@ class StandardStreams:
 
     def __init__(self, logs: JobLogs) -> None:
         """Replace the streams; all output goes to the current standard error."""
+        self._logs = logs
         self._stderr_fd = os.dup(2)
         files = (JobOutput(logs, 1, "<stdout>"), JobOutput(logs, 2, "<stderr>"))
         self._streams = [
@@ -130,9 +158,7 @@ class StandardStreams:
 
     def _reach_beyond(self) -> None:
         """Open `beyond`; a fork needs a new one, or it would write the buffered output again."""
-        beyond: Any = io.BufferedWriter(io.FileIO(self._stderr_fd, "wb", closefd=False))
-        for _, file, _ in self._streams:
-            file.beyond = beyond
+        self._logs.beyond = io.BufferedWriter(io.FileIO(self._stderr_fd, "wb", closefd=False))
 
 
 _TEXT: Any = {"encoding": "utf-8", "errors": "backslashreplace", "write_through": True}

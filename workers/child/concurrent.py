@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from operator import attrgetter
 from types import FrameType
-from typing import NoReturn
+from typing import Any, NoReturn
 
 from coord.client.loop_caller import LoopCaller
 from coord.workers.child.attempt import (
@@ -27,11 +27,13 @@ from coord.workers.child.attempt import (
 )
 from coord.workers.child.capture import JobLogs, current
 from coord.workers.child.channel import Channel
+from coord.workers.child.losses import finish_telling, tell_loss
 from coord.workers.child.process import ProcessState, ending_programs
 from coord.workers.child_protocol import (
     Begin,
     Cancel,
     Interrupt,
+    Lost,
     Outcome,
     Probe,
     Probed,
@@ -122,6 +124,7 @@ class ConcurrentRunner:
         self._tell_rss = wanted.tell_rss
         self._threads = ThreadPoolExecutor(wanted.threads, thread_name_prefix="job")
         self._running: dict[int, tuple[Attempt, asyncio.Task[None]]] = {}
+        self._telling: set[asyncio.Task[None]] = set()
         self._closed = asyncio.Event()
         self._stopping = CancelFlag()
 
@@ -142,7 +145,8 @@ class ConcurrentRunner:
         self._channel.listen(take)
         with closing(caller):
             await self._closed.wait()
-        await asyncio.gather(*(task for _, task in self._running.values()), return_exceptions=True)
+        running = (task for _, task in self._running.values())
+        await asyncio.gather(*running, *self._telling, return_exceptions=True)
         self._threads.shutdown()
 
     def _probed(self, probe: LoopProbe, loop: asyncio.AbstractEventLoop) -> Probed:
@@ -170,6 +174,10 @@ class ConcurrentRunner:
                 if message.run in self._running:
                     attempt, _ = self._running[message.run]
                     attempt.tell_log(message, self._channel.send)
+            elif isinstance(message, Lost):
+                telling = asyncio.create_task(finish_telling(tell_loss(self._functions, message)))
+                self._telling.add(telling)
+                telling.add_done_callback(self._telling.discard)
             elif isinstance(message, Recall):
                 self._channel.send(Recalled((), tuple(self._running), self._last))
 
@@ -236,12 +244,16 @@ class ConcurrentRunner:
         try:
             if attempt.function.run_in == "loop":
                 attempt.is_awaited = True
-                result = attempt.call()
+                result: Any = attempt.call()
             else:
-                result = await self._in_thread(attempt)
+                attempt.variables = contextvars.copy_context()
+                if is_coroutine(result := await self._in_thread(attempt)):
+                    # Hooks that were entered in the thread are left with the same variables.
+                    attempt.is_awaited = True
+                    result = await asyncio.create_task(result, context=attempt.variables)
             if is_coroutine(result):
                 attempt.is_awaited = True
-                result = await result  # type: ignore[misc]
+                result = await result
             return attempt.finished(result)
         except BaseException as error:  # noqa: BLE001 - user code may raise anything
             return self._after_error(attempt, attempt.raised(attempt.exited or error))
@@ -255,9 +267,8 @@ class ConcurrentRunner:
         return ending_programs(outcome) if is_suspect else outcome
 
     async def _in_thread(self, attempt: Attempt) -> object:
-        context = contextvars.copy_context()
         loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._threads, context.run, attempt.call)
+        return await loop.run_in_executor(self._threads, attempt.variables.run, attempt.call)
 
     # --- jobs that end the process ---
 
@@ -275,9 +286,8 @@ class ConcurrentRunner:
         found = self._of_log(self._logs.of_caller())
         if found is not None:
             guilty, _ = found
-            self._channel.answer(
-                guilty.failed(f"it ended its process: os._exit({code})", replace=True)
-            )
+            cause = f"it ended its process: os._exit({code})"
+            self._channel.answer(guilty.failed(cause, replace=True, is_lost=True))
             others = tuple(run for run in self._running if run != guilty.run.run)
             self._channel.send(Recalled(others))
 

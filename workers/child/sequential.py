@@ -29,11 +29,13 @@ from coord.workers.child.attempt import (
 )
 from coord.workers.child.capture import current
 from coord.workers.child.channel import Channel, Listener
+from coord.workers.child.losses import finish_telling, tell_loss
 from coord.workers.child.process import INTERRUPT, ProcessState, ending_programs
 from coord.workers.child_protocol import (
     Begin,
     Cancel,
     Interrupt,
+    Lost,
     Outcome,
     Recall,
     Recalled,
@@ -67,6 +69,7 @@ class SequentialRunner:
         self._tell_rss = wanted.tell_rss
         self._waiting: deque[Run] = deque()
         self._arrivals_s: deque[float] = deque()  # of those that wait
+        self._losses: deque[Lost] = deque()
         self._closed = False
         self._guard = threading.Lock()
         self._listener = Listener(channel, self._take)
@@ -94,9 +97,15 @@ class SequentialRunner:
             # would take its outcome for lost.
             self._in_hand = 0
             self._state.restore()
+            self._tell_losses()
             if self._has_waited_too_long():
                 # The worker stands still, and would not hear that these jobs are cancelled.
                 self._take([Recall()])
+
+    def _tell_losses(self) -> None:
+        while self._losses:
+            if returned := tell_loss(self._functions, self._losses.popleft()):
+                self._loop.run(finish_telling(returned))
 
     def _has_waited_too_long(self) -> bool:
         with self._guard:
@@ -116,6 +125,8 @@ class SequentialRunner:
                     self._cancel(message)
                 elif isinstance(message, Told):
                     self._tell(message)
+                elif isinstance(message, Lost):
+                    self._losses.append(message)
                 elif isinstance(message, Stopping):
                     self._stopping.set()
                 elif isinstance(message, TellLog):
@@ -183,11 +194,12 @@ class SequentialRunner:
     def _next(self) -> Run | None:
         self._running = None
         while (run := self._start_next()) is None:
+            self._tell_losses()
             if self._closed:
                 return None
             self._listener.end()
             # The last message that the listener took may have been a job.
-            if not (self._waiting or self._closed):
+            if not (self._waiting or self._losses or self._closed):
                 self._take(self._channel.read())
         self._listener.begin()
         return run
@@ -222,10 +234,9 @@ class SequentialRunner:
         if log_asked is not None:
             attempt.tell_log(log_asked, self._channel.send)
         self._state.logs.begin(attempt.tail)
-        context = contextvars.copy_context()  # context variables set by the job end with it
-        context.run(current.set, attempt.tail)
+        attempt.variables.run(current.set, attempt.tail)
         try:
-            return attempt.finished(context.run(self._call, attempt))
+            return attempt.finished(self._call(attempt))
         except BaseException as error:  # noqa: BLE001 - user code may raise anything
             return ending_programs(attempt.raised(error))
         finally:
@@ -247,8 +258,8 @@ class SequentialRunner:
     def _result(self, attempt: Attempt) -> object:
         try:
             self._is_in_job = True
-            found = attempt.call()
-            return self._loop.run(found) if is_coroutine(found) else found  # type: ignore[arg-type]
+            found: Any = attempt.variables.run(attempt.call)
+            return self._loop.run(found, attempt.variables) if is_coroutine(found) else found
         finally:
             self._is_in_job = False
 
@@ -280,10 +291,10 @@ class KeptLoop:
         """Return the loop, which is created on first use."""
         return self._runner.get_loop()
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run(self, work: Coroutine[Any, Any, T], variables: contextvars.Context | None = None) -> T:
         """Run a coroutine until it ends, or until the soft limit, which cancels it."""
         loop = self.get()
-        task = loop.create_task(work)
+        task = loop.create_task(work, context=variables)
         try:
             return loop.run_until_complete(task)
         finally:

@@ -26,6 +26,7 @@ from coord.workers.console.responses import (
 from coord.workers.jobs.cancelling import CHUNK_JOBS, WAITING, drop
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.encoded import described_args
 from coord.workers.jobs.finding import Found, find_all, find_surely
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import Page, search
@@ -261,7 +262,7 @@ def _row(found: Found) -> dict[str, Any]:
         "attempts_max": job.attempts_max if job else None,
         "worker": found.worker or (ending.worker if ending else ""),
         "tags": list(found.tags),
-        "args": _line(found.args or {}),
+        "args": _line(described_args(found.args or {})),
         "created_unix_ms": found.created_unix_ms,
         "due_unix_ms": job.due_unix_ms % UNIX_MS_MAX if job and found.state is State.LATER else 0,
         "ended_unix_ms": ending.ended_unix_ms if ending else 0,

@@ -1,6 +1,7 @@
 """The exceptions of durable functions."""
 
 from coord.errors import Refused
+from coord.workers.errors import Cancelled as Cancelled
 
 
 class StepFailed(Exception):
@@ -17,13 +18,6 @@ class StepFailed(Exception):
         self.step = step
         self.kind = kind
         self.attempts = attempts
-
-
-class Cancelled(BaseException):
-    """Raised once in a durable function that was cancelled; the message is the reason given.
-
-    Steps in `finally` and `except Cancelled` still run. Then the job ends as cancelled.
-    """
 
 
 class Suspended(BaseException):

@@ -74,6 +74,7 @@ from coord.workers.jobs.durable import (
     decode_signal,
     mark_of,
 )
+from coord.workers.jobs.encoded import described_args
 from coord.workers.jobs.job import (
     Ending,
     JobId,
@@ -682,7 +683,7 @@ class Replay:
         ids: list[JobId] = []
         for first in range(0, len(jobs), CHILDREN_AT_ONCE):
             some = jobs[first : first + CHILDREN_AT_ONCE]
-            arguments = [(new.job.name, new.job.args) for new in some]
+            arguments = [(new.job.name, described_args(new.job.args)) for new in some]
             call = self.call(strand, Kind.ENQUEUE, f"@enqueue.{some[0].job.name}", arguments)
             ids += yield from self._enqueue(call, some)
         return ids

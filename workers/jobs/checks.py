@@ -11,6 +11,7 @@ from operator import attrgetter, le
 import msgspec
 
 from coord.errors import ErrorCode, error_from
+from coord.workers.jobs.headers import check_headers
 from coord.workers.jobs.job import Backoff, Job
 from coord.workers.jobs.names import check_group, check_name
 
@@ -38,6 +39,7 @@ _numbers = attrgetter(*_BOUNDS)
 _LOWEST = tuple(least for least, _ in _BOUNDS.values())
 _HIGHEST = tuple(most for _, most in _BOUNDS.values())
 _INT = {int}
+_NO_HEADERS: object = {}
 DEFAULT_BACKOFF = Backoff()  # needs no check
 
 
@@ -121,6 +123,8 @@ def check_job(job: Job, own_limit: str = "") -> None:
         check_name("unique key", job.unique)
     check_group(job.group)
     check_names("tags", job.tags, TAGS_MAX)
+    if job.headers != _NO_HEADERS:
+        check_headers(job.headers)
     check_names("limits", job.limits, JOB_LIMITS_MAX)
     for limit in job.limits:
         if limit != own_limit:

@@ -118,7 +118,8 @@ def enqueuing(site: Site, new: NewJob) -> Move:
     move = enqueue_step(site.places, new.queue, new.priority, job, site.timer.now_unix_ms())
     if not new.note:
         return move
-    noting = ops.put(new.note + f"{new.queue}:{rank(new.priority)}".encode(), same_sequence=True)
+    note = new.note + f"{new.queue}:{rank(new.priority)}".encode()
+    noting = ops.put(note, lease=new.note_lease, same_sequence=True)
     return Move((*move.compare, *new.guards), (*move.ops, noting))
 
 

@@ -11,6 +11,7 @@ from functools import cached_property
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.encoded import MARK, in_words
 from coord.workers.jobs.job import FLOW, Job
 
 VERSION = 1
@@ -27,6 +28,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         types: a hash of the types of its arguments.
         limits: the limits it is declared with, as names or templates of arguments.
         version: the version of a durable function; 0 for any other.
+        codecs: the names of the codecs that its application can decode.
     """
 
     required: tuple[str, ...] = ()
@@ -35,6 +37,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     types: str = ""
     limits: tuple[str, ...] = ()
     version: int = 0
+    codecs: tuple[str, ...] = ()
 
     def fault(self, args: Collection[str]) -> str:
         """Return why it cannot be called with arguments of these names; "" if it can."""
@@ -46,6 +49,9 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
                 needed = name.partition(".")[2] or "1"
                 if not needed.isdecimal() or int(needed) > self.version:
                     return f"it was started by version {needed} of a durable function"
+            elif name.startswith(MARK):
+                if (codec := name.removeprefix(MARK)) not in self.codecs:
+                    return f"one is {in_words(codec)}, which this application cannot undo"
             elif not (self.extra or name in self.required or name in self.optional):
                 return f"got an unexpected argument {name!r}"
         return ""

@@ -10,6 +10,7 @@ import msgspec
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.encoded import described
 from coord.workers.jobs.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.states import State
 
@@ -54,7 +55,7 @@ def headline(cause: str) -> str:
     Further lines of the message and notes are left out. For a group of exceptions, it is the line
     of the group. An empty cause returns "".
     """
-    lines = [line for line in cause.strip("\n").splitlines() if line.strip()]
+    lines = [line for line in described(cause).strip("\n").splitlines() if line.strip()]
     if not lines:
         return ""
     if lines[1:] and _opens(lines[1]) and not _opens(lines[0]):
@@ -229,6 +230,7 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
             its worker must show it to `before_enqueue`.
         progress: its last report before it asked to be run later: done, total and message.
         signals: the names of the signals that wake it.
+        headers: texts for programs, such as the context of a trace.
     """
 
     name: str
@@ -257,6 +259,7 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
     needs_hooks: bool = False
     progress: tuple[int, int, str] | None = None
     signals: tuple[str, ...] = ()
+    headers: dict[str, str] = {}
 
     @property
     def is_durable(self) -> bool:

@@ -38,6 +38,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     signal/ID/NAME/SEQ         a signal that no wait has taken            value: SentSignal
     awaited/ID                 the jobs that a durable function has last waited for
     cancel/undo/ID             a request to cancel one, and to undo its work   value: Act
+    outbox/ROW/ID              the receipt for a row of an outbox, under a lease for its time
     progress/ID                progress of a running job, under its worker's lease
     worker/NAME                a living worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
@@ -163,6 +164,11 @@ class Places:
     def cancels(self) -> bytes:
         """The prefix of all requests to cancel jobs."""
         return self.space + b"cancel/"
+
+    @property
+    def outbox(self) -> bytes:
+        """The prefix of the receipts for the rows of outboxes."""
+        return self.space + b"outbox/"
 
     @property
     def uniques(self) -> bytes:

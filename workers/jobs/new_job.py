@@ -25,6 +25,7 @@ class NewJob(msgspec.Struct, frozen=True):
     Attributes:
         note: a prefix under which its transaction also writes its id; b"" for none.
         guards: further conditions of that transaction.
+        note_lease: the lease of the note; 0 for none.
     """
 
     queue: str
@@ -34,6 +35,7 @@ class NewJob(msgspec.Struct, frozen=True):
     wait_max_ms: int = 0
     note: bytes = b""
     guards: tuple[Compare, ...] = ()
+    note_lease: int = 0
 
 
 def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> None:

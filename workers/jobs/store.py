@@ -99,11 +99,11 @@ class JobStore:
         """
         return await enqueueing.enqueue_many(self.site, news)
 
-    async def find(self, job_id: JobId) -> Found | None:
+    async def find(self, job_id: JobId | str) -> Found | None:
         """Return a job as it is now; None if it is unknown, or no longer known."""
-        return await finding.find(self.site, job_id)
+        return await finding.find(self.site, _parsed(job_id))
 
-    async def wait(self, job_id: JobId) -> Ending:
+    async def wait(self, job_id: JobId | str) -> Ending:
         """Wait until a job has ended, with a watch, and return its ending.
 
         Any number of waits is cheap, because many waits for jobs of one queue share a watch.
@@ -112,6 +112,7 @@ class JobStore:
             UnknownJob: the job is unknown, or no longer known.
             NotKept: the ending of this job is not stored, so nobody can wait for it.
         """
+        job_id = _parsed(job_id)
         shared = self._waits(job_id.queue)
         with shared.counted() as waits:
             if waits > ALONE_MAX:
@@ -122,7 +123,7 @@ class JobStore:
             return await waiting.wait(self.site, job_id)
 
     def endings(
-        self, job_ids: Iterable[JobId], timeout_s: float | None = None
+        self, job_ids: Iterable[JobId | str], timeout_s: float | None = None
     ) -> AsyncGenerator[list[Told], None]:
         """Wait for many jobs; yield their endings in batches, as they become known.
 
@@ -141,10 +142,10 @@ class JobStore:
         Raises:
             CoordError: during the iteration, if the cluster cannot be asked.
         """
-        return collect(self._waits, list(job_ids), timeout_s)
+        return collect(self._waits, [*map(_parsed, job_ids)], timeout_s)
 
     async def cancel(
-        self, job_id: JobId, reason: str = "", *, now: bool = False, by: str = ""
+        self, job_id: JobId | str, reason: str = "", *, now: bool = False, by: str = ""
     ) -> State:
         """Cancel a job: at once if it waits, by a stored request to its worker if it runs.
 
@@ -163,9 +164,9 @@ class JobStore:
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
-        return await cancelling.cancel(self.site, job_id, reason, now, by)
+        return await cancelling.cancel(self.site, _parsed(job_id), reason, now, by)
 
-    async def wake(self, job_id: JobId, *, by: str = "") -> State:
+    async def wake(self, job_id: JobId | str, *, by: str = "") -> State:
         """Let a job that waits for a time go on now. If it runs, its next snooze ends at once.
 
         A durable function is replayed; its sleeps keep their ends. For `by`, see `cancel`.
@@ -176,7 +177,7 @@ class JobStore:
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
-        return await waking.wake(self.site, job_id, by)
+        return await waking.wake(self.site, _parsed(job_id), by)
 
     async def signal(
         self, job_id: JobId | str, name: str, value: object = None, *, by: str = ""
@@ -191,9 +192,9 @@ class JobStore:
             Misuse: the name is invalid, or the value cannot be kept.
             MaybeDone: it may have been sent; a repetition would be a second signal.
         """
-        await waking.signal(self.site, JobId.parse(job_id), name, value, by)
+        await waking.signal(self.site, _parsed(job_id), name, value, by)
 
-    async def replay(self, job_id: JobId, *, by: str = "") -> None:
+    async def replay(self, job_id: JobId | str, *, by: str = "") -> None:
         """Return a dead job to its old place in the queue, with its attempts counted from 0.
 
         A durable function continues where it has failed. For `by`, see `cancel`.
@@ -202,7 +203,7 @@ class JobStore:
             UnknownJob: the job is unknown, or no longer known.
             NotReplayable: it is not dead.
         """
-        await enqueueing.replay(self.site, job_id, by)
+        await enqueueing.replay(self.site, _parsed(job_id), by)
 
     async def list(self, queue: str, state: State, limit: int = LIST_JOBS, after: str = "") -> Page:
         """Return a page of a queue's jobs of one state, by priority and time of arrival.
@@ -260,3 +261,7 @@ class JobStore:
             Misuse: the state is HELD; cancel running jobs instead.
         """
         return await purging.purge(self.site, queue, state)
+
+
+def _parsed(job_id: JobId | str) -> JobId:
+    return job_id if isinstance(job_id, JobId) else JobId.parse(job_id)

@@ -4,6 +4,7 @@ They exist until the pipeline is deleted, which may be longer than a job's own `
 """
 
 from collections.abc import AsyncIterator
+from functools import partial
 
 import msgspec
 
@@ -11,6 +12,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_page
+from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.jobs.job import Ending, JobId, decode_ending, decode_job, encode_ending, headline
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
@@ -77,12 +79,15 @@ async def endings(
 
 
 async def results(
-    client: KeyStore, places: Places, pipeline: str, stage: str
+    client: KeyStore, places: Places, pipeline: str, stage: str, codecs: Codecs | None = None
 ) -> AsyncIterator[object]:
     """Yield the result of each successful job of a stage, including None."""
     async for _, ending in endings(client, places, pipeline, stage):
         if ending.state is State.DONE:
-            yield result_of(ending)
+            found = result_of(ending)
+            if codecs is not None:
+                found = await unblocking(codecs, partial(codecs.decode, ending.name, RESULT, found))
+            yield found
 
 
 async def failures(

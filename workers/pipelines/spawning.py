@@ -10,6 +10,7 @@ import msgspec
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import Put
+from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.keys import PipelinePlaces, group_of, stage_of
@@ -18,7 +19,7 @@ from coord.workers.pipelines.spec import Call
 
 
 def joined(own: Job, job: Job, stage: str = "") -> Job:
-    """Return a job as a member of the group it is added to.
+    """Return a job as a member of the group it is added to, with the headers of the running job.
 
     Args:
         own: the running job.
@@ -29,6 +30,9 @@ def joined(own: Job, job: Job, stage: str = "") -> Job:
         Misuse: the running job is not in a pipeline, its stage does not feed the given one, or the
             new job has a due time, which is not possible for a job that waits for a stage.
     """
+    if own.headers:
+        passed_on = {name: own.headers[name] for name in own.headers if name != SCHEDULE_RULE}
+        job = msgspec.structs.replace(job, headers=passed_on | job.headers)
     if not stage or group_ends_in(own.group, stage):
         group = "" if own.has_parent else own.group
         return msgspec.structs.replace(job, group=group, feeds=own.feeds)

@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import astuple
 
 from coord.workers.gates.conditions import Condition, Ended, Size, leaves, signal_names_of
+from coord.workers.jobs.headers import tags_apart, tags_with
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
 from coord.workers.jobs.templates import limit_names
 
@@ -23,7 +24,7 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     """A job to enqueue later, with its function, arguments and options; see `Job`.
 
     `expires_after_ms` counts from when the job is enqueued; 0 for never. `limits` may be templates
-    of arguments, including those that the pipeline adds.
+    of arguments, including those that the pipeline adds. Its headers are the last of its tags.
     """
 
     name: str
@@ -46,10 +47,12 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         Raises:
             Misuse: the name of a limit cannot be built from its arguments.
         """
+        tags, headers = tags_apart(self.tags)
         return Job(
             name=self.name,
             args=self.args,
-            tags=self.tags,
+            tags=tags,
+            headers=headers,
             created_unix_ms=now_unix_ms,
             expires_unix_ms=now_unix_ms + self.expires_after_ms if self.expires_after_ms else 0,
             attempts_max=self.attempts_max,
@@ -71,7 +74,7 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             args=job.args,
             queue=queue,
             priority=priority,
-            tags=job.tags,
+            tags=tags_with(job.tags, job.headers),
             attempts_max=job.attempts_max,
             backoff=job.backoff,
             soft_limit_ms=job.soft_limit_ms,

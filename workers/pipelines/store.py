@@ -15,6 +15,7 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import (
     NothingToRetry,
     PipelineEnded,
@@ -58,8 +59,10 @@ class PipelineStore:
         places: Places | None = None,
         timer: Timer | None = None,
         before_start: Callable[[Pipeline], Pipeline] | None = None,
+        codecs: Codecs | None = None,
     ) -> None:
-        """Prepare; with `before_start=app.before_start`, an application's hooks see new jobs."""
+        """Prepare; `app.before_start` and `app.codecs` apply an application's hooks and codecs."""
+        self._codecs = codecs
         self._before_start = before_start
         timer = timer or WallTimer()
         self.site: Site = Site(client, places or Places(), timer, ExpiryLeases(client, timer))
@@ -283,7 +286,8 @@ class PipelineStore:
 
     def results(self, pipeline: str, stage: str) -> AsyncIterator[object]:
         """Iterate over the results of a stage's successful jobs; see `results`."""
-        return reading.results(self.site.client, self.site.places, _checked(pipeline), stage)
+        client, places = self.site.client, self.site.places
+        return reading.results(client, places, _checked(pipeline), stage, self._codecs)
 
     def failures(self, pipeline: str, stage: str) -> AsyncIterator[Failure]:
         """Iterate over a stage's failed jobs, except those cancelled as the pipeline stopped."""

@@ -18,6 +18,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.finding import range_replies
+from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.states import Move
 from coord.workers.jobs.transitions import enqueue, queue_limit
@@ -242,6 +243,7 @@ def job_of(known: Known, fire: Fire, now_unix_ms: int, *, overlap: bool) -> Job:
         unique="" if overlap else unique_of(schedule.name),
         limits=limits,
         needs_hooks=True,
+        headers=job.headers | {SCHEDULE_RULE: msgspec.json.encode(schedule.rule).decode()},
     )
 
 

@@ -17,7 +17,6 @@ Only the child processes are replaced: jobs run in the test process.
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
-from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from coord.recipes.face import Face
@@ -58,6 +57,10 @@ class _Common:
     def now_unix_ms(self) -> int:
         """The current time in the kit."""
         return self._world.timer.now_unix_ms()
+
+    def _pipelines(self, client: LocalClient, places: Places, timer: Timer) -> PipelineStore:
+        app = self._world.app
+        return PipelineStore(client, places, timer, app.before_start, app.codecs)
 
     def fail_next(self, name: str, error: BaseException, times: int = 1) -> None:
         """Let the next attempts of a job function raise an error instead of running.
@@ -187,7 +190,7 @@ class Kit(_Common):
         """A blocking PipelineStore."""
         return cast(
             "blocking.PipelineStore",
-            self._face(partial(PipelineStore, before_start=self._app.before_start)),
+            self._face(self._pipelines),
         )
 
     @property
@@ -287,7 +290,7 @@ class AsyncKit(_Common):
     @property
     def pipelines(self) -> PipelineStore:
         """The pipelines."""
-        return _made(partial(PipelineStore, before_start=self._app.before_start), self._world)
+        return _made(self._pipelines, self._world)
 
     @property
     def limits(self) -> LimitStore:

@@ -5,7 +5,6 @@ blocking methods of the application. These methods continue the loop on behalf o
 """
 
 import asyncio
-import contextvars
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
@@ -24,7 +23,6 @@ R = TypeVar("R")
 @attrs.frozen
 class _Call:
     attempt: Attempt
-    context: contextvars.Context
     answer: asyncio.Future[Callable[[], object]]
 
 
@@ -47,7 +45,7 @@ class Driver:
         """Stop the loop and call a function then; see InlineChildPool."""
         answer: asyncio.Future[Callable[[], object]] = self._loop.create_future()
         attempt.context.pipe = self
-        self._calls.append(_Call(attempt, contextvars.copy_context(), answer))
+        self._calls.append(_Call(attempt, answer))
         _finish(self._stops[-1])
         return (await answer)()
 
@@ -108,7 +106,7 @@ class Driver:
         self._under_way += 1
         self._nest(self._under_way)
         try:
-            answer = call.context.run(_called, call.attempt)
+            answer = _called(call.attempt)
         finally:
             self._under_way -= 1
             self._nest(self._under_way)
@@ -119,9 +117,10 @@ class Driver:
 def _called(attempt: Attempt) -> Callable[[], object]:
     """Call the function of an attempt; return a function that returns or raises its outcome."""
     try:
-        found = attempt.call()
+        found: Any = attempt.variables.run(attempt.call)
         if is_coroutine(found):
-            found = asyncio.run(found)  # type: ignore[arg-type]  # it is one
+            with asyncio.Runner() as runner:
+                found = runner.run(found, context=attempt.variables)
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001 - user code may raise anything

@@ -8,8 +8,10 @@ import attrs
 
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.app import App
+from coord.workers.app.hooks import Hooks
 from coord.workers.app.running import Runnable
 from coord.workers.child.attempt import CancelFlag, JobContext
+from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import WorkerStopping
 from coord.workers.flows.base import Inspector, inspector_here
 from coord.workers.jobs.functions import Parameters
@@ -29,6 +31,11 @@ class KitFunctions:
     def names(self) -> tuple[str, ...]:
         """Every name, sorted."""
         return self._app.names
+
+    @property
+    def hooks(self) -> tuple[Hooks, ...]:
+        """The hooks of the application."""
+        return self._app.hooks
 
     def find(self, name: str) -> "KitFunction | None":
         """Return the function with a name; None if there is none."""
@@ -71,6 +78,11 @@ class KitFunction:
     def no_retry_for(self) -> tuple[type[BaseException], ...]:
         """Exception types after which the job is not retried."""
         return self._runnable.no_retry_for
+
+    @property
+    def codecs(self) -> Codecs | None:
+        """Those of its application."""
+        return self._runnable.codecs
 
     @property
     def parameters(self) -> Parameters:

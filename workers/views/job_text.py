@@ -6,6 +6,7 @@ from typing import Any
 
 from coord.workers.gates.conditions import time_text
 from coord.workers.jobs.checks import UNIX_MS_MAX
+from coord.workers.jobs.encoded import described, described_args
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import (
     Attempt,
@@ -29,7 +30,7 @@ def when(unix_ms: int) -> str:
 def result_line(ending: Ending) -> str:
     """Return the outcome of a job in one line: its result or the cause of failure."""
     if ending.state is State.DONE:
-        return json.dumps(plain_result(ending), ensure_ascii=False)
+        return described(json.dumps(plain_result(ending), ensure_ascii=False))
     line = headline(ending.cause)
     return f"{ending.state.value}: {line}" if line else ending.state.value
 
@@ -98,7 +99,8 @@ def attempts_of(found: Found) -> tuple[Attempt, ...]:
 
 def _call_lines(known: Job | Ending) -> Iterator[str]:
     if known.args is not None:
-        yield f"args      {json.dumps(plain_value(own_args(known.args)), ensure_ascii=False)}"
+        args = plain_value(described_args(own_args(known.args)))
+        yield f"args      {json.dumps(args, ensure_ascii=False)}"
     if known.limits:
         yield f"limits    {' '.join(known.limits)}"
     if known.group:
@@ -108,6 +110,8 @@ def _call_lines(known: Job | Ending) -> Iterator[str]:
 
 
 def _standing_lines(job: Job) -> Iterator[str]:
+    for name, value in job.headers.items():
+        yield f"header    {name}: {value}"
     if job.position:
         yield f"position  {job.position}"
     if job.total_limit_ms and job.started_unix_ms:
@@ -125,9 +129,9 @@ def _ending_lines(ending: Ending) -> Iterator[str]:
     if ending.worker:
         yield f"worker    {ending.worker}"
     if ending.state is State.DONE:
-        yield f"result    {json.dumps(plain_result(ending), ensure_ascii=False)}"
+        yield f"result    {result_line(ending)}"
     if ending.cause:
-        yield f"cause     {ending.cause}"
+        yield f"cause     {described(ending.cause)}"
 
 
 def _remark(found: Found) -> str:

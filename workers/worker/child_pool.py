@@ -7,6 +7,7 @@ killed.
 """
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Container, Iterator, Sequence
 from typing import Protocol
 
@@ -20,6 +21,7 @@ from coord.workers.child_protocol import (
     Failed,
     Interrupt,
     Loaded,
+    Lost,
     Outcome,
     Recall,
     Report,
@@ -45,6 +47,7 @@ IN_CHILD = "child"
 RESTART_S = 1.0  # delay after a child that ended before it had done anything
 STUCK_S = 0.05  # from a child that runs one job for so long, the waiting jobs are taken back
 ASK_S = 5.0  # interval of checks whether a busy child still has its jobs
+LOSSES_MAX = 10_000  # that wait for a child; then the oldest are not told
 _STOPPED = "the worker stopped"
 
 log = structlog.get_logger("workers")
@@ -136,6 +139,7 @@ class ChildPool:
         self._is_started = False
         self._not_loaded = ""
         self._memory_warning = ""
+        self._losses: deque[Lost] = deque(maxlen=LOSSES_MAX)
 
     # --- lifetime ---
 
@@ -306,6 +310,20 @@ class ChildPool:
         if (child := self._child_of(held)) is not None:
             child.send([Told(held.run, body)])
 
+    def tell_loss(self, held: HeldJob, attempt: int, cause: str, *, is_fatal: bool) -> None:
+        """Tell the application's hooks of a lost attempt, as soon as a child is ready."""
+        if self.application.hears_losses:
+            self._losses.append(Lost(str(held.id), held.kv.value, attempt, cause, is_fatal))
+            self._tell_losses()
+
+    def _tell_losses(self) -> None:
+        ready = [child for child in self._children if child.is_ready]
+        if ready:  # one that runs a job at a time tells them after that job
+            min(ready, key=lambda each: not each.concurrent and bool(each.assigned)).send(
+                self._losses
+            )
+            self._losses.clear()
+
     def kill_for(self, held: HeldJob, cause: str) -> None:
         """Kill the child that runs a job; `owner.ended` is called, and other jobs are returned."""
         if (child := self._child_of(held)) is not None:
@@ -438,6 +456,8 @@ class ChildPool:
             child.concurrent = True not in kinds
         child.begin(self._begin(child.concurrent))
         self._check_memory(child.application.rss_bytes)
+        if self._losses:
+            self._tell_losses()
         if first:
             self._is_loaded.set()
             sequences = self._settings.slots if True in kinds else 0
@@ -496,7 +516,7 @@ class ChildPool:
         if self.owner is not None:
             for held in guilty:
                 held.stop_clocks()
-                self.owner.ended(held, Failed(held.run, 0, cause, log=log_text))
+                self.owner.ended(held, Failed(held.run, 0, cause, log=log_text, is_lost=True))
         if not child.concurrent:
             self._return(jobs[1:])
         if not self._stopping:
@@ -575,6 +595,7 @@ class ChildPool:
                 include=self._settings.include,
                 concurrent=concurrent,
                 memory_bytes_max=self._settings.child_memory_bytes_hard,
+                logs_json=self._settings.logs_json,
             )
         )
 

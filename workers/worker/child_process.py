@@ -180,6 +180,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         include: Iterable[str] = (),
         concurrent: bool = False,
         memory_bytes_max: int = 0,
+        logs_json: bool = False,
     ) -> "ChildProcess":
         """Start a child; `owner.loaded` is called once it has imported the application."""
         loop = asyncio.get_running_loop()
@@ -187,6 +188,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
         command.append(",".join(include))
         if memory_bytes_max:
             command.append(str(memory_bytes_max))
+        if logs_json:
+            command.append("--json")
         _, protocol = await loop.subprocess_exec(
             lambda: cls(owner, echo, concurrent=concurrent),
             *command,
@@ -393,8 +396,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
 
 def last_words(child: ChildProcess) -> str:
-    """Return the last output of a child since its last answer."""
-    return child.words.text()
+    """Return the last output of a child since its last answer, if that may be stored."""
+    return "" if child.application.covers_output else child.words.text()
 
 
 def _signal_name(number: int) -> str:

@@ -45,6 +45,7 @@ from coord.workers.worker.child_pool import ChildPool, Pace
 from coord.workers.worker.committer import Committer
 from coord.workers.worker.fetcher import Fetched, Fetcher, QueueFetcher
 from coord.workers.worker.held_job import (
+    LOST,
     NO_JOB,
     Claim,
     Draw,
@@ -52,6 +53,7 @@ from coord.workers.worker.held_job import (
     HeldJob,
     Leave,
     PutBack,
+    Retry,
     Settled,
     Verdict,
     before_start,
@@ -257,6 +259,9 @@ class WorkerSession:
         held = HeldJob(job_id, kv, job, job.tries + kv.claims)
         if kv.claims > 1:
             held.keep_losses()
+            if held.losses > 0 and job.name != NO_JOB:  # earlier ones were told when they happened
+                is_fatal = held.attempt > job.attempts_max
+                self._pool.tell_loss(held, held.attempt - 1, LOST, is_fatal=is_fatal)
         self._held[claim_of(kv)] = held
         self._note_taken(held, fetched)
         if fetched.cancels:
@@ -349,6 +354,10 @@ class WorkerSession:
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
         self._settle(held, verdict)
         self._give_soon()
+        if isinstance(outcome, Failed) and outcome.is_lost:
+            is_fatal = isinstance(verdict, End) and verdict.ending.state is State.DEAD
+            if is_fatal or isinstance(verdict, Retry):
+                self._pool.tell_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
 
     def reported(self, held: HeldJob, report: Report) -> None:
         """See PoolOwner."""

@@ -84,6 +84,7 @@ class CrewSettings:
         child_memory_bytes_hard: limit for the address space of a child; 0 for none.
         cancel_grace_ms: how long a job may continue after it was asked to end; then it is killed.
         include: more modules with jobs, besides those that the application includes.
+        logs_json: whether the output of jobs goes to the worker's log as lines of JSON.
     """
 
     app: str = field(validator=matches_re(APP_PATTERN))
@@ -93,6 +94,7 @@ class CrewSettings:
     child_memory_bytes_hard: int = field(default=0, validator=ge(0))
     cancel_grace_ms: int = field(default=5_000, validator=ge(0))
     include: tuple[str, ...] = ()
+    logs_json: bool = False
 
 
 def _names(instance: object, attribute: object, value: tuple[str, ...]) -> None:

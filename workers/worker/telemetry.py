@@ -22,6 +22,7 @@ from attrs import Factory, define
 
 from coord.monitoring.histogram import Histogram, doubling
 from coord.process.echo import LAST_WORDS_S, Echo
+from coord.workers.jobs.headers import trace_id_of
 from coord.workers.jobs.job import headline
 from coord.workers.jobs.states import State
 from coord.workers.worker.held_job import End, HeldJob, Leave, PutBack, Retry, Settled, Verdict
@@ -114,6 +115,8 @@ def log_verdict(
     Jobs that return to the queue without having run are not logged.
     """
     job, name, attempt = str(held.id), held.job.name, held.attempt
+    if held.job.headers and (trace_id := trace_id_of(held.job.headers)):
+        log = log.bind(trace_id=trace_id)
     if how is Settled.DONE and isinstance(verdict, End) and verdict.ending.state is State.DONE:
         # The most frequent line by far, so nothing unneeded is computed for it.
         log.info("job done", state="done", job=job, name=name, attempt=attempt)

@@ -4,7 +4,9 @@ from collections.abc import Sequence
 
 import click
 
+from coord.cli.jobs.application import app_option
 from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.job_codecs import codecs, decoded
 from coord.cli.jobs.job_flows import answer, flows_of, redo, signal, wake
 from coord.cli.jobs.job_logs import logs
 from coord.cli.jobs.job_reasons import reasons
@@ -54,6 +56,7 @@ def job() -> None:
 
 
 job.add_command(answer)
+job.add_command(codecs)
 job.add_command(logs)
 job.add_command(redo)
 job.add_command(signal)
@@ -64,19 +67,21 @@ job.add_command(wait)
 
 @job.command(name="show")
 @click.argument("job_id", type=JOB_ID, metavar="ID")
+@app_option(required=False)
 @write_out()
 @with_job_store
-async def show(store: JobStore, form: Format, job_id: JobId) -> None:
+async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) -> None:
     """Print all details of a job: state, arguments, attempts, progress, result.
 
-    For a durable function also its journal, and what it waits for.
+    For a durable function also its journal, and what it waits for. With the application, its
+    codecs decode arguments, result and errors.
 
     \b
     Example:
         coord job show mail:5000000000000012a0000
     """
     view = await flows_of(store).view(job_id)
-    found = view.found
+    found = decoded(view.found, app)
     if form is Format.JSON:
         journal = journal_json(view)
         print_json(job_json(found) | ({"journal": journal} if journal else {}))

@@ -21,6 +21,7 @@ from coord.cli.access import access_options, hand_on
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.init_process import stay_as_init
 from coord.cli.jobs.reload import call_on_change
+from coord.cli.jobs.until_empty import end_when_empty
 from coord.cli.own_store import own_store
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.client.channel import allow_many_connections
@@ -207,6 +208,9 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     is_flag=True,
     help="Replace child processes when a Python file in the current folder changes.",
 )
+@click.option(
+    "--until-empty", is_flag=True, help="End when no job of its queues is ready or running."
+)
 @click.option("--space", help="Job space: the prefix of all job keys. Default: the application's.")
 @access_options
 @click.option(
@@ -249,7 +253,9 @@ def start(**options: Any) -> int:
     except ValueError as error:
         raise click.UsageError(str(error)) from error
     try:
-        serving = {name: options[name] for name in ("endpoints", "read_from", "reload")}
+        serving = {
+            name: options[name] for name in ("endpoints", "read_from", "reload", "until_empty")
+        }
         tally = run(_work(settings, options["listen_http"], log, **serving))
         log.msg(_line(_summary(settings.name, tally)))
     except AppNotLoaded as error:
@@ -280,6 +286,7 @@ def _settings(
         _hard_memory(options["child_memory_hard"]),
         options["cancel_grace_ms"],
         tuple(name.strip() for each in include for name in each.split(",")),
+        logs_json=options["log_format"] == "json",
     )
     return WorkerSettings(
         # Containers may share a host name, and each has a process 1.
@@ -304,6 +311,7 @@ async def _work(
     endpoints: str | None,
     read_from: ReadFrom,
     reload: bool,
+    until_empty: bool,
 ) -> Tally:
     shutdown, pool = Shutdown(), ChildPool(settings.crew, SteadyTimer(), Pace())
     shut_down_on_signals(shutdown)
@@ -326,6 +334,14 @@ async def _work(
             if own and set(own).isdisjoint(endpoints_from(endpoints, {})):
                 told = "the application names other addresses than those this worker uses"
                 structlog.get_logger("workers").warning(told, application=",".join(own))
+            if until_empty:
+                places = settings.places
+                if places is PLACES_OF_APP:
+                    places = Places(pool.application.space or places.space)
+                ending = asyncio.create_task(
+                    end_when_empty(client, places, settings.queues, shutdown)
+                )
+                stack.callback(ending.cancel)
             await worker.run()
     return worker.tally
 

@@ -9,6 +9,7 @@ import pytest
 from coord.testing.local import in_loop, settle
 from coord.workers.app import context as context_module
 from coord.workers.app.context import Context, part_of, said_to_wait
+from coord.workers.jobs.job import Job
 from coord.workers.testing.hand_timer import HandTimer
 
 
@@ -19,6 +20,18 @@ class _Running:
     cancelled: Any = None
     stopping: Any = None
     position = ""
+
+    job = Job("f")
+    is_called_off = False
+
+    @property
+    def log_fields(self) -> dict[str, object]:
+        return {}
+
+    def is_fatal(self, error: BaseException) -> bool:
+        return False
+
+    is_hopeless = is_fatal
 
     def __init__(self) -> None:
         self.said: list[tuple[int, int, str]] = []

@@ -38,6 +38,18 @@ class Attempt:
     reports: list[tuple[int, int, str]] = attrs.field(factory=list)
     spawned: list[tuple[str, int, Job]] = attrs.field(factory=list)
 
+    job = Job("f")
+    is_called_off = False
+
+    @property
+    def log_fields(self) -> dict[str, object]:
+        return {}
+
+    def is_fatal(self, error: BaseException) -> bool:
+        return False
+
+    is_hopeless = is_fatal
+
     def progress(self, done: int, total: int = 0, message: str = "") -> None:
         self.reports.append((done, total, message))
 

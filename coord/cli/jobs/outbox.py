@@ -1,0 +1,125 @@
+"""`coord outbox`: enqueue the jobs that a database has committed."""
+
+import functools
+import logging
+import signal
+from collections.abc import Callable
+from typing import Any
+
+import attrs
+import click
+
+from coord.cli.access import access
+from coord.cli.connection import cluster_options
+from coord.cli.exits import ExitCode
+from coord.cli.jobs.application import app_option
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import CoordError
+from coord.workers.app.load import load_app
+from coord.workers.outbox.outbox import Outbox
+from coord.workers.outbox.relay import Relay
+from coord.workers.outbox.rows import TABLE
+
+
+@click.group(name="outbox")
+def outbox() -> None:
+    """Enqueue the jobs that programs have added to the transactions of their database.
+
+    DATABASE is a URL, such as postgresql://host/shop, mysql://user@host/shop, sqlite:///shop.db,
+    one of SQLAlchemy, or django:ALIAS. Default: COORD_OUTBOX_DATABASE.
+
+    \b
+    Example:
+        coord outbox create -A shop.jobs postgresql://db/shop
+        coord outbox relay -A shop.jobs postgresql://db/shop
+    """
+
+
+def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
+    """Pass a command the relay that its options name; report errors of the database in a line."""
+
+    @click.argument("database", envvar="COORD_OUTBOX_DATABASE")
+    @click.option("--table", default=TABLE, show_default=True, help="The table of the outbox.")
+    @app_option(required=True)
+    @cluster_options
+    @functools.wraps(command)
+    def run(app: str, database: str, table: str, endpoints: str | None, **given: Any) -> int:
+        del given["timeout_ms"]
+        with load_app(app) as loaded:
+            given_access: Any = {
+                name: value for name, value in access().items() if value is not None
+            }
+            loaded.configure(endpoints or None, **given_access)
+            relay = Relay(Outbox(loaded, table), database, every_s=given.pop("every_s", 1.0))
+            try:
+                return command(relay, **given)
+            except CoordError:
+                raise
+            except Exception as error:  # each driver has errors of its own
+                raise click.ClickException(f"the database says: {error}") from error
+
+    return run
+
+
+@outbox.command(name="create")
+@_with_relay
+def create(relay: Relay) -> int:
+    """Create the table in DATABASE, unless it exists.
+
+    \b
+    Example:
+        coord outbox create -A shop.jobs sqlite:///shop.db
+    """
+    relay.create_table()
+    return ExitCode.OK
+
+
+@outbox.command(name="relay")
+@click.option("--once", is_flag=True, help="Enqueue the rows that are there now, and end.")
+@click.option(
+    "--every",
+    "every_s",
+    type=click.FloatRange(0.01, 3600),
+    default=1.0,
+    show_default=True,
+    help="Seconds between looks at an empty table.",
+)
+@_with_relay
+def relay_(relay: Relay, once: bool) -> int:
+    """Enqueue the rows in DATABASE and delete them, until TERM or Ctrl-C.
+
+    It outlasts outages of the database and the cluster. Several relays may run at once.
+
+    \b
+    Example:
+        coord outbox relay -A shop.jobs postgresql://db/shop
+    """
+    logging.basicConfig(format="%(asctime)s [%(levelname)s] %(message)s")
+    if once:
+        relay.run_once()
+    else:
+        ending = {signal.SIGINT, signal.SIGTERM}
+        signal.pthread_sigmask(signal.SIG_BLOCK, ending)  # also for the threads that start now
+        with relay:
+            signal.sigwait(ending)
+    click.echo(f"{relay.relayed} rows enqueued")
+    return ExitCode.OK
+
+
+@outbox.command(name="status")
+@write_out(Format.TABLE)
+@_with_relay
+def status(relay: Relay, form: Format) -> int:
+    """Count the rows in DATABASE that wait. The exit code is 1 if some were set aside.
+
+    \b
+    Example:
+        coord outbox status -A shop.jobs postgresql://db/shop -w json
+    """
+    found = relay.waiting()
+    if form is Format.JSON:
+        print_json([attrs.asdict(each) for each in found])
+    else:
+        rows = [(each.rows, round(each.oldest_s), each.reason) for each in found]
+        print_table(("rows", "oldest s", "set aside because"), rows)
+    return 1 if any(each.reason for each in found) else ExitCode.OK

@@ -1,0 +1,41 @@
+"""`coord worker start --until-empty`: end a worker that has nothing left to do."""
+
+import asyncio
+from collections.abc import Sequence
+
+import structlog
+
+from coord import aio
+from coord.client import ops
+from coord.errors import CoordError
+from coord.protocol.requests import RangeReply
+from coord.workers.jobs.keys import Places
+from coord.workers.worker.shutdown import Shutdown, Urgency
+
+RETRY_S = 1.0
+
+
+async def end_when_empty(
+    client: aio.Client, places: Places, queues: Sequence[str], shutdown: Shutdown
+) -> None:
+    """Let a worker drain as soon as no job of some queues is ready, running or behind a limit."""
+    at = [places.queue(name) for name in queues]
+    prefixes = [prefix for each in at for prefix in (each.ready, each.held, each.parked)]
+    reads = [ops.get(prefix, prefix=True, limit=1, keys_only=True) for prefix in prefixes]
+    while True:
+        try:
+            reply = await client.txn(success=reads)
+            waiting = [
+                kv.key for each in reply.replies if isinstance(each, RangeReply) for kv in each.kvs
+            ]
+            if not waiting:
+                shutdown.request(Urgency.DRAIN)
+                return
+            # The queues cannot be empty before this one key is gone.
+            async with await client.watch(
+                waiting[-1], no_put=True, start_revision=reply.revision + 1
+            ) as watch:
+                await anext(watch)
+        except CoordError as error:
+            structlog.get_logger("workers").warning("cannot count the jobs", error=str(error))
+            await asyncio.sleep(RETRY_S)

@@ -1,0 +1,156 @@
+"""A job is there if and only if its transaction has committed, and then once; on SQLite."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from coord.errors import MaybeDone, Misuse
+from coord.workers import App, Kit, Outbox, Relay, State, Unique
+from coord.workers.outbox import relay as relay_module
+from coord.workers.outbox.relay import BATCH_ROWS
+
+app = App()
+outbox = Outbox(app)
+
+
+@app.job
+def ship(order: object) -> object:
+    return order
+
+
+@pytest.fixture
+def kit():
+    with Kit(app) as entered:
+        yield entered
+
+
+@pytest.fixture
+def url(tmp_path):
+    (tmp_path / "ä shop.db").touch()
+    return f"sqlite:///{tmp_path}/ä shop.db"
+
+
+@pytest.fixture
+def db(url):
+    with closing(sqlite3.connect(url.removeprefix("sqlite:///"))) as connection:
+        outbox.create_table(connection)
+        yield connection
+
+
+def orders(kit):
+    return [found.args["order"] for found in sorted(kit.jobs(), key=lambda found: found.id)]
+
+
+def test_only_what_is_committed_is_enqueued_in_order(kit, db, url):
+    first = outbox.add(db, ship.call("😀\0"))
+    db.execute("SAVEPOINT part")
+    outbox.add(db, ship.call("rolled back to a savepoint"))
+    db.execute("ROLLBACK TO part")
+    for order in range(BATCH_ROWS):
+        outbox.add(db, ship.call(order))
+    last = outbox.add(db, ship.call(b"\xff"))
+    db.commit()
+    outbox.add(db, ship.call("rolled back"))
+    db.rollback()
+    assert outbox.find(first.id) is None
+    relay = Relay(outbox, url)
+    assert (relay.run_once(), relay.run_once(), relay.waiting()) == (BATCH_ROWS + 2, 0, [])
+    assert app.jobs.find(outbox.find(first.id)).args == {"order": "😀\0"}
+    assert app.jobs.find(outbox.find(last.id)).args == {"order": b"\xff"}
+    assert outbox.find(first.id) < outbox.find(last.id)
+    assert (
+        kit.counts()[State.READY] + kit.counts()[State.HELD] + kit.counts()[State.DONE]
+        == BATCH_ROWS + 2
+    )
+
+
+def test_a_row_is_enqueued_once_although_the_relay_fails_in_between(kit, db, url, monkeypatch):
+    outbox.add(db, ship.options(result_ttl_ms=400 * 86_400_000).call(1))
+    db.commit()
+    enqueue_rows = relay_module.enqueue_rows
+
+    async def losing_the_answer(*given):
+        await enqueue_rows(*given)
+        raise MaybeDone("no answer")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(relay_module, "enqueue_rows", losing_the_answer)
+        with pytest.raises(MaybeDone):
+            Relay(outbox, url).run_once()
+    kit.advance(days=60)
+    assert Relay(outbox, url).run_once() == 1
+    assert orders(kit) == [1]
+    kit.advance(days=2)
+    assert kit.client.get(app.places.outbox, prefix=True).count == 0
+
+
+def test_a_restored_row_and_one_enqueued_after_the_commit_are_not_enqueued_again(kit, db, url):
+    pending = outbox.add(db, ship.call(1))
+    db.commit()
+    backup = db.execute("SELECT * FROM coord_outbox").fetchone()
+    handle = pending.enqueue()
+    assert (handle.result(), pending.enqueue().id, Relay(outbox, url).run_once()) == (
+        1,
+        handle.id,
+        1,
+    )
+    db.execute("INSERT INTO coord_outbox VALUES (?, ?, ?, ?, ?, ?)", backup)
+    db.commit()
+    assert (Relay(outbox, url).run_once(), orders(kit)) == (1, [1])
+
+
+def test_a_relay_that_has_missed_a_receipt_is_stopped_by_the_cluster(kit, db, url, monkeypatch):
+    from coord.workers.outbox import receipts
+
+    pending = outbox.add(db, ship.call(1))
+    outbox.add(db, ship.call(2))
+    db.commit()
+    pending.enqueue()
+    real, looks = receipts.receipts_of, []
+
+    async def too_early(store, rows):
+        looks.append(rows)
+        return {} if len(looks) == 1 else await real(store, rows)
+
+    monkeypatch.setattr(receipts, "receipts_of", too_early)
+    assert (Relay(outbox, url).run_once(), orders(kit)) == (2, [1, 2])
+
+
+def test_rows_that_cannot_be_enqueued_are_set_aside_until_a_release_knows_them(kit, db, url):
+    later = App()
+    outbox.add(db, later.job(name="gone")(lambda: 1).call())
+    db.execute("INSERT INTO coord_outbox (id, created_us, job) VALUES ('x', 0, 'nonsense')")
+    outbox.add(db, ship.call(1))
+    db.commit()
+    relay = Relay(outbox, url)
+    assert (relay.run_once(), orders(kit)) == (1, [1])
+    reasons = [(each.reason, each.rows) for each in relay.waiting()]
+    assert sorted(reasons) == [("it is not a job", 1), ("no job function named 'gone'", 1)]
+    db.execute("UPDATE coord_outbox SET retry_us = 0")  # a minute later
+    db.commit()
+    with Kit(later):
+        assert Relay(Outbox(later), url).run_once() == 1
+
+
+def test_the_unique_key_limits_and_delay_of_a_job_apply(kit, db, url):
+    own = ship.options(unique=Unique(), limits="order.{order}", delay_ms=60_000)
+    rows = [outbox.add(db, own.call(order)) for order in (1, 1, 2)]
+    db.commit()
+    assert Relay(outbox, url).run_once() == 3
+    kit.run()
+    assert [(each.state, each.job.limits) for each in kit.jobs()] == [
+        (State.LATER, ("order.1",)), (State.LATER, ("order.2",)),
+    ]  # fmt: skip
+    assert outbox.find(rows[0].id) == outbox.find(rows[1].id)
+
+
+def test_mistakes_are_named_before_anything_is_written(tmp_path):
+    with pytest.raises(Misuse, match="str is no connection"):
+        outbox.add("default", ship.call(1))
+    with pytest.raises(Misuse, match="table 'a; DROP"):
+        Outbox(app, "a; DROP TABLE b")
+    with pytest.raises(Misuse, match="there is no database"):
+        Relay(outbox, f"sqlite:///{tmp_path}/misspelt.db")
+    with pytest.raises(Misuse, match="a database is a URL"):
+        Relay(outbox, "shop.db")

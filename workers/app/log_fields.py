@@ -1,0 +1,31 @@
+"""Names the running job in the lines of an application's own logging."""
+
+import logging
+from collections.abc import MutableMapping
+from typing import Any
+
+from coord.workers.app.context import current_job
+
+FIELDS = ("job_id", "job_name", "queue", "attempt", "trace_id", "span_id")
+
+
+class JobLogFields(logging.Filter):
+    """Adds `Context.log_fields`: a filter for handlers of `logging`, and a processor of structlog.
+
+    As a filter, it sets the usual fields to "" outside a job, so that any format can name them.
+    Fields that a line already has are kept.
+    """
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        """Add the fields to a record, and let it pass."""
+        job = current_job()
+        for name, value in (dict.fromkeys(FIELDS, "") | (job.log_fields if job else {})).items():
+            vars(record).setdefault(name, value)
+        return True
+
+    def __call__(
+        self, logger: object, method: str, event: MutableMapping[str, Any]
+    ) -> MutableMapping[str, Any]:
+        """Return an event of structlog with the fields."""
+        job = current_job()
+        return event if job is None else {**job.log_fields, **event}

@@ -1,0 +1,85 @@
+"""The lines that a child adds to its worker's log: each names its job, as text or as JSON.
+
+The log that is stored with an attempt has the same lines without these fields.
+"""
+
+import logging
+from collections.abc import Callable, Mapping
+from datetime import UTC, datetime
+
+import msgspec
+
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.child_protocol import sendable
+
+Fields = Mapping[str, object]
+_LINE_BYTES_MAX = 64 * 1024  # a longer line is passed on in parts
+_PLAIN = logging.Formatter("%(levelname)s %(name)s: %(message)s")
+_json = msgspec.json.Encoder(enc_hook=str)
+
+
+class JsonLines:
+    """Turns what a job prints into lines of JSON."""
+
+    def __init__(self, fields: Callable[[], Fields]) -> None:
+        self._fields = fields
+        self._begun = b""
+
+    def add(self, data: bytes) -> bytes:
+        """Return the lines that this output completes."""
+        *lines, self._begun = (self._begun + data).split(b"\n")
+        if len(self._begun) > _LINE_BYTES_MAX:
+            lines, self._begun = [*lines, self._begun], b""
+        return b"".join(self._line(line) for line in lines if line.strip())
+
+    def rest(self) -> bytes:
+        """Return the line that has no end, if there is one."""
+        return self.add(b"\n")
+
+    def _line(self, line: bytes) -> bytes:
+        if line.startswith(b"{"):
+            try:  # the application's own logging writes JSON already
+                return _encoded({**self._fields(), **msgspec.json.decode(line, type=dict)})
+            except UNREADABLE:
+                pass  # it only begins like JSON
+        text = line.decode(errors="backslashreplace")
+        return _encoded({"timestamp": _time(), "event": text, **self._fields(), "level": "info"})
+
+
+class JobLogHandler(logging.Handler):
+    """The handler of an application that has set up none."""
+
+    def __init__(
+        self, fields: Callable[[], Fields], write: Callable[[bytes, bytes], None], *, as_json: bool
+    ) -> None:
+        """Pass each record to `write`: for the log of the attempt, and for that of the worker."""
+        super().__init__()
+        self._fields, self._write, self._as_json = fields, write, as_json
+        self.setFormatter(_PLAIN)
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """See logging.Handler."""
+        try:
+            plain = sendable(self.format(record))
+            told = self._json(record) if self._as_json else self._text(plain)
+            self._write(f"{plain}\n".encode(), told)
+        except Exception:  # noqa: BLE001 - as all handlers, it reports this on standard error
+            self.handleError(record)
+
+    def _text(self, plain: str) -> bytes:
+        first, end, more = plain.partition("\n")
+        fields = "".join(f" {name}={value}" for name, value in self._fields().items())
+        return sendable(f"{first}{fields}{end}{more}\n").encode()
+
+    def _json(self, record: logging.LogRecord) -> bytes:
+        line = {"timestamp": _time(), "event": sendable(record.getMessage()), "logger": record.name}
+        trace = {"exception": sendable(record.exc_text)} if record.exc_text else {}
+        return _encoded({**line, **self._fields(), "level": record.levelname.lower(), **trace})
+
+
+def _encoded(line: Fields) -> bytes:
+    return _json.encode(line) + b"\n"
+
+
+def _time() -> str:
+    return datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")

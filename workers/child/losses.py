@@ -1,0 +1,33 @@
+"""Tells an application's hooks of attempts that ended with their process."""
+
+import logging
+from collections.abc import Awaitable
+
+from coord.workers.app.hooks import Loss
+from coord.workers.child_protocol import Lost
+from coord.workers.jobs.job import JobId, decode_job
+
+log = logging.getLogger("coord.workers")
+
+
+def tell_loss(functions: object, lost: Lost) -> list[Awaitable[None]]:
+    """Call `after_loss` of all hooks, and return what has to be awaited. Exceptions are logged."""
+    job, job_id = decode_job(lost.value), JobId.parse(lost.id)
+    assert job is not None, "the worker has decoded it"
+    loss = Loss(job_id, job, lost.attempt, lost.cause, lost.is_fatal)
+    returned: list[object] = []
+    for each in reversed(getattr(functions, "hooks", ())):
+        try:
+            returned.append(each.after_loss(loss))
+        except Exception:
+            log.exception("hook %s failed after a loss", type(each).__name__)
+    return [each for each in returned if isinstance(each, Awaitable)]
+
+
+async def finish_telling(returned: list[Awaitable[None]]) -> None:
+    """Await the hooks that are coroutines."""
+    for each in returned:
+        try:
+            await each
+        except Exception:
+            log.exception("a hook failed after a loss")

@@ -1,0 +1,150 @@
+"""The codecs of an application, applied one after the other to each argument and result."""
+
+import asyncio
+import base64
+import binascii
+import re
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVar
+
+import msgspec
+
+from coord.errors import ErrorCode, Misuse
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.codecs.codec import Codec, Undecodable
+from coord.workers.jobs.encoded import (
+    ENCODED,
+    MARK,
+    encoded_text,
+    in_words,
+    is_encoded,
+    is_marked,
+)
+from coord.workers.jobs.job import is_json, not_kept
+
+R = TypeVar("R")
+RESULT, OUTPUT = "the result", "the output"
+_NAME = re.compile(r"[A-Za-z0-9_.-]{1,100}")
+_JSON, _MSGPACK = b"j", b"m"
+
+
+class Codecs:
+    """A chain of codecs."""
+
+    def __init__(self, codecs: Iterable[Codec]) -> None:
+        """Take the codecs in the order in which they encode.
+
+        Raises:
+            Misuse: one is not a Codec, or its name is invalid or taken.
+        """
+        self._codecs = tuple(codecs)
+        if not all(isinstance(each, Codec) for each in self._codecs):
+            raise Misuse(f"codecs {self._codecs!r:.200}: of Codec", ErrorCode.INVALID_OPTION)
+        decoders = [pair for each in self._codecs for pair in each.decoders.items()]
+        self._decoders = dict(decoders)
+        self.names = tuple(sorted(self._decoders))
+        """All that it can decode."""
+        if len(self.names) < len(decoders) or not all(map(_NAME.fullmatch, self.names)):
+            detail = f"codecs {self.names}: each needs a name of its own, of letters and digits"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        self.covers_output = any(each.covers_output for each in self._codecs)
+        self.blocks = any(each.blocks for each in self._codecs)
+
+    def encode_args(self, job: str, args: Mapping[str, object]) -> dict[str, object]:
+        """Return arguments as they are stored, with the marks of the codecs that were applied.
+
+        Raises:
+            BadArguments, Misuse, StorageUnavailable: an argument cannot be stored.
+        """
+        try:
+            stored = {name: self._encode(job, _argument(name), args[name]) for name in args}
+        except (TypeError, OverflowError, RecursionError, UnicodeError) as error:
+            raise not_kept(job, args, _serialized, error) from None
+        used = sorted({name for names, _ in stored.values() for name in names})
+        if not used:
+            return dict(args)
+        marks = {MARK + name: True for name in used}
+        return {name: value for name, (_, value) in stored.items()} | marks
+
+    def decode_args(self, job: str, args: Mapping[str, object]) -> dict[str, object]:
+        """Return what `encode_args` was given.
+
+        Raises:
+            Undecodable, StorageUnavailable: see Codec.
+        """
+        if not is_marked(args):
+            return dict(args)
+        return {
+            name: self.decode(job, _argument(name), value)
+            for name, value in args.items()
+            if not name.startswith(MARK)
+        }
+
+    def encode(self, job: str, part: str, plain: object) -> object:
+        """Return a value in plain form as it is stored; `part` is RESULT or OUTPUT."""
+        return self._encode(job, part, plain)[1]
+
+    def decode(self, job: str, part: str, stored: object) -> object:
+        """Return a stored value in plain form; one that is not encoded stays as it is.
+
+        Raises:
+            Undecodable, StorageUnavailable: see Codec.
+        """
+        found = ENCODED.fullmatch(stored) if isinstance(stored, str) else None
+        if found is None:
+            return stored
+        place = _place(job, part)
+        try:
+            data = base64.b64decode(found[2])
+            for name in reversed(found[1].split()):
+                if name not in self._decoders:
+                    raise Undecodable(f"it is {in_words(name)}, which this program cannot undo")
+                data = self._decoders[name](data, place)
+            return (msgspec.json if data[:1] == _JSON else msgspec.msgpack).decode(data[1:])
+        except (Undecodable, binascii.Error, *UNREADABLE) as error:
+            raise Undecodable(f"{place.decode()} cannot be read: {error}") from None
+
+    def decode_output(self, job: str, text: str) -> str:
+        """Return the error or log of an attempt, as far as it can be decoded."""
+
+        def decoded(found: re.Match[str]) -> str:
+            try:
+                return str(self.decode(job, OUTPUT, found[0]))
+            except Undecodable as error:
+                return f"({error})"
+
+        return ENCODED.sub(decoded, text)
+
+    def fingerprint(self, key: bytes) -> bytes:
+        """Return what is hashed in place of a unique key."""
+        for each in self._codecs:
+            key = each.fingerprint(key)
+        return key
+
+    def _encode(self, job: str, part: str, plain: object) -> tuple[list[str], object]:
+        data, place, names = _serialized(plain), _place(job, part), []
+        for each in self._codecs:
+            if (encoded := each.encode(data, place)) is not None:
+                data = encoded
+                names.append(each.name)
+        # A text that only looks encoded is wrapped, so that it comes back as it is.
+        return names, encoded_text(names, data) if names or is_encoded(plain) else plain
+
+
+async def unblocking(codecs: Codecs | None, work: Callable[[], R]) -> R:
+    """Do work that uses codecs, without letting them block the event loop."""
+    return await asyncio.to_thread(work) if codecs is not None and codecs.blocks else work()
+
+
+def _argument(name: str) -> str:
+    return f"argument {name}"
+
+
+def _place(job: str, part: str) -> bytes:
+    return f"{part} of {job}".encode()
+
+
+def _serialized(plain: object) -> bytes:
+    if is_json(plain):
+        return _JSON + msgspec.json.encode(plain)
+    return _MSGPACK + msgspec.msgpack.encode(plain)

@@ -1,0 +1,43 @@
+"""A codec that compresses."""
+
+import zlib
+
+from coord.errors import ErrorCode, error_from
+from coord.protocol.limits import MIB
+from coord.workers.codecs.codec import Codec, Undecodable
+
+_GAIN = 0.7  # an encoded value is stored in base64, which takes a third more
+
+
+class Compression(Codec):
+    """Compresses values with zlib, if that makes them smaller."""
+
+    name = "zlib"
+
+    def __init__(self, *, above_bytes: int = 512, bytes_max: int = 64 * MIB) -> None:
+        """Leave values up to `above_bytes` alone; refuse any beyond `bytes_max` uncompressed."""
+        self._above_bytes = above_bytes
+        self._bytes_max = bytes_max
+
+    def encode(self, data: bytes, place: bytes) -> bytes | None:
+        """See Codec."""
+        if len(data) > self._bytes_max:
+            detail = f"{place.decode()} takes {len(data)} bytes; {self._bytes_max} are allowed"
+            raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
+        if len(data) <= self._above_bytes:
+            return None
+        packed = zlib.compress(data)
+        return packed if len(packed) < _GAIN * len(data) else None
+
+    def decode(self, data: bytes, place: bytes) -> bytes:
+        """See Codec. It stops at `bytes_max`, however much more there would be."""
+        unpacker = zlib.decompressobj()
+        try:
+            plain = unpacker.decompress(data, self._bytes_max + 1)
+        except zlib.error as error:
+            raise Undecodable(f"it is damaged: {error}") from None
+        if len(plain) > self._bytes_max:
+            raise Undecodable(f"it unpacks to more than {self._bytes_max} bytes")
+        if not unpacker.eof:
+            raise Undecodable("its end is missing")
+        return plain

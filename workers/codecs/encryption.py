@@ -1,0 +1,99 @@
+"""A codec that encrypts, with keys that have versions."""
+
+import base64
+import binascii
+import hmac
+import os
+from collections.abc import Mapping
+from functools import partial
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from coord.errors import ErrorCode, Misuse
+from coord.workers.codecs.codec import Codec, Decode, Undecodable
+from coord.workers.jobs.checks import check_whole
+from coord.workers.jobs.encoded import ENCRYPTED
+
+_KEY_BYTES = 32
+_NONCE_BYTES = 12
+
+
+class Encryption(Codec):
+    """Encrypts values with AES-256-GCM. A value can only be read in the place it was made for."""
+
+    def __init__(
+        self,
+        keys: Mapping[int, bytes | str],
+        *,
+        current: int | None = None,
+        covers_output: bool = False,
+        unique_key: bytes | str | None = None,
+    ) -> None:
+        """Take the keys.
+
+        Args:
+            keys: by their versions, from 1. Each has 32 random bytes, or is those in base64 or hex.
+            current: the version that encrypts; by default the highest.
+            covers_output: also encrypt the errors and logs of attempts.
+            unique_key: the secret with which unique keys are hashed; by default the key with the
+                lowest version. When it changes, earlier jobs no longer count as duplicates.
+
+        Raises:
+            Misuse: a key or version is invalid.
+        """
+        for version in keys:
+            check_whole("the version of a key", version, 1, 1_000_000)
+        current = max(keys, default=1) if current is None else current
+        if current not in keys:
+            raise Misuse(f"there is no key {current}", ErrorCode.INVALID_OPTION)
+        secrets = {version: _key(f"key {version}", key) for version, key in keys.items()}
+        hashing = secrets[min(keys)] if unique_key is None else _key("unique_key", unique_key)
+        self.name = f"{ENCRYPTED}{current}"
+        self.covers_output = covers_output
+        self._ciphers = {f"{ENCRYPTED}{version}": AESGCM(key) for version, key in secrets.items()}
+        self._hashing = hmac.digest(hashing, b"unique keys", "sha256")
+
+    def encode(self, data: bytes, place: bytes) -> bytes:
+        """See Codec."""
+        nonce = os.urandom(_NONCE_BYTES)
+        return nonce + self._ciphers[self.name].encrypt(nonce, data, place)
+
+    def decode(self, data: bytes, place: bytes) -> bytes:
+        """See Codec."""
+        return _decrypt(self._ciphers[self.name], data, place)
+
+    @property
+    def decoders(self) -> Mapping[str, Decode]:
+        """See Codec."""
+        return {name: partial(_decrypt, cipher) for name, cipher in self._ciphers.items()}
+
+    def fingerprint(self, key: bytes) -> bytes:
+        """See Codec. Without a secret, anyone could try which arguments give a stored hash."""
+        return hmac.digest(self._hashing, key, "sha256")
+
+
+def _decrypt(cipher: AESGCM, data: bytes, place: bytes) -> bytes:
+    try:
+        return cipher.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], place)
+    except (InvalidTag, ValueError):
+        detail = "it was changed, moved from another place, or made with another key"
+        raise Undecodable(detail) from None
+
+
+def _key(what: str, given: object) -> bytes:
+    """Return the bytes of a key, as people keep it in files and variables. Errors never show it."""
+    if isinstance(given, bytes) and len(given) == _KEY_BYTES:
+        return given
+    text = (given.decode("latin-1") if isinstance(given, bytes) else str(given)).strip()
+    try:
+        if len(text) == 2 * _KEY_BYTES:
+            key = bytes.fromhex(text)
+        else:
+            key = base64.b64decode(text.rstrip("=") + "=", altchars=b"-_", validate=True)
+    except (binascii.Error, ValueError):
+        key = b""
+    if len(key) != _KEY_BYTES:
+        detail = f"{what}: {_KEY_BYTES} random bytes, such as from `openssl rand -base64 32`"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return key

@@ -1,0 +1,56 @@
+"""How a value that codecs have encoded stands in a job; reading this needs no codec.
+
+Such a value is a text: `@encoded(zlib aes-gcm.3)`, which names the codecs in the order of their
+use, and its bytes in base64. A job with such arguments also has an argument `@codec.NAME` for each
+codec, so that a worker without it leaves the job to others.
+"""
+
+import base64
+import re
+from collections.abc import Iterable, Mapping
+
+MARK = "@codec."
+START = "@encoded("
+ENCODED = re.compile(r"@encoded\(([\w. -]*)\)([A-Za-z0-9+/]*={0,2})")
+ENCRYPTED = "aes-gcm."
+_WORDS = {"zlib": "compressed", "stored": "stored outside"}
+
+
+def encoded_text(names: Iterable[str], data: bytes) -> str:
+    """Return the text for bytes that these codecs have encoded."""
+    return f"{START}{' '.join(names)}){base64.b64encode(data).decode()}"
+
+
+def is_encoded(value: object) -> bool:
+    """Tell whether a value has the form of an encoded one."""
+    return isinstance(value, str) and ENCODED.fullmatch(value) is not None
+
+
+def is_marked(args: Iterable[str]) -> bool:
+    """Tell whether the names of a job's arguments say that some are encoded."""
+    return any(name.startswith(MARK) for name in args)
+
+
+def in_words(names: str) -> str:
+    """Return what some codecs have done, for people: "compressed, encrypted (key 3)"."""
+    words = (
+        f"encrypted (key {name.removeprefix(ENCRYPTED)})"
+        if name.startswith(ENCRYPTED)
+        else _WORDS.get(name, f"encoded by {name}")
+        for name in names.split()
+    )
+    return ", ".join(words) or "encoded"
+
+
+def described(text: str) -> str:
+    """Return a text with words in place of the encoded values in it."""
+    return ENCODED.sub(lambda found: in_words(found[1]), text) if START in text else text
+
+
+def described_args(args: Mapping[str, object]) -> dict[str, object]:
+    """Return arguments for people: with words in place of encoded values, and without marks."""
+    return {
+        name: described(value) if isinstance(value, str) else value
+        for name, value in args.items()
+        if not name.startswith(MARK)
+    }
