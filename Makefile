@@ -8,7 +8,7 @@ TESTERS ?= 2
 PYTEST = $(BIN)/python -m pytest -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
 LONG := tests/sim tests/coord/testing tests/recipes/testing tests/workers/testing tests/integration
 LONG += tests/workers/worker tests/workers/console tests/coord/gateway tests/celery tests/examples
-LONG += tests/platforms
+LONG += tests/platforms tests/web
 PLANTED := tests/sim/test_planted_bugs.py tests/sim/test_planted_member_bugs.py
 PLANTED += tests/recipes/testing/test_planted_bugs.py
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
@@ -16,6 +16,7 @@ PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
 .PHONY: help bytecode proto demo test test-macos test-long test-planted check check-newest check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
+.PHONY: test-web bench-outbox
 .PHONY: bench-first bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-flows bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
 help: ## list all targets
@@ -89,6 +90,14 @@ test-etcd: $(VENV)/.stamp ## check that etcd's clients lose nothing in bursts an
 
 test-kubernetes: $(VENV)/.stamp ## run Kubernetes' control plane on coord while members are killed
 	$(BIN)/python -m tests.bench.kubernetes
+
+test-web: $(VENV)/.stamp ## test Django, FastAPI, Flask, Litestar, OpenTelemetry, Sentry and databases
+	$(BIN)/python -m pip install --quiet --editable '.[web-tests]'
+	$(PYTEST) tests/web
+
+bench-outbox: $(VENV)/.stamp ## measure the outbox while its parts are killed; needs PostgreSQL
+	$(BIN)/python -m pip install --quiet --editable '.[web-tests]'
+	$(BIN)/python -m tests.bench.outbox
 
 bench-faults: $(VENV)/.stamp ## measure pauses under sick disks and links, beside etcd; needs root
 	$(BIN)/python -m tests.bench.sick_machines

@@ -145,6 +145,12 @@ def test_a_delayed_task_waits_in_the_cluster(
     assert [(each.name, each.where, each.eta) for each in tasks] == [("shop.price", "later", eta)]
 
 
+def test_a_message_keeps_the_headers_of_a_trace(connection: Any) -> None:
+    headers = {"traceparent": f"00-{'a' * 32}-{'b' * 16}-01", "baggage": "tenant=%C3%A4"}
+    send(connection, "task", headers=headers)
+    assert QUEUE(connection.default_channel).get(no_ack=True).headers == headers
+
+
 def test_an_expired_message_is_deleted_but_an_expired_task_goes_to_a_worker(
     connection: Any,
 ) -> None:

@@ -20,13 +20,13 @@ ROOT_FILES = {
 }
 ROOT_FOLDERS = {".ci", "coord", "transport", "recipes", "workers", "tests", "examples", "docs"}
 COORD_FOLDERS = {
-    "auth", "celery", "certificates", "cli", "client", "gateway", "monitoring", "node",
-    "old_names", "process", "protocol", "raft", "store", "testing", "wal",
+    "auth", "celery", "certificates", "cli", "client", "django", "gateway", "integrations",
+    "monitoring", "node", "old_names", "process", "protocol", "raft", "store", "testing", "wal",
 }  # fmt: skip
 TEST_FOLDERS = {
     "coord", "transport", "recipes", "workers",
     "bench", "celery", "contracts", "examples", "fuzz", "golden", "house", "integration", "paper",
-    "platforms", "scenarios", "sim",
+    "platforms", "scenarios", "sim", "web",
 }  # fmt: skip
 
 

@@ -27,6 +27,10 @@ FACES = (
     "coord",
     "coord.aio",
     "coord.celery",
+    "coord.django",
+    "coord.integrations.flask",
+    "coord.integrations.opentelemetry",
+    "coord.integrations.sentry",
     "coord.recipes",
     "coord.recipes.blocking",
     "coord.testing",
@@ -34,8 +38,8 @@ FACES = (
     "coord.workers.blocking",
 )
 LAZY = (
-    "coord.testing",
     "coord.celery",
+    "coord.django",
     "coord.recipes",
     "coord.testing",
     "coord.workers",
@@ -60,11 +64,15 @@ FORMATS = {
 
 def public_names() -> list[str]:
     """Return every public name, as `module.name`."""
-    return [
-        f"{face}.{name}"
-        for face in FACES
-        for name in sorted(getattr(importlib.import_module(face), "__all__", ()))
-    ]
+    return [f"{face}.{name}" for face in FACES for name in sorted(_names_of(face))]
+
+
+def _names_of(face: str) -> list[str]:
+    if not face.startswith("coord.integrations."):
+        return list(getattr(importlib.import_module(face), "__all__", ()))
+    # Read, not imported: the library may be missing.
+    text = ROOT.joinpath(*face.split(".")).with_suffix(".py").read_text()
+    return list(ast.literal_eval(text.partition("__all__ = ")[2].partition("\n")[0]))
 
 
 def commands(path: str = "coord", group: click.Group = main) -> Iterator[tuple[str, click.Command]]:
@@ -120,6 +128,9 @@ def test_the_public_names_are_those_that_were_agreed_on() -> None:
 @pytest.mark.parametrize("name", public_names())
 def test_every_public_name_is_there_and_explains_itself(name: str) -> None:
     module, _, attribute = name.rpartition(".")
+    if module.startswith(("coord.django", "coord.integrations.")):
+        library = module.rpartition(".")[2]
+        pytest.importorskip({"sentry": "sentry_sdk"}.get(library, library))
     found = getattr(importlib.import_module(module), attribute)
     if inspect.isclass(found) or inspect.isfunction(found) or inspect.ismodule(found):
         assert inspect.getdoc(found), f"{name} has no docstring"
@@ -158,11 +169,12 @@ class Watched(dict):
         return super().get(key, default)
 os.environ = Watched(os.environ)
 for found in pkgutil.walk_packages(coord.__path__, "coord."):
-    if not found.name.endswith("__main__"):
+    if not found.name.endswith(("__main__", ".django.admin")):  # only Django may import that
         try:
             __import__(found.name)
         except ModuleNotFoundError as error:
             extras = ("starlette", "uvicorn", "celery", "kombu", "amqp")
+            extras += ("asgiref", "django", "django_tasks", "flask", "opentelemetry", "sentry_sdk")
             assert error.name in extras, error
 assert threading.active_count() == 1, threading.enumerate()
 """

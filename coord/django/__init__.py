@@ -1,0 +1,16 @@
+"""A backend for Django's tasks, and jobs that wait for the commit of a transaction.
+
+INSTALLED_APPS += ["coord.django"]
+TASKS = {"default": {"BACKEND": "coord.django.Backend"}}
+"""
+
+from coord.lazy_names import lazy_names
+
+__all__, __getattr__ = lazy_names(
+    __name__,
+    {
+        "coord.django.backend": "Backend call_of get_app",
+        "coord.django.options": "job_options",
+        "coord.django.transactions": "create_outbox enqueue_in_transaction enqueue_on_commit",
+    },
+)

@@ -1,0 +1,11 @@
+"""The entry of coord in INSTALLED_APPS, which brings its commands and its page in the admin."""
+
+from django.apps import AppConfig
+
+
+class CoordConfig(AppConfig):  # type: ignore[misc]
+    """It has no models."""
+
+    name = "coord.django"
+    label = "coord"
+    verbose_name = "Jobs"

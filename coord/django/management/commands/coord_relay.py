@@ -1,0 +1,24 @@
+"""`manage.py coord_relay`: enqueue what `enqueue_in_transaction` has left, and delete its rows."""
+
+from argparse import ArgumentParser
+from typing import Any
+
+from coord.django.backend import Backend
+from coord.django.management.handing_over import HandingOver
+
+
+class Command(HandingOver):
+    """Becomes `coord outbox relay`."""
+
+    help = "Enqueue the rows of the outbox, and delete them."
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        """See BaseCommand."""
+        super().add_arguments(parser)
+        parser.add_argument("--database", default="default", help="An alias in DATABASES.")
+        parser.add_argument("--once", action="store_true", help="End when the table is empty.")
+
+    def command(self, backend: Backend, options: dict[str, Any]) -> list[str]:
+        """See HandingOver."""
+        once = ["--once"] if options["once"] else []
+        return ["outbox", "relay", f"django:{options['database']}", *once]

@@ -1,0 +1,128 @@
+"""A job as one of Django's task results."""
+
+import dataclasses
+import re
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+from django.conf import settings
+from django.utils import timezone
+from msgspec.structs import replace
+
+from coord.django.framework import base
+from coord.workers.app.handle import result_of
+from coord.workers.codecs.chain import Codecs
+from coord.workers.jobs.finding import Found
+from coord.workers.jobs.job import Attempt, headline
+from coord.workers.jobs.states import State
+from coord.workers.views.job_text import attempts_of
+
+_STATUS = {
+    State.HELD: "RUNNING", State.DONE: "SUCCESSFUL",
+    State.DEAD: "FAILED", State.CANCELLED: "FAILED", State.EXPIRED: "FAILED",
+}  # fmt: skip
+_CLASS = re.compile(r"([A-Za-z_][\w.]*)(:|$)")
+_NO_EXCEPTION = "coord.workers.JobFailed"  # for a job that was killed, cancelled or has expired
+
+
+def moment(unix_ms: float) -> datetime | None:
+    """Return a time as Django's settings want it; None for 0."""
+    if not unix_ms:
+        return None
+    found = datetime.fromtimestamp(unix_ms / 1000, UTC)
+    return found if settings.USE_TZ else timezone.make_naive(found)
+
+
+def new_result(
+    task: Any, alias: str, job_id: str, stored: Mapping[str, Any], created_unix_ms: float
+) -> Any:
+    """Return the result of a task that has not been started, from the arguments of its job."""
+    args, kwargs = stored.get("args"), stored.get("kwargs")
+    return base.TaskResult(
+        task=task,
+        id=str(job_id),
+        status=base.TaskResultStatus.READY,
+        enqueued_at=moment(created_unix_ms),
+        started_at=None,
+        finished_at=None,
+        last_attempted_at=None,
+        # An ending keeps only a note in place of large ones.
+        args=args if isinstance(args, list) else [],
+        kwargs=kwargs if isinstance(kwargs, dict) else {},
+        backend=alias,
+        errors=[],
+        worker_ids=[],
+    )
+
+
+def as_enqueued(task: Any, alias: str, queue: str, using: Mapping[str, Any] | None) -> Any:
+    """Return a declared task with the changes that it was enqueued with."""
+    at, priority = ((using or {}).get(name, 0) for name in ("run_after_unix_ms", "priority"))
+    changes = {"backend": alias, "queue_name": queue, "priority": priority, "run_after": moment(at)}
+    if all(getattr(task, name) == value for name, value in changes.items()):
+        return task
+    # Not validated again: a result remains readable after its queue has left the settings.
+    return unchecked(task, **changes)
+
+
+def unchecked(task: Any, **changes: object) -> Any:
+    """Return a task with changes, like `using`, but without validating it."""
+    made = object.__new__(type(task))
+    change(made, **{each.name: getattr(task, each.name) for each in dataclasses.fields(task)})
+    change(made, **changes)
+    return made
+
+
+def change(frozen: Any, **fields: object) -> None:
+    """Change a task or a result, as backends do."""
+    for name, value in fields.items():
+        object.__setattr__(frozen, name, value)
+
+
+def add_attempts(result: Any, ended: Sequence[Attempt], count: int, worker: str) -> None:
+    """Put `count` attempts into a result: those that have ended, and the last one on `worker`."""
+    by_number = {each.number: each.worker for each in ended} | ({count: worker} if worker else {})
+    starts = [each.started_unix_ms for each in ended if each.started_unix_ms]
+    change(
+        result,
+        worker_ids=[by_number.get(number, "") for number in range(1, count + 1)],
+        errors=[error_of(each.cause) for each in ended if each.cause],
+        started_at=moment(starts[0] if starts else 0),
+        last_attempted_at=moment(starts[-1] if starts else 0),
+    )
+
+
+def error_of(cause: str) -> Any:
+    """Return the cause of a failed attempt as a TaskError."""
+    named = (
+        _CLASS.match(headline(cause[cause.find("Traceback") :])) if "Traceback" in cause else None
+    )
+    path = _NO_EXCEPTION if named is None else named[1]
+    return base.TaskError(
+        exception_class_path=path if "." in path else f"builtins.{path}", traceback=cause
+    )
+
+
+def result_for(found: Found, task: Any, alias: str, codecs: Codecs | None) -> Any:
+    """Return the result for a job of a declared task."""
+    stored: dict[str, Any] = found.args or {}
+    ended, ending = attempts_of(found), found.ending
+    if codecs is not None:
+        stored = codecs.decode_args(found.name, stored)
+        ended = tuple(_decoded(each, found.name, codecs) for each in ended)
+    task = as_enqueued(task, alias, found.id.queue, stored.get("using"))
+    result = new_result(task, alias, found.id, stored, found.created_unix_ms)
+    add_attempts(result, ended, found.attempt, found.worker)
+    change(result, status=base.TaskResultStatus(_STATUS.get(found.state, "READY")))
+    if ending is not None:
+        change(result, finished_at=moment(ending.ended_unix_ms))
+        if ending.state is State.DONE:
+            change(result, _return_value=result_of(found.id, ending, codecs=codecs))
+        elif not ending.attempt:
+            result.errors.append(error_of(ending.cause))
+    return result
+
+
+def _decoded(attempt: Attempt, job: str, codecs: Codecs) -> Attempt:
+    return replace(attempt, cause=codecs.decode_output(job, attempt.cause))

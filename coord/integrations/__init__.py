@@ -1,0 +1,1 @@
+"""coord in other libraries: one module for each, which imports that library."""

@@ -1,0 +1,73 @@
+"""A node and databases for the integrations. Without `coord[web-tests]`, these are skipped."""
+
+import importlib.util
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from coord.testing.local_cluster import started_cluster, stop
+from tests.databases import Database, is_installed, started_database
+
+HERE = Path(__file__).parent
+collect_ignore_glob = ["django_site/*"] if importlib.util.find_spec("opentelemetry") else ["*"]
+
+
+@pytest.fixture(scope="session")
+def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with started_cluster(tmp_path_factory.mktemp("web"), nodes=1) as cluster:
+        yield cluster.endpoints
+
+
+@pytest.fixture(scope="session")
+def server() -> Iterator[Callable[[str], Database]]:
+    """Return a function that starts a database of a kind once, or skips the test."""
+    started: dict[str, Database] = {}
+    with ExitStack() as stack:
+
+        def get(kind: str) -> Database:
+            if not is_installed(kind):
+                pytest.skip(f"no {kind} on this machine")
+            if kind not in started:
+                started[kind] = stack.enter_context(started_database(kind))
+            return started[kind]
+
+        yield get
+
+
+@pytest.fixture
+def environment(endpoints: str, tmp_path: Path) -> dict[str, str]:
+    """For programs of this folder; SCRATCH is a folder, and its name their space."""
+    path = os.pathsep.join((str(HERE), str(HERE.parents[1]), os.environ.get("PYTHONPATH", "")))
+    return {
+        **os.environ,
+        "COORD_ENDPOINTS": endpoints,
+        "PYTHONPATH": path,
+        "SCRATCH": str(tmp_path),
+    }
+
+
+@pytest.fixture
+def start(
+    environment: dict[str, str], tmp_path: Path
+) -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
+    """Return a function that starts Python; all output goes to the file `log`."""
+    with ExitStack() as stack:
+
+        def python(*arguments: str, cwd: Path = tmp_path, **more: str) -> subprocess.Popen[bytes]:
+            with (tmp_path / "log").open("ab") as log:
+                process = subprocess.Popen(
+                    [sys.executable, *arguments],
+                    env=environment | more,
+                    stdout=log,
+                    stderr=log,
+                    cwd=cwd,
+                )
+            stack.callback(stop, process)
+            return process
+
+        yield python

@@ -1,0 +1,57 @@
+"""Tasks of all kinds."""
+
+from asgiref.sync import sync_to_async
+from django.contrib.auth.models import User  # which fails before Django is set up
+from django.db import connection
+
+from coord.django import get_app, job_options
+from coord.django.framework import root
+from coord.workers import Backoff, Unique
+
+task = root.task
+ran = []
+
+
+class OutOfStock(Exception):
+    pass
+
+
+@task
+def echo(*args, **kwargs):
+    ran.append(args)
+    return args, kwargs
+
+
+@task(queue_name="mail", priority=40)
+async def echo_async(value):
+    return value
+
+
+@task
+def fail(how):
+    if how == "result":
+        return {User}
+    raise {"own": OutOfStock("a\nb"), "exit": SystemExit(3), "interrupt": KeyboardInterrupt()}[how]
+
+
+@task(takes_context=True)
+@job_options(attempts_max=3, backoff=Backoff(1), unique=Unique(), limits="order.{kwargs[order]}")
+def shaky(context, order):
+    if context.attempt < 3:
+        raise ValueError(context.attempt)
+    return context.task_result.id, len(context.task_result.errors)
+
+
+@task
+def query():
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT 1")
+    return len(connection.queries)
+
+
+@task
+async def query_async():
+    return await sync_to_async(query.func)()
+
+
+query_in_thread = get_app().job(name="query_in_thread", run_in="thread", attempts_max=1)(query.func)

@@ -1,0 +1,157 @@
+"""The outbox with real databases, through each library that people use."""
+
+import asyncio
+import sqlite3
+import threading
+import uuid
+from contextlib import closing
+
+import aiosqlite
+import asyncpg
+import psycopg
+import pytest
+import sqlalchemy
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session
+
+from coord.errors import Misuse
+from coord.testing.local_cluster import wait_for
+from coord.workers import App, Outbox, Relay, State
+
+pytestmark = pytest.mark.integration
+KINDS = ("sqlite", "postgresql", "mysql")
+DRIVERS = {"sqlite": "pysqlite", "postgresql": "psycopg", "mysql": "pymysql"}
+
+
+class Shop:
+    def __init__(self, url, endpoints):
+        name = f"t{uuid.uuid4().hex}"
+        self.url, self.app = url, App(endpoints, space=f"{name}/")
+        self.ship = self.app.job(name="ship")(lambda order: None)
+        self.outbox = Outbox(self.app, name)
+        self.relay = Relay(self.outbox, url)
+        self.relay.create_table()
+        self.relay.create_table()
+
+    def by(self, driver):
+        return self.url.replace("://", f"+{driver}://")
+
+    def orders(self):
+        return [found.args["order"] for found in self.app.jobs.every("default", State.READY)]
+
+
+@pytest.fixture
+def shop(request, server, endpoints, tmp_path):
+    (tmp_path / "db").touch()
+    made = Shop(
+        f"sqlite:///{tmp_path}/db" if request.param == "sqlite" else server(request.param).url,
+        endpoints,
+    )
+    with made.app:
+        yield made
+
+
+@pytest.mark.parametrize("shop", KINDS, indirect=True)
+def test_a_plain_driver_enqueues_what_it_commits(shop):
+    with closing(shop.relay._connect()) as connection:
+        shop.outbox.add(connection, shop.ship.call("rolled back"))
+        connection.rollback()
+        shop.outbox.add(connection, shop.ship.call("😀 100% ? " + "x" * 100_000))
+        connection.commit()
+        shop.outbox.add(connection, shop.ship.call("its connection is dropped"))
+    assert (shop.relay.run_once(), shop.orders()) == (1, ["😀 100% ? " + "x" * 100_000])
+
+
+@pytest.mark.parametrize("shop", KINDS, indirect=True)
+def test_sqlalchemy_enqueues_what_it_commits(shop):
+    engine = sqlalchemy.create_engine(shop.by(DRIVERS[shop.url.partition(":")[0]]))
+    with Session(engine) as session, session.begin():
+        shop.outbox.add(session, shop.ship.call(1))
+        part = session.begin_nested()
+        shop.outbox.add(session, shop.ship.call("rolled back to a savepoint"))
+        part.rollback()
+    with engine.begin() as connection:
+        shop.outbox.add(connection, shop.ship.call(2))
+    with pytest.raises(Misuse, match="Engine is no connection"):
+        shop.outbox.add(engine, shop.ship.call(3))
+    assert (Relay(shop.outbox, engine).run_once(), shop.orders()) == (2, [1, 2])
+    engine.dispose()
+
+
+@pytest.mark.parametrize("shop", ["sqlite", "postgresql"], indirect=True)
+def test_async_connections_enqueue_what_they_commit(shop):
+    is_sqlite = shop.url.startswith("sqlite")
+
+    async def write():
+        engine = create_async_engine(shop.by("aiosqlite" if is_sqlite else "asyncpg"))
+        async with AsyncSession(engine) as session, session.begin():
+            with pytest.raises(Misuse, match="AsyncSession needs await add_async"):
+                shop.outbox.add(session, shop.ship.call(0))
+            await shop.outbox.add_async(session, shop.ship.call(1))
+        await engine.dispose()
+        if is_sqlite:
+            plain = await aiosqlite.connect(shop.url.removeprefix("sqlite:///"))
+        else:
+            plain = await psycopg.AsyncConnection.connect(shop.url)
+        await shop.outbox.add_async(plain, shop.ship.call(2))
+        await plain.commit()
+        await plain.close()
+        if not is_sqlite:
+            fast = await asyncpg.connect(shop.url)
+            async with fast.transaction():
+                await shop.outbox.add_async(fast, shop.ship.call(3))
+            await fast.close()
+
+    asyncio.run(write())
+    shop.relay.run_once()
+    assert shop.orders() == ([1, 2] if is_sqlite else [1, 2, 3])
+
+
+@pytest.mark.parametrize("shop", ["postgresql", "mysql"], indirect=True)
+def test_transactions_that_commit_in_reverse_order_both_arrive(shop):
+    with closing(shop.relay._connect()) as first, closing(shop.relay._connect()) as second:
+        shop.outbox.add(first, shop.ship.call(1))
+        shop.outbox.add(second, shop.ship.call(2))
+        second.commit()
+        assert shop.relay.run_once() == 1
+        first.commit()
+    assert (shop.relay.run_once(), shop.orders()) == (1, [2, 1])
+
+
+@pytest.mark.parametrize("shop", KINDS, indirect=True)
+def test_relays_and_the_writer_together_enqueue_each_row_once(shop):
+    relays = [Relay(shop.outbox, shop.url, every_s=0.001) for _ in range(2)]
+    with relays[0], relays[1], closing(shop.relay._connect()) as connection:
+        for order in range(30):
+            pending = shop.outbox.add(connection, shop.ship.call(order))
+            connection.commit()
+            pending.enqueue()
+        wait_for(lambda: not shop.relay.waiting(), 60, str)
+    assert shop.orders() == list(range(30))
+    assert "outbox relay" not in [each.name for each in threading.enumerate()]
+
+
+def test_the_commands_create_count_and_relay(start, environment, tmp_path):
+    (tmp_path / "jobs.py").write_text(
+        "from coord.workers import App\n"
+        f"app = App(space='{tmp_path.name}/')\n"
+        "ship = app.job(name='ship')(lambda: None)\n"
+    )
+    app = App(environment["COORD_ENDPOINTS"], space=f"{tmp_path.name}/")
+
+    def outbox(*arguments):
+        return start("-m", "coord.cli", "outbox", *arguments, "-A", "jobs", "sqlite:///db")
+
+    with app, closing(sqlite3.connect(tmp_path / "db")) as connection:
+        assert (outbox("status").wait(), outbox("create").wait()) == (1, 0)
+        for name in ("unknown", "ship"):
+            pending = Outbox(app).add(connection, app.job(name=name)(lambda: None).call())
+        connection.commit()
+        relay = outbox("relay")
+        wait_for(lambda: Outbox(app).find(pending.id) is not None, 60, (tmp_path / "log").read_text)
+        relay.terminate()
+        assert (relay.wait(), outbox("status", "-w", "json").wait()) == (0, 1)
+    log = (tmp_path / "log").read_text()
+    assert "the database says: no such table: coord_outbox" in log
+    assert "1 rows enqueued" in log
+    assert '"reason":"no job function named \'unknown\'"' in log.replace('": ', '":')

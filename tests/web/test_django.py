@@ -1,0 +1,88 @@
+"""The Django project beside this file: its own cases, and real workers."""
+
+import textwrap
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from coord.workers import App, Job, State
+
+pytestmark = pytest.mark.integration
+SITE = Path(__file__).with_name("django_site")
+
+
+@pytest.fixture
+def manage(start, tmp_path):
+    def run(*arguments, **more):
+        code = start(str(SITE / "manage.py"), *arguments, **more).wait(120)
+        assert code == 0, (tmp_path / "log").read_text()
+
+    return run
+
+
+def test_the_backend_passes_its_cases(manage, tmp_path):
+    manage("test", "shop.cases")
+    assert "Ran 16 tests" in (tmp_path / "log").read_text()
+
+
+def test_declaring_a_task_opens_no_socket_even_before_django_is_set_up(start, tmp_path):
+    script = """
+        import sys
+        sys.addaudithook(lambda event, _: event == "socket.__new__" and sys.exit("a socket"))
+        from coord.django.framework import root
+        @root.task
+        def early(): ...
+    """
+    process = start("-c", textwrap.dedent(script), cwd=SITE, DJANGO_SETTINGS_MODULE="shop.settings")
+    assert process.wait() == 0, (tmp_path / "log").read_text()
+
+
+def test_a_worker_runs_what_is_there_and_another_process_reads_the_results(manage, tmp_path):
+    enqueue = """
+        from shop.tasks import *
+        last = [each.enqueue() for each in [query] * 1000][-1]
+        made = last, query_async.enqueue(), fail.enqueue("interrupt")
+        open("ids", "w").write(" ".join(each.id for each in made))
+    """
+    read = """
+        from coord.django.framework import root
+        ids = open("ids").read().split()
+        last, coroutine, failed = map(root.default_task_backend.get_result, ids)
+        assert (last.return_value, coroutine.return_value) == (1, 1)  # queries of this job alone
+        assert (failed.task.name, failed.args) == ("fail", ["interrupt"])
+        assert failed.errors[0].exception_class is KeyboardInterrupt
+    """
+    manage("shell", "-c", textwrap.dedent(enqueue))
+    manage("coord_worker", "--until-empty", "--", "--slots", "1")
+    manage("shell", "-c", textwrap.dedent(read))
+    assert "1001 done, 1 dead" in (tmp_path / "log").read_text()
+
+
+@pytest.mark.foreign
+def test_jobs_of_all_kinds_go_on_after_the_server_has_ended_their_connections(
+    start, server, endpoints, tmp_path
+):
+    database = server("postgresql")
+    start(
+        str(SITE / "manage.py"),
+        "coord_worker",
+        "--no-reload",
+        "--",
+        "-c",
+        "1",
+        POSTGRES_PORT=str(database.port),
+    )
+    empty: dict[str, object] = {"args": [], "kwargs": {}}
+    jobs = [Job(f"shop.tasks.{name}", empty, attempts_max=1) for name in ("query", "query_async")]
+    jobs.append(Job("query_in_thread", attempts_max=1))
+    with App(endpoints, space=f"{tmp_path.name}/") as app, closing(database.connect()) as own:
+        own.autocommit = True
+        for _ in range(2):
+            endings = [app.handle(app.jobs.enqueue("default", job)).wait(60) for job in jobs]
+            assert [(each.state, each.cause) for each in endings] == [(State.DONE, "")] * 3
+            ended = own.execute(
+                "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity"
+                " WHERE pid <> pg_backend_pid() AND backend_type = 'client backend'"
+            )
+            assert ended.rowcount >= 2

@@ -1,0 +1,53 @@
+"""The sample shops: a page, a job, an outbox, and one trace that joins them."""
+
+import shutil
+from pathlib import Path
+
+import httpx
+import pytest
+
+from coord.testing.local_cluster import free_base_port, wait_for
+
+pytestmark = pytest.mark.integration
+EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
+SHOPS = {
+    "django_shop": (
+        "manage.py migrate",
+        "manage.py runserver --noreload 127.0.0.1:{}",
+        "manage.py coord_worker --no-reload -- -c 1",
+    ),
+    "fastapi_shop": (
+        "-c pass",
+        "-m uvicorn --port {} shop:web",
+        "-m coord.cli worker start -A shop:jobs -c 1",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", SHOPS)
+def test_an_order_is_shipped_by_a_job_in_the_trace_of_its_request(name, start, tmp_path):
+    folder, port, log = tmp_path / name, free_base_port(1), tmp_path / "log"
+    shutil.copytree(EXAMPLES / name, folder)
+    prepare, *lasting = (each.format(port).split() for each in SHOPS[name])
+    assert start(*prepare, cwd=folder).wait() == 0, log.read_text()
+    for command in lasting:
+        start(*command, cwd=folder, PYTHONUNBUFFERED="1")
+    with httpx.Client(base_url=f"http://127.0.0.1:{port}", trust_env=False, timeout=60) as client:
+
+        def page():
+            try:
+                return client.get("/").text
+            except httpx.TransportError:
+                return ""
+
+        wait_for(lambda: "<form" in page(), 60, log.read_text)
+        token = {"csrfmiddlewaretoken": client.cookies.get("csrftoken") or ""}
+        assert client.post("/", data={"item": "<tea>", **token}).status_code in (302, 303)
+        wait_for(lambda: "&lt;tea&gt;: shipped" in page(), 60, log.read_text)
+
+    def traces():
+        spans = (line.split(" ", 2) for line in log.read_text().splitlines() if line[:5] == "span ")
+        return {name: trace for _, trace, name in spans}
+
+    wait_for(lambda: "process default" in traces(), 60, log.read_text)
+    assert traces()["order"] == traces()["enqueue default"] == traces()["process default"]
