@@ -58,7 +58,9 @@ def decoded(found: Found, app: str | None) -> Found:
     Raises:
         Undecodable, StorageUnavailable: they cannot.
     """
-    chain = load_app(app).codecs if app else None
+    # COORD_APP may name an application that cannot be loaded here; a plain job does not need it.
+    is_needed = START.encode() in msgspec.json.encode([found.job, found.ending])
+    chain = load_app(app).codecs if app and is_needed else None
     if chain is None:
         return found
 

@@ -4,6 +4,8 @@ from contextlib import aclosing
 
 import click
 
+from coord.cli.jobs.application import app_option
+from coord.cli.jobs.job_codecs import decoded
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, write_out
 from coord.workers.errors import UnknownJob
@@ -19,14 +21,16 @@ from coord.workers.views.job_text import attempts_of, when
 @click.argument("job_id", type=JOB_ID, metavar="ID")
 @click.option("--attempt", type=click.IntRange(1), help="Only the log of this attempt.")
 @click.option("--follow", "-f", is_flag=True, help="Continue until the job has ended.")
+@app_option(required=False)
 @write_out()
 @with_job_store
 async def logs(
-    store: JobStore, form: Format, job_id: JobId, attempt: int | None, follow: bool
+    store: JobStore, form: Format, job_id: JobId, attempt: int | None, follow: bool, app: str | None
 ) -> None:
     """Print the logs of a job's attempts, oldest first, including the running one.
 
-    For each attempt, the end of its log and the cause of its failure are kept.
+    For each attempt, the end of its log and the cause of its failure are kept. With the
+    application, its codecs decode those of ended attempts.
 
     \b
     Example:
@@ -34,7 +38,7 @@ async def logs(
     """
     if follow and attempt is not None:
         raise click.UsageError("--follow and --attempt are mutually exclusive")
-    found = await find_surely(store.site, job_id)
+    found = decoded(await find_surely(store.site, job_id), app)
     ended = [each for each in attempts_of(found) if attempt in (None, each.number)]
     if follow:
         await _follow(store, found, ended, form)
