@@ -23,7 +23,7 @@ from coord.django.results import new_result, result_for, unchecked
 from coord.django.running import job_function
 from coord.errors import Misuse
 from coord.workers.app.app import App
-from coord.workers.app.call import Call
+from coord.workers.app.call import Call, JobOptions
 from coord.workers.app.django_setup import DjangoConnections
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import JobId
@@ -49,6 +49,7 @@ class _Shared:
         self.app.add_hooks(DjangoConnections())
         self.defaults = DEFAULTS.changed(options.get("defaults", {}))
         self.tasks: dict[str, Any] = {}
+        self.validated: dict[str, tuple[Any, JobOptions]] = {}
 
 
 def _instance(given: object) -> object:
@@ -81,14 +82,23 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
 
     def validate_task(self, task: Any) -> None:
         """Refuse a task that cannot run here; declare any other as a job function."""
+        self._options_of(task)
+
+    def _options_of(self, task: Any) -> JobOptions:
+        """Validate a task, and return its options; those of the last call are usually right."""
+        shared = self._shared
+        last, options = shared.validated.get(task.module_path, (None, shared.defaults))
         is_delayed = isinstance(task.run_after, timedelta)  # documented, but Django's check fails
         super().validate_task(unchecked(task, run_after=None) if is_delayed else task)
         try:
-            _check_queue(task.queue_name)
-            options_of(task, self._shared.defaults)
+            if last is not task or is_delayed:
+                _check_queue(task.queue_name)
+                options = options_of(task, shared.defaults)
             self._declare(task)
         except Misuse as error:
             raise InvalidTask(f"{task.module_path}: {error}") from None
+        shared.validated[task.module_path] = task, options
+        return options
 
     def call_of(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:
         """Return the call of a task's job function.
@@ -97,8 +107,7 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
             InvalidTask: the task cannot run here.
             TypeError, ValueError: JSON cannot hold an argument.
         """
-        self.validate_task(task)
-        options = options_of(task, self._shared.defaults)
+        options = self._options_of(task)
         at = options.at and round(options.at.timestamp() * 1000)
         using = {"priority": task.priority, "run_after_unix_ms": at}
         using = {name: value for name, value in using.items() if value}
@@ -122,7 +131,12 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         call = self.call_of(task, args, kwargs)
         handle = await self.app.enqueue_async(call)
         result = new_result(task, self.alias, handle.id, call.args, time.time() * 1000)
-        await signals.task_enqueued.asend(type(self), task_result=result)
+        # `asend` takes a turn in Django's one thread, which its own line for the log is not worth.
+        receivers = [each[0][0] for each in signals.task_enqueued.receivers]
+        if receivers == [id(signals.log_task_enqueued)]:
+            signals.task_enqueued.send(type(self), task_result=result)
+        else:
+            await signals.task_enqueued.asend(type(self), task_result=result)
         return result
 
     def get_result(self, result_id: str) -> Any:

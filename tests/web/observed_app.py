@@ -62,6 +62,7 @@ app.job(name="loop")(speak_async)
 @app.job
 def die(how: str) -> None:
     os.kill(os.getppid() if how == "worker" else os.getpid(), signal.SIGKILL)
+    hang()  # it must not succeed before it ends with its worker
 
 
 @app.job

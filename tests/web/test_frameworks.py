@@ -82,7 +82,7 @@ def test_a_client_without_a_lifespan_leaves_nothing_open(endpoints):
     job = jobs.job(name="f")(lambda: None)
 
     async def handler() -> str:
-        return (await job.enqueue_async()).id
+        return str((await job.enqueue_async()).id)
 
     client = TestClient(with_fastapi(jobs, handler))
     assert len({client.post("/").json() for _ in range(3)}) == 3
