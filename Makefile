@@ -12,11 +12,12 @@ LONG += tests/platforms tests/web
 PLANTED := tests/sim/test_planted_bugs.py tests/sim/test_planted_member_bugs.py
 PLANTED += tests/recipes/testing/test_planted_bugs.py
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
+CHART := docs/operations/kubernetes/chart
 PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
 .PHONY: help bytecode proto demo test test-macos test-long test-planted check check-newest check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
-.PHONY: test-web bench-outbox
+.PHONY: image manifests test-chart test-web bench-outbox
 .PHONY: bench-first bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-flows bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
 help: ## list all targets
@@ -90,6 +91,19 @@ test-etcd: $(VENV)/.stamp ## check that etcd's clients lose nothing in bursts an
 
 test-kubernetes: $(VENV)/.stamp ## run Kubernetes' control plane on coord while members are killed
 	$(BIN)/python -m tests.bench.kubernetes
+
+image: ## build the container image with buildah, and check it; OFFLINE=1 needs no registry
+	.ci/image
+
+manifests: ## update the plain manifests for Kubernetes from the chart; needs helm
+	cp docs/prometheus/coord-alerts.yml $(CHART)/files/
+	helm template coord $(CHART) --namespace coord --skip-tests > $(CHART)/../manifests.yaml
+
+test-chart: $(VENV)/.stamp ## install the chart on a real control plane, and run its drills; needs root
+	$(BIN)/python -m pip install --quiet kubernetes-validate
+	$(PYTEST) tests/house/test_chart.py
+	root=$$(mktemp -d) && chmod 755 $$root && OFFLINE=1 ROOT=$$root .ci/image && \
+	    $(BIN)/python -m tests.bench.chart $$root; code=$$?; rm -rf $$root; exit $$code
 
 test-web: $(VENV)/.stamp ## test Django, FastAPI, Flask, Litestar, OpenTelemetry, Sentry and databases
 	$(BIN)/python -m pip install --quiet --editable '.[web-tests]'

@@ -3,6 +3,7 @@
 import click
 
 import coord
+from coord.cli.auth_set_up import set_up
 from coord.cli.connection import with_client
 from coord.cli.output import Format, print_json, print_table, write_out
 
@@ -17,6 +18,9 @@ def auth() -> None:
         coord auth enable --user root
         coord auth status
     """
+
+
+auth.add_command(set_up)
 
 
 @auth.command(name="enable")

@@ -2,7 +2,7 @@
 
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +14,7 @@ from coord.cli.gateway_process import gateway_beside
 from coord.cli.node_options import tls_options, tuning_options
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.config import NodeConfig, parse_initial_cluster
-from coord.errors import CoordError, Corruption, Misuse, Refused
+from coord.errors import CoordError, Corruption, ErrorCode, Misuse, Refused
 from coord.process.echo import end_if_unread
 from coord.process.parent_death import die_with_parent
 from coord.transport.base import TransportError
@@ -26,7 +26,7 @@ _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
 @click.option(
     "--name",
     required=True,
-    help="Name of this member; with --initial-cluster, one of the names there.",
+    help="Name of this member. If it is not in --initial-cluster, it joins that cluster.",
 )
 @click.option(
     "--data-dir",
@@ -100,10 +100,10 @@ def serve(
 ) -> int:
     """Run one node of a cluster until TERM or Ctrl-C.
 
-    A new cluster starts once all members of --initial-cluster are running. With --join, a new
-    member gets everything else from the cluster, and votes once it has caught up. Later starts
-    continue from the data folder and ignore both options. A member whose folder was emptied cannot
-    rejoin by itself: see `coord member replace`.
+    A new cluster starts once all members of --initial-cluster are running. Any other member joins,
+    through --join or else through those: it gets everything else from the cluster, and votes once
+    it has caught up. Later starts continue from the data folder and ignore both options. A member
+    whose folder was emptied cannot rejoin by itself: see `coord member replace`.
 
     \b
     Example, the first of three:
@@ -119,13 +119,25 @@ def serve(
     given = {name: value for name, value in options.items() if value is not None}
     members = parse_initial_cluster(initial_cluster) if initial_cluster is not None else {}
     typed = () if join is None else _addresses(join)
-    config = NodeConfig(initial_cluster=members, join=typed, **given)
+    if given["name"] in members or not members:
+        typed = () if members else typed
+        config = NodeConfig(initial_cluster=members, join=typed, **given)
+    else:
+        config = NodeConfig(join=typed or tuple(members.values()), **given)
+        _refuse_misspelt_name(config, members)
     if typed:
         config = attrs.evolve(config, join=_members_at(typed, config))
     with gateway_beside(config, listen_etcd, member_urls) as etcd_urls:
         code = _run(config, etcd_urls)
     end_if_unread(code)
     return code
+
+
+def _refuse_misspelt_name(config: NodeConfig, members: Mapping[str, str]) -> None:
+    for name, address in members.items():
+        if config.peer_tls.reached(address) == config.advertise_peer:
+            detail = f"name {config.name!r} is not in the initial cluster ({', '.join(members)})"
+            raise Misuse(f"{detail}, but has the address of {name}", ErrorCode.INVALID_OPTION)
 
 
 def _addresses(join: str) -> tuple[str, ...]:

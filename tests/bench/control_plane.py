@@ -71,7 +71,7 @@ class ControlPlane:
         )
         wait_for(lambda: "etcd API at" in log.read_text(), PATIENCE_S, log.read_text)
 
-    def start_kubernetes(self, compaction_s: int) -> None:
+    def start_kubernetes(self, compaction_s: int, *, with_scheduler: bool = False) -> None:
         """Start the API server, and the controllers once it is ready."""
         Path("tokens.csv").write_text(f"{self._token},admin,admin,system:masters\n")
         log = self._start(
@@ -105,6 +105,8 @@ class ControlPlane:
             *("--kubeconfig=kubeconfig", "--secure-port=0", "--flex-volume-plugin-dir=plugins"),
             *("--kube-api-qps=200", "--kube-api-burst=200"),
         )
+        if with_scheduler:
+            self._start("scheduler", "kube-scheduler", "--kubeconfig=kubeconfig", "--secure-port=0")
 
     def _is_ready(self) -> bool:
         pause(0.5)
@@ -149,7 +151,8 @@ class ControlPlane:
         connection = http.client.HTTPSConnection(
             "127.0.0.1", self._port, context=self._tls, timeout=PATIENCE_S
         )
-        headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
+        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
+        headers = {"Authorization": f"Bearer {self._token}", "Content-Type": kind}
         with contextlib.closing(connection):
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             yield connection.getresponse()

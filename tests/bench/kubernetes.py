@@ -22,6 +22,7 @@ from tests.bench.control_plane import MEMBERS, PATIENCE_S, PROGRAMS, ControlPlan
 from tests.bench.coord_cluster import pause
 
 WATCHES, WRITERS, DEPLOYMENTS, KILLS = 10, 16, 10, 3
+KILL_EVERY_S = 20
 MAPS = "/api/v1/namespaces/default/configmaps"
 APPS = "/apis/apps/v1/namespaces/default/deployments"
 LAST = "map-last"
@@ -140,7 +141,9 @@ def _timed(what: str) -> Iterator[None]:
     click.echo(f"{what}: {time.monotonic() - began_s:.1f} s")
 
 
-def _exercise(plane: ControlPlane, store: coord.Client, objects: int, compaction_s: int) -> None:
+def _exercise(
+    plane: ControlPlane, store: coord.Client, objects: int, compaction_s: int, kills: int
+) -> None:
     run = Run(plane, store)
     version = plane.ask("GET", MAPS)["metadata"]["resourceVersion"]
     readers = ThreadPoolExecutor(WATCHES)  # after a failure, they end with the API server
@@ -152,10 +155,12 @@ def _exercise(plane: ControlPlane, store: coord.Client, objects: int, compaction
         run.deploy(replicas)
     list_ms = statistics.median(run.list_ms() for _ in range(21))
     click.echo(f"a consistent list, median: {list_ms:.0f} ms")
-    with run.writing(f"{KILLS} leaders killed"):
-        for _ in range(KILLS):
+    with run.writing(f"{kills} leaders killed"):
+        for _ in range(kills):
+            next_s = time.monotonic() + KILL_EVERY_S
             with plane.without(plane.fleet.leader(), is_killed=True):
                 run.await_writes()
+            pause(max(0.0, next_s - time.monotonic()))
     # Watches must resume after a compaction too. The first one comes after two intervals.
     with run.writing("until the API server has compacted"):
         before = max(store.status().compact_revision, 1)
@@ -175,7 +180,8 @@ def _exercise(plane: ControlPlane, store: coord.Client, objects: int, compaction
 @click.command()
 @click.option("--objects", type=click.IntRange(30), default=3000, help="Config maps to begin with.")
 @click.option("--compaction-s", type=click.IntRange(10), default=120, help="The API server's.")
-def main(objects: int, compaction_s: int) -> None:
+@click.option("--kills", type=click.IntRange(1), default=KILLS, help="Of the leader, every 20 s.")
+def main(objects: int, compaction_s: int, kills: int) -> None:
     """Run kube-apiserver and kube-controller-manager on coord."""
     if lacking := [name for name in PROGRAMS if not shutil.which(name)]:
         raise click.ClickException(
@@ -191,7 +197,7 @@ def main(objects: int, compaction_s: int) -> None:
             plane.start_kubernetes(compaction_s)
         click.echo(f"Kubernetes {plane.ask('GET', '/version')['gitVersion']}")
         with coord.connect() as store:
-            _exercise(plane, store, objects, compaction_s)
+            _exercise(plane, store, objects, compaction_s, kills)
     shutil.rmtree(folder)
 
 

@@ -8,11 +8,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner, Result
 
 import coord
 from coord import aio
 from coord.auth.places import STAMP
 from coord.auth.records import Access, Permission
+from coord.cli.main import main
 from coord.protocol.requests import Txn
 from coord.recipes import Election
 from coord.recipes.blocking import Lock
@@ -199,3 +201,28 @@ def test_a_cluster_with_users_starts_again_and_says_who_leads(tmp_path: Path) ->
         assert again.leader in names
         # It is known by name once it has said where it serves clients.
         wait_for(lambda: bool(client.put("k")) and client.leader in names, 60.0, again.log)
+
+
+def test_users_are_set_up_from_a_folder_of_passwords_again_and_again(tmp_path: Path) -> None:
+    folder = tmp_path / "secret"
+    (folder / "..data").mkdir(parents=True)  # as Kubernetes has it
+    (folder / "root").write_text("first\n")
+    (folder / "worker").write_bytes(b"second\r\n")
+    with started_cluster(tmp_path, nodes=1) as cluster:
+
+        def set_up() -> Result:
+            words = ["auth", "set-up", str(folder), "--endpoints", cluster.endpoints]
+            return CliRunner().invoke(main, words)
+
+        assert set_up().stdout.endswith("Authentication Enabled, for root, worker\n")
+        assert set_up().stdout == "Authentication Enabled, for root, worker\n"
+        (folder / "worker").write_text("third")
+        assert set_up().stdout.startswith("the password of worker is set\n")
+        with coord.connect(cluster.endpoints, user="worker", password="third") as worker:
+            worker.get("coord/queue/mail/ready/", prefix=True)
+            with pytest.raises(coord.CoordError, match="worker"):
+                worker.put("elsewhere", "")
+        (folder / "root").write_text("wrong")
+        assert "root has another password" in set_up().stderr
+        (folder / "ann").write_text("fourth")
+        assert "has ann, root, worker" in set_up().stderr

@@ -9,7 +9,9 @@ from starlette.routing import Route
 from coord.workers.app.json_form import as_json
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, post, read_body
+from coord.workers.jobs.names import check_name
 from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitView
 from coord.workers.overview.looking import look_at_queues
@@ -101,7 +103,18 @@ def _limit(view: LimitView) -> dict[str, Any]:
     }
 
 
+async def demand(request: Request) -> dict[str, Any]:
+    """Return how many jobs of some queues need a worker now, for autoscalers."""
+    jobs = console_of(request).jobs
+    names = dict.fromkeys(request.query_params.getlist("queue")) or await jobs.queues()
+    views = [await jobs.view(check_name("queue", name)) for name in names]
+    ready = sum(view.counts[State.READY] for view in views if not view.shut)
+    running = sum(view.counts[State.HELD] for view in views)
+    return {"jobs": ready + running, "ready": ready, "running": running}
+
+
 ROUTES: list[Route] = [
+    get("/api/demand", demand),
     get("/api/queues", list_queues),
     post("/api/queues/{name}/pause", pause),
     post("/api/queues/{name}/resume", resume),

@@ -216,7 +216,8 @@ class WorkerSession:
         ).run()  # fmt: skip
 
     def _look_for_flows(self) -> None:
-        if any(each.version for each in self._pool.known.functions.values()):
+        known = self._pool.known.functions.values()
+        if self._settings.only_steward or any(each.version for each in known):
             self._has_flows.set()
 
     def _spawn(self, work: Coroutine[object, object, None]) -> None:

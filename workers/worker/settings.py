@@ -100,7 +100,8 @@ class CrewSettings:
 def _names(instance: object, attribute: object, value: tuple[str, ...]) -> None:
     for queue in value:
         check_name("queue", queue)
-    if not 1 <= len(set(value)) == len(value) <= QUEUES_MAX:
+    least = 0 if getattr(instance, "only_steward", False) else 1
+    if not least <= len(set(value)) == len(value) <= QUEUES_MAX:
         raise ValueError(f"1 to {QUEUES_MAX} queues, each named once")
 
 
@@ -127,6 +128,7 @@ class WorkerSettings:
             lease expires.
         cleanup_s: how long jobs may clean up after the grace time, and after them the hooks of
             their processes; then they are killed.
+        only_steward: it needs no queue, and also wakes durable functions without knowing any.
     """
 
     name: str = field(validator=_name)
@@ -140,3 +142,4 @@ class WorkerSettings:
     steward: bool = True
     hand_back_s: float = field(default=2.0, validator=and_(ge(0), le(60)))
     cleanup_s: float = field(default=CLEANUP_S, validator=ge(0))
+    only_steward: bool = False

@@ -191,7 +191,7 @@ class Worker:
         }
         if functions:
             log.info("application loaded", **about, functions=functions)
-        else:
+        elif not self._settings.only_steward:
             why = "modules with jobs have to be included"
             log.warning("the application has no job function", **about, hint=why)
 

@@ -81,8 +81,8 @@ def _in_ms(context: click.Context, parameter: click.Parameter, value: float) -> 
     return round(1000 * _in_s(context, parameter, value))
 
 
-def _app(context: click.Context, parameter: click.Parameter, value: str) -> str:
-    if not re.fullmatch(APP_PATTERN, value):
+def _app(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    if value is not None and not re.fullmatch(APP_PATTERN, value):
         detail = f"{value!r} is neither a module nor of the form package.module:attribute"
         raise click.BadParameter(detail, context, parameter)
     return value
@@ -98,10 +98,10 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 @click.option(
     "-A",
     "--app",
-    required=True,
     envvar="COORD_APP",
     callback=_app,
-    help="The application: package.module:attribute, or a module that has one App.",
+    help="The application: package.module:attribute, or a module that has one App. "
+    "Required, except with --only-steward.",
 )
 @click.option(
     "--include",
@@ -204,6 +204,11 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 )
 @click.option("--no-steward", is_flag=True, help="Do not run cluster-wide background work.")
 @click.option(
+    "--only-steward",
+    is_flag=True,
+    help="Run no jobs, only that work: delayed jobs and schedules then go on without workers.",
+)
+@click.option(
     "--reload",
     is_flag=True,
     help="Replace child processes when a Python file in the current folder changes.",
@@ -237,6 +242,11 @@ def start(**options: Any) -> int:
     Example:
         coord worker start -A shop.jobs:app -Q mail,default -c 4
     """
+    if options["only_steward"] and options["no_steward"]:
+        raise click.UsageError("--only-steward and --no-steward are mutually exclusive")
+    if options["app"] is None and not options["only_steward"]:
+        context = click.get_current_context()
+        raise click.MissingParameter(ctx=context, param=context.command.params[0])
     if sys.platform == "linux" and os.getpid() == 1:
         stay_as_init()
     if sys.platform == "darwin":
@@ -268,7 +278,8 @@ def start(**options: Any) -> int:
 
 def _settings(
     *,
-    app: str,
+    app: str | None,
+    only_steward: bool,
     queues: str,
     slots: int,
     name: str | None,
@@ -279,8 +290,8 @@ def _settings(
     **options: Any,
 ) -> WorkerSettings:
     crew = CrewSettings(
-        app,
-        slots,
+        app or "coord.workers.app.empty:app",
+        1 if only_steward else slots,
         options["jobs_per_child_max"],
         options["child_memory_max"],
         _hard_memory(options["child_memory_hard"]),
@@ -292,7 +303,7 @@ def _settings(
         # Containers may share a host name, and each has a process 1.
         name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(4)}",
         crew,
-        queues=tuple(queue.strip() for queue in queues.split(",")),
+        queues=() if only_steward else tuple(queue.strip() for queue in queues.split(",")),
         fair=options["fair"],
         ttl_ms=options["ttl_ms"],
         grace_s=options["grace_s"],
@@ -300,6 +311,7 @@ def _settings(
         tags=tuple(tags),
         places=PLACES_OF_APP if space is None else Places(key_bytes(space)),
         steward=not no_steward,
+        only_steward=only_steward,
     )
 
 
@@ -325,7 +337,8 @@ async def _work(
         worker.shutdown = shutdown
         cluster = endpoints or own_store()
         queues = ", ".join(settings.queues)
-        about = f"worker {settings.name}: {settings.crew.slots} slots for {queues}, on {cluster}"
+        work = f"{settings.crew.slots} slots for {queues}" if queues else "only the steward"
+        about = f"worker {settings.name}: {work}, on {cluster}"
         worker_log.msg(_line(about))
         _rarely_collect()
         async with _reloading(worker, reload), _served(worker, client, settings, listen_http):

@@ -50,14 +50,25 @@ def test_a_node_is_told_what_the_command_line_says(
     assert config.advertise_client == GIVEN["--listen-client"]
 
 
+def test_a_name_that_is_not_in_the_initial_cluster_joins_it(coord_command, tmp_path, served):
+    later = arguments(tmp_path, name="n3", listen_peer="tcp://127.0.0.1:7431")
+    assert coord_command("serve", *later).exit_code == 0
+    assert not served[0].initial_cluster
+    assert served[0].join == ("tcp://127.0.0.1:7411", "tcp://127.0.0.1:7421")
+
+
+def test_an_initial_member_ignores_where_the_others_join(coord_command, tmp_path, served):
+    assert coord_command("serve", *arguments(tmp_path, join="tcp://127.0.0.1:1")).exit_code == 0
+    assert (list(served[0].initial_cluster), served[0].join) == (["n1", "n2"], ())
+
+
 @pytest.mark.parametrize(
     ("changes", "said"),
     [
         ({"name": None}, "Missing option '--name'"),
         ({"data_dir": None}, "Missing option '--data-dir'"),
         ({"listen_peer": None}, "Missing option '--listen-peer'"),
-        ({"join": "tcp://127.0.0.1:1"}, "and join (to join one) are mutually exclusive"),
-        ({"name": "n9"}, "'n9' is not in the initial cluster (n1, n2)"),
+        ({"name": "n9"}, "'n9' is not in the initial cluster (n1, n2), but has the address of n1"),
         ({"listen_client": "nowhere"}, "is not tcp://host:port"),
         ({"initial_cluster": "n1"}, "'n1' is not name=tcp://host:port"),
         ({"tick_ms": "0"}, "tick-ms is 0; 1 to 60000 are allowed"),

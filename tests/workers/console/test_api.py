@@ -55,6 +55,22 @@ def test_a_job_says_why_it_waits(browser: Browser) -> None:
     assert browser.post("/api/queues/mail/resume")["shut"] == {}
 
 
+def test_the_demand_counts_running_jobs_and_those_that_could_start(browser: Browser) -> None:
+    enqueue(browser, Job("a"), Job("b"), Job("c"), Job("later", due_unix_ms=1 << 42))
+    enqueue(browser, Job("d"), queue="other")
+    jobs = browser.jobs
+
+    async def take_one() -> None:
+        lease = await jobs.client.grant(60_000)
+        await HandWorker(jobs.client, lease.lease, jobs.places).take("mail", 1)
+
+    browser.call(take_one)
+    assert browser.get("/api/demand") == {"jobs": 4, "ready": 3, "running": 1}
+    assert browser.get("/api/demand?queue=mail&queue=mail&queue=unused")["jobs"] == 3
+    browser.post("/api/queues/mail/pause")
+    assert browser.get("/api/demand?queue=mail") == {"jobs": 1, "ready": 0, "running": 1}
+
+
 def test_jobs_that_match_are_cancelled_and_deleted(browser: Browser) -> None:
     enqueue(browser, *(Job("send") for _ in range(3)), Job("keep"))
     done = browser.post("/api/jobs/cancel", match={"queue": ["mail"], "name": "send"})

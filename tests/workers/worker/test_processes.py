@@ -16,6 +16,7 @@ import pytest
 import coord
 from coord.cli.exits import ExitCode
 from coord.testing.local_cluster import started_cluster, wait_for
+from coord.workers import App
 from coord.workers.jobs.job import Ending, Job, decode_ending, encode_job
 from coord.workers.jobs.states import State
 from coord.workers.testing.running_worker import result
@@ -233,6 +234,22 @@ def test_a_worker_that_was_stopped_beyond_its_lease_records_nothing_when_it_goes
     first.terminate()
     _, told = first.communicate(timeout=20)
     assert "session lost" in told
+
+
+def test_a_worker_that_is_only_steward_moves_delayed_jobs_and_runs_none(
+    shop: Shop, endpoints: str
+) -> None:
+    with App(endpoints, space=shop.space) as app:
+        job = Job("noop", due_unix_ms=app.timer.now_unix_ms() + 200)
+        handle = app.handle(app.jobs.enqueue("default", job))
+        steward = shop._start("start", "--only-steward")
+        shop.started.append(steward)
+        shop.wait("queue/default/ready/")
+        steward.terminate()
+        assert "only the steward" in steward.communicate(timeout=20)[1]
+        assert (steward.returncode, handle.status().state) == (0, State.READY)
+    assert "Missing option '-A' / '--app'" in shop.run("start").stderr
+    assert "mutually exclusive" in shop.run("start", "--only-steward", "--no-steward").stderr
 
 
 def test_a_killed_child_costs_an_attempt_and_no_worker(shop: Shop, tmp_path: Path) -> None:

@@ -1,0 +1,132 @@
+# Alerts for clusters scraped under the job name "coord".
+groups:
+  - name: coord
+    rules:
+      - alert: CoordMemberDown
+        expr: up{job="coord"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+
+      - alert: CoordNoLeader
+        expr: max by (cluster) (coord_has_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No member knows a leader: nothing can be written"
+
+      - alert: CoordMemberCutOff
+        expr: coord_has_leader == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader"
+
+      - alert: CoordLeaderChangesOften
+        expr: increase(coord_leader_changes_total[15m]) >= 4
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} leader changes in 15 minutes: look at the disks and the network"
+
+      - alert: CoordDiskSpaceShort
+        expr: coord_space_alarms > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A member is short of disk space: only reads and deletes are served"
+
+      - alert: CoordDiskFillsUp
+        expr: predict_linear(coord_disk_free_bytes[4h], 4 * 3600) < 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full in four hours"
+
+      - alert: CoordDiskSlow
+        expr: coord_log_sync_slow == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is slow: half of its writes take over 0.1 s"
+
+      - alert: CoordMemberInTrouble
+        expr: coord_trouble == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} steps back ({{ $labels.kind }}): run coord doctor"
+
+      - alert: CoordDiskUneven
+        expr: >-
+          histogram_quantile(0.99, rate(coord_log_sync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "One in a hundred writes takes the disk of {{ $labels.instance }} {{ $value }} s"
+
+      - alert: CoordLinkBroken
+        expr: coord_peer_silent_seconds > 5 or coord_peer_connected == 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} and {{ $labels.peer }} do not reach each other"
+
+      - alert: CoordPacketsLost
+        expr: >-
+          rate(coord_peer_packets_resent_total[1m]) > 0.05 * rate(coord_peer_packets_sent_total[1m])
+          and rate(coord_peer_packets_resent_total[1m]) > 0.15
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Packets from {{ $labels.instance }} to {{ $labels.peer }} are lost"
+
+      - alert: CoordMemberBehind
+        expr: coord_peer_behind_entries > 10000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} is {{ $value }} entries behind the leader"
+
+      - alert: CoordWritesFail
+        expr: rate(coord_proposals_failed_total[15m]) > 5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} writes a second fail at {{ $labels.instance }}"
+
+      - alert: CoordLoopStalls
+        expr: coord_longest_turn_seconds > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The loop of {{ $labels.instance }} answered nobody for {{ $value }} s"
+
+  - name: coord-jobs
+    rules:
+      - alert: CoordJobsUncounted
+        expr: count by (cluster) (coord_worker_slots) > 0 unless count by (cluster) (coord_workers)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No worker is steward: delays, limits, schedules and gates stand still"
+
+      - alert: CoordJobsWaitLong
+        expr: max by (cluster, queue) (coord_queue_oldest_ready_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job of {{ $labels.queue }} has waited for {{ $value }} s for a worker"
+
+      - alert: CoordJobsDie
+        expr: delta(coord_jobs{state="dead"}[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} jobs of {{ $labels.queue }} were given up in 15 minutes"
+
+      - alert: CoordSchedulesLate
+        expr: max by (cluster) (coord_schedules_late) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} schedules are due and do not fire"

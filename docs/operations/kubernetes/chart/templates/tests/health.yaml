@@ -1,0 +1,20 @@
+apiVersion: v1
+kind: Pod
+metadata:
+  {{- include "coord.metadata" (list $ "test") | nindent 2 }}
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  {{- include "coord.pod" (list $ .Values.console) | nindent 2 }}
+  restartPolicy: Never
+  containers:
+    - name: health
+      {{- include "coord.container" (list $ .Values.console) | nindent 6 }}
+      command: [coord, health, --timeout=60]
+      env:
+        {{- include "coord.clientEnv" (list $ "viewer") | nindent 8 }}
+      volumeMounts:
+        {{- include "coord.mounts" (list $ "client") | nindent 8 }}
+  volumes:
+    {{- include "coord.volumes" (list $ "client") | nindent 4 }}

@@ -1,0 +1,97 @@
+{{- range $name, $given := .Values.workers }}
+{{- $worker := mergeOverwrite (deepCopy $.Values.workerDefaults) $given }}
+{{- $own := list $ (printf "worker-%s" $name) }}
+{{- $scaling := $worker.autoscaling }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- include "coord.metadata" $own | nindent 2 }}
+spec:
+  {{- if not $scaling.enabled }}
+  replicas: {{ $worker.replicas }}
+  {{- end }}
+  selector:
+    matchLabels:
+      {{- include "coord.selector" $own | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "coord.selector" $own | nindent 8 }}
+      {{- with $worker.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      {{- include "coord.pod" (list $ $worker) | nindent 6 }}
+      # After the grace time, jobs and hooks clean up, and unfinished jobs are handed back.
+      terminationGracePeriodSeconds: {{ add $worker.graceSeconds 15 }}
+      containers:
+        - name: worker
+          {{- include "coord.container" (list $ $worker) | nindent 10 }}
+          command: [coord, worker, start]
+          args:
+            - {{ required (printf "workers.%s.app is missing" $name) $worker.app | printf "--app=%s" | quote }}
+            - {{ join "," $worker.queues | printf "--queues=%s" | quote }}
+            - --slots={{ $worker.slots }}
+            - --grace={{ $worker.graceSeconds }}
+            - --listen-http=http://*:7414
+            - --log-format=json
+            {{- range $worker.extraArgs }}
+            - {{ quote . }}
+            {{- end }}
+          env:
+            {{- include "coord.clientEnv" (list $ "worker") | nindent 12 }}
+            {{- with $worker.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          {{- with $worker.envFrom }}
+          envFrom:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
+          ports:
+            - {name: http, containerPort: 7414}
+          {{- include "coord.probes" $ | nindent 10 }}
+          volumeMounts:
+            {{- include "coord.mounts" (list $ "client") | nindent 12 }}
+            {{- with $worker.volumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        {{- include "coord.volumes" (list $ "client") | nindent 8 }}
+        {{- with $worker.volumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+{{- if $scaling.enabled }}
+{{- if and (eq (int $scaling.minReplicas) 0) (not $.Values.steward.enabled) }}
+{{- fail "minReplicas=0 needs steward.enabled: without any worker, nothing would move delayed jobs" }}
+{{- end }}
+---
+apiVersion: keda.sh/v1alpha1
+kind: ScaledObject
+metadata:
+  {{- include "coord.metadata" $own | nindent 2 }}
+spec:
+  scaleTargetRef: {name: {{ include "coord.fullname" $ }}-{{ last $own }}}
+  minReplicaCount: {{ $scaling.minReplicas }}
+  maxReplicaCount: {{ $scaling.maxReplicas }}
+  pollingInterval: 5
+  # Running jobs count too, or pods would be removed while they are busy.
+  triggers:
+    {{- if $.Values.monitoring.prometheusUrl }}
+    - type: prometheus
+      metadata:
+        serverAddress: {{ $.Values.monitoring.prometheusUrl | quote }}
+        query: {{ printf "sum(max by (queue, state) (coord_jobs{namespace=%q,release=%q,queue=~%q,state=~\"ready|held\"}))" $.Release.Namespace $.Release.Name (join "|" $worker.queues | replace "." "[.]") | quote }}
+        threshold: {{ quote $worker.slots }}
+    {{- else if or $.Values.users.enabled (not $.Values.console.enabled) }}
+    {{- fail "autoscaling needs monitoring.prometheusUrl if there are users, or if there is no console" }}
+    {{- else }}
+    - type: metrics-api
+      metadata:
+        url: http://{{ include "coord.fullname" $ }}-console.{{ $.Release.Namespace }}.svc:7480/api/demand?queue={{ join "&queue=" $worker.queues }}
+        valueLocation: jobs
+        targetValue: {{ quote $worker.slots }}
+    {{- end }}
+{{- end }}
+{{- end }}
