@@ -7,6 +7,7 @@ from typing import Any
 from coord.client.blocking import Client
 from coord.recipes.face import Face as Face
 from coord.recipes.parts.timer import Timer
+from coord.workers.activity.log import Activity, Source
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.store import FlowView
 from coord.workers.gates.gate import Gate, GateState, Note
@@ -33,11 +34,22 @@ from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Schedule, StartedId
 from coord.workers.schedules.store import Fired, Listed
 
+class ActivityLog:
+    """The log of one space."""
+    def acting(self, source: Source) -> Iterator[None]:
+        """Record the changes made inside, when it ends; also those before an error."""
+    def note(self, action: str, kind: str, name: str, detail: str = ..., by: str = ...) -> None:
+        """Record a change that has been made; if that fails, it is only logged."""
+    def newest(self) -> Iterator[tuple[str, Activity]]:
+        """Yield all records with their ids, newest first."""
+
 class FlowStore:
     """The durable jobs of one space. To signal, wake and cancel them, see JobStore."""
     def __init__(
         self, client: Client | Face, /, places: Places | None = ..., timer: Timer | None = ...
     ) -> None: ...
+    @property
+    def activity(self) -> ActivityLog: ...
     def view(self, job_id: JobId | str) -> FlowView:
         """Return the journal of a job; it is empty if the job is not durable, or has ended well."""
     def saved(self, job_id: JobId | str, kind: Any = ...) -> Any:
@@ -54,6 +66,8 @@ class GateStore:
     def __init__(
         self, client: Client | Face, /, places: Places | None = ..., timer: Timer | None = ...
     ) -> None: ...
+    @property
+    def activity(self) -> ActivityLog: ...
     def set(self, gate: Gate, by: str = ..., *, keep: bool = ...) -> None:
         """Define or redefine a gate: it is then closed, and all its signals are deleted."""
     def list(self) -> builtins.list[tuple[Gate, GateState]]:
@@ -82,6 +96,8 @@ class JobStore:
     ) -> None: ...
     @property
     def site(self) -> Site: ...
+    @property
+    def activity(self) -> ActivityLog: ...
     @property
     def client(self) -> Face:
         """The client it uses."""
@@ -139,6 +155,8 @@ class LimitStore:
     def __init__(
         self, client: Client | Face, /, places: Places | None = ..., timer: Timer | None = ...
     ) -> None: ...
+    @property
+    def activity(self) -> ActivityLog: ...
     def set(self, name: str, rule: Limit) -> None:
         """Set the rule of a limit; it takes effect at once."""
     def remove(self, name: str) -> bool:
@@ -165,6 +183,8 @@ class PipelineStore:
     def site(self) -> Site: ...
     @property
     def places(self) -> PipelinePlaces: ...
+    @property
+    def activity(self) -> ActivityLog: ...
     def start(self, pipeline: Pipeline, once: str = ...) -> str:
         """Start a pipeline."""
     def status(self, pipeline: str) -> Run:
@@ -197,6 +217,8 @@ class ScheduleStore:
     def __init__(
         self, client: Client | Face, /, places: Places | None = ..., timer: Timer | None = ...
     ) -> None: ...
+    @property
+    def activity(self) -> ActivityLog: ...
     @property
     def client(self) -> Face:
         """The client it uses."""

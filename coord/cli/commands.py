@@ -43,6 +43,8 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
     },
     "See what happens": {
         "doctor": ("jobs.doctor:doctor", "Find problems, and name the commands that help."),
+        "errors": ("jobs.errors:errors", "Count dead and retrying jobs by their error."),
+        "activity": ("jobs.activity:activity", "List who has changed what."),
         "top": ("jobs.top:top", "Follow members, queues and workers in the terminal."),
         "console": ("jobs.console:console", "Serve the web page for jobs."),
         "status": ("status:status", "Show the state of every member."),

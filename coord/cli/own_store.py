@@ -14,7 +14,7 @@ _ONLY_LOOK = frozenset(
     {
         *("dead", "doctor", "explain", "follow", "get", "health", "history", "inspect", "items"),
         *("list", "logs", "next", "progress", "save", "show", "status", "top", "ttl", "wait"),
-        "watch",
+        *("activity", "errors", "watch"),
     }
 )
 """Read-only commands, by the last word of their names."""

@@ -163,6 +163,10 @@ class Store:
         """Living leases."""
         return len(self._space.leases.table)
 
+    def has_lease_below(self, ttl_ms: int) -> bool:
+        """Tell whether a living lease has a shorter time to live; this looks at all of them."""
+        return any(each.ttl_ms < ttl_ms for each in self._space.leases.table.values())
+
     @property
     def alarms(self) -> tuple[int, ...]:
         """Members with a space alarm, ascending."""

@@ -59,6 +59,7 @@ from coord.transport.settings import LinkSettings
 
 # Maximum time in which a client with the smallest window reads a long backlog.
 _SETTLE_MS = 120_000.0
+_KEPT_MS = 86_400_000  # records such as the statistics of workers outlive a run
 
 
 class Application(Protocol):
@@ -240,7 +241,10 @@ class World:
         if len({node.applied_index for _, node in live}) != 1:
             return False
         store = leading[0].store
-        if store.lease_count or leading[0].applied_index != leading[0].core.last_index:
+        if (
+            store.has_lease_below(_KEPT_MS)
+            or leading[0].applied_index != leading[0].core.last_index
+        ):
             return False
         if any(client.watches_behind(int(store.revision)) for client in self.clients):
             return False

@@ -14,6 +14,7 @@ async def read_page(
     limit: int,
     sort_order: SortOrder = SortOrder.NONE,
     value_prefix: bytes = b"",
+    revision: int = 0,
 ) -> tuple[RangeReply, int]:
     """Read up to `limit` keys from `start` to `end`; fewer if their values are large.
 
@@ -23,6 +24,7 @@ async def read_page(
         limit: maximum number of keys.
         sort_order: ascending or descending.
         value_prefix: omit other values; members of older versions do not.
+        revision: as of this revision; 0 for now.
 
     Returns:
         The reply, and the limit that was small enough, for the next page.
@@ -30,7 +32,7 @@ async def read_page(
     Raises:
         Refused: as for `KeyStore.get`.
     """
-    op = Range(start, range_end=end, limit=limit, sort_order=sort_order, value_prefix=value_prefix)
+    op = Range(start, end, limit, revision, sort_order=sort_order, value_prefix=value_prefix)
     reply, fit = await read_async(partial(ask, client), fitting(op))
     return reply, fit.limit
 

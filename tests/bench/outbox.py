@@ -69,7 +69,7 @@ class Shop:
         self.chance = random.Random(seed)
         self.database: Database = stack.enter_context(started_database("postgresql"))
         self.cluster = CoordCluster(
-            Path(stack.enter_context(tempfile.TemporaryDirectory())), 24_500, options=["--restart"]
+            Path(stack.enter_context(tempfile.TemporaryDirectory())), 24_500, options=("--restart",)
         )
         self.cluster.start()
         stack.callback(self.cluster.stop)

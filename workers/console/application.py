@@ -4,9 +4,12 @@ from collections.abc import Iterable
 
 from starlette.applications import Starlette
 
+from coord.workers.app.app import App
 from coord.workers.console import (
+    activity,
     calendar,
     celery,
+    errors,
     flows,
     gates,
     jobs,
@@ -16,6 +19,8 @@ from coord.workers.console import (
     queues,
     schedules,
     session,
+    starting,
+    statistics,
     workers,
 )
 from coord.workers.console.request_guard import RequestGuard
@@ -24,19 +29,23 @@ from coord.workers.console.static_files import file_routes
 
 API = (
     session, live, overview, jobs, queues, celery, schedules, calendar, gates, pipelines,
-    workers, flows,
+    workers, flows, errors, activity, statistics, starting,
 )  # fmt: skip
 
 
-def console_application(sessions: Sessions, names: Iterable[str] = ()) -> RequestGuard:
+def console_application(
+    sessions: Sessions, names: Iterable[str] = (), app: App | None = None
+) -> RequestGuard:
     """Return the application for an ASGI server.
 
     Args:
         sessions: the sessions of its users; must be entered before the first request.
         names: host names in its URLs, besides IP addresses and localhost.
+        app: checks the jobs that are started on the page.
     """
     routes = [*(route for part in API for route in part.ROUTES), *file_routes()]
     application = Starlette(routes=routes)
     guard = RequestGuard(application, names)
     application.state.sessions, application.state.token = sessions, guard.token
+    application.state.application = app
     return guard

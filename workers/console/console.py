@@ -16,6 +16,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
+from coord.workers.statistics.reading import StatisticsReader
 
 
 @frozen
@@ -25,11 +26,12 @@ class Console:
     jobs: JobStore
     feed: LiveFeed
     overviews: OverviewCache
+    statistics: StatisticsReader
 
     @classmethod
     def of(cls, store: JobStore) -> Self:
         """Return a console for a job store."""
-        return cls(store, LiveFeed(store), OverviewCache(store))
+        return cls(store, LiveFeed(store), OverviewCache(store), StatisticsReader(store.site))
 
     @property
     def schedules(self) -> ScheduleStore:

@@ -1,7 +1,7 @@
 """`/api/jobs`: search, show, retry, cancel and delete jobs; one, several, or all that match."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
 from typing import Any, Literal
 
 import msgspec
@@ -14,6 +14,7 @@ from coord.workers.app.handle import AsyncJobHandle
 from coord.workers.app.json_form import as_json
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.flows import journal_of
+from coord.workers.console.match import Match
 from coord.workers.console.redaction import redacted
 from coord.workers.console.responses import (
     event_stream,
@@ -23,19 +24,21 @@ from coord.workers.console.responses import (
     read_body,
     server_event,
 )
-from coord.workers.jobs.cancelling import CHUNK_JOBS, WAITING, drop
+from coord.workers.jobs.cancelling import CHUNK_JOBS, WAITING, delete
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.encoded import described_args
-from coord.workers.jobs.finding import Found, find_all, find_surely
+from coord.workers.jobs.finding import Found, find, find_all, find_surely
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import Page, search
 from coord.workers.jobs.logs import follow_log
+from coord.workers.jobs.newest import Searched, search_newest
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import why_in_short
 from coord.workers.pipelines.job_explaining import explain_job
 from coord.workers.views.job_text import attempts_of, job_json
 from coord.workers.views.pipeline_text import explanation_json
+from coord.workers.worker_registry import read_entry
 
 PAGE_JOBS = 50
 PAGE_JOBS_MAX = 100
@@ -52,47 +55,6 @@ APPLIES = {
 """The states of jobs that each action applies to."""
 COUNTED = frozenset({State.HELD, State.DEAD, *WAITING})
 """States that the store counts. Done, cancelled and expired jobs of a queue are not separated."""
-
-
-class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A search for jobs. All conditions must hold; empty ones always do.
-
-    Attributes:
-        queue: its queue is one of these.
-        state: its state is one of these.
-        name: name of its function.
-        worker: the worker that runs or ran it.
-        tag: one of its tags.
-        text: part of its id, name, tags, arguments or errors, ignoring case.
-        since_unix_ms: it was enqueued at this time or later.
-        until_unix_ms: it was enqueued at this time or earlier; 0 for no limit.
-    """
-
-    queue: tuple[str, ...] = ()
-    state: tuple[State, ...] = ()
-    name: str = ""
-    worker: str = ""
-    tag: str = ""
-    text: str = ""
-    since_unix_ms: int = 0
-    until_unix_ms: int = 0
-
-    @property
-    def is_plain(self) -> bool:
-        """Whether it has only queues and states, so that the store can count the jobs."""
-        return self == Match(self.queue, self.state)
-
-    def __call__(self, found: Found) -> bool:
-        """Whether a job matches; its queue and state are not checked."""
-        worker = found.worker or (found.ending.worker if found.ending else "")
-        return (
-            (not self.name or found.name == self.name)
-            and (not self.worker or worker == self.worker)
-            and (not self.tag or self.tag in found.tags)
-            and self.since_unix_ms <= found.created_unix_ms
-            and (not self.until_unix_ms or found.created_unix_ms <= self.until_unix_ms)
-            and (not self.text or _contains(found, self.text.casefold()))
-        )
 
 
 class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -116,6 +78,10 @@ async def list_jobs(request: Request) -> dict[str, Any]:
     console = console_of(request)
     limit = int_parameter(request, "limit", PAGE_JOBS, PAGE_JOBS_MAX)
     match, after = _match_of(request), request.query_params.get("after")
+    if request.query_params.get("order") == "newest":
+        found = await _newest(console, match, limit, after or "")
+        jobs = await _with_causes(console, Page(found.jobs, found.after))
+        return {"jobs": [_row(each) for each in jobs], "after": found.after, "left": found.left}
     page = await _search(console, match, frozenset(State), limit, after)
     jobs = await _with_causes(console, page)
     return {"jobs": [_row(found) for found in jobs], "after": page.after}
@@ -145,14 +111,16 @@ async def show_job(request: Request) -> dict[str, Any]:
             complete = redacted(details[part][value], full=True)
             details[part][value] = complete if full else redacted(details[part][value])
             is_cut |= details[part][value] != complete
-    progress = None
+    progress, started_unix_ms = None, 0
     if found.state is State.HELD:
+        started_unix_ms = await _running_since(console, found)
         progress = await AsyncJobHandle[object](console.jobs, job_id).progress()
     waits = await explain_job(console.pipelines, job_id)
     return {
         **details,
         "attempts": as_json(attempts_of(found)),
         "progress": as_json(progress),
+        "started_unix_ms": started_unix_ms,
         "waits_for": as_json(waits.reasons),
         "journal": await journal_of(console, job_id, full=full),
         "is_cut": is_cut,
@@ -168,7 +136,7 @@ async def follow_output(request: Request) -> Response:
     job_id = JobId.parse(request.path_params["id"])
     await find_surely(console.jobs.site, job_id)
 
-    async def events() -> AsyncIterator[bytes]:
+    async def events() -> AsyncGenerator[bytes, None]:
         why = ""
         try:
             async with aclosing(follow_log(console.jobs, job_id)) as pieces:
@@ -198,22 +166,36 @@ def _change(action: Action) -> Callable[[Request], Awaitable[dict[str, Any]]]:
         if body.match is not None:
             page = await _search(console, body.match, APPLIES[action], ACT_JOBS, body.after)
             ids, after = [found.id for found in page.jobs], page.after
-
-        async def change_one(job_id: JobId) -> str:
-            try:
-                await _change_job(console, action, job_id, body.reason)
-            except Refused as error:
-                return str(error)
-            return ""
-
-        errors = dict(zip(map(str, ids), await with_each(ids, change_one), strict=True))
-        refused = [{"id": job_id, "error": why} for job_id, why in errors.items() if why]
-        return {"done": len(errors) - len(refused), "refused": refused, "after": after}
+        return await change_jobs(console, action, ids, body.reason) | {"after": after}
 
     return change
 
 
-async def _change_job(console: Console, action: Action, job_id: JobId, reason: str) -> None:
+async def change_jobs(
+    console: Console,
+    action: Action,
+    ids: Sequence[JobId],
+    reason: str = "",
+    *,
+    only_dead: bool = False,
+) -> dict[str, Any]:
+    """Change jobs; return how many are `done`, and the `refused` ones with the reasons."""
+
+    async def change_one(job_id: JobId) -> str:
+        try:
+            await _change_job(console, action, job_id, reason, only_dead)
+        except Refused as error:
+            return str(error)
+        return ""
+
+    errors = dict(zip(map(str, ids), await with_each(ids, change_one), strict=True))
+    refused = [{"id": job_id, "error": why} for job_id, why in errors.items() if why]
+    return {"done": len(errors) - len(refused), "refused": refused}
+
+
+async def _change_job(
+    console: Console, action: Action, job_id: JobId, reason: str, only_dead: bool
+) -> None:
     jobs = console.jobs
     if action == "retry":
         await jobs.replay(job_id, by=console.user)
@@ -222,11 +204,28 @@ async def _change_job(console: Console, action: Action, job_id: JobId, reason: s
         if state not in (State.CANCELLED, State.HELD):
             raise Refused(f"the job has already ended: {state.value}")
     else:
-        found = await find_surely(jobs.site, job_id)
-        if found.state is State.HELD:
-            raise Refused("the job is running; cancel it first")
-        if not await drop(jobs.site, [found]):
-            raise Refused("the job has changed in the meantime; try again")
+        await delete(jobs.site, job_id, only_dead=only_dead)
+        await jobs.activity.note("delete", "job", job_id)
+
+
+async def _newest(console: Console, match: Match, limit: int, after: str) -> Searched:
+    """Search all queues together; a whole id needs no search."""
+    site, states = console.jobs.site, set(match.state or State)
+    if match == Match(text=match.text) and not after:
+        with suppress(Misuse):  # it is no id
+            if (found := await find(site, JobId.parse(match.text))) is not None:
+                return Searched((found,), "", 0)
+    queues = set(match.queue or await console.jobs.queues())
+    return await search_newest(site, queues, states, match, limit, after, match.may_match)
+
+
+async def _running_since(console: Console, found: Found) -> int:
+    """Return the start of a running job; 0 unless its worker's entry lists it."""
+    reply = await console.jobs.client.get(console.jobs.places.workers + found.worker.encode())
+    entries = filter(None, (read_entry(kv.value) for kv in reply.kvs))
+    return next(
+        (job.started_unix_ms for each in entries for job in each.jobs if job.id == found.id), 0
+    )
 
 
 async def _search(
@@ -281,26 +280,6 @@ def _text(value: object) -> str:
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()
 
 
-def _contains(found: Found, text: str) -> bool:
-    """Whether a job contains a text, in the parts that are shown."""
-    # Most jobs do not, so first search the stored value without decoding it. This is only possible
-    # for texts that are stored without escapes.
-    is_stored_as_is = text.isprintable() and not {'"', "\\"} & set(text)
-    if is_stored_as_is and text not in str(found.id).casefold():
-        stored = found.kv.value.decode(errors="ignore").casefold()
-        if text not in stored:
-            return False
-    return text in _searched_text(found)
-
-
-def _searched_text(found: Found) -> str:
-    known = found.job or found.ending
-    causes = [attempt.cause for attempt in known.history] if known else []
-    args = msgspec.json.encode(as_json(found.args)).decode() if found.args else ""
-    ended = found.ending.cause if found.ending else ""
-    return "\n".join((str(found.id), found.name, *found.tags, args, *causes, ended)).casefold()
-
-
 def _match_of(request: Request) -> Match:
     """Return the search in a query string.
 
@@ -308,7 +287,15 @@ def _match_of(request: Request) -> Match:
         Misuse: a parameter is unknown or has an invalid value.
     """
     query = request.query_params
-    fields: dict[str, Any] = {name: query[name] for name in query if name not in ("after", "limit")}
+    fields: dict[str, Any] = {
+        name: query[name].strip() for name in query if name not in ("after", "limit", "order")
+    }
+    if query.get("order", "newest") != "newest":
+        raise Misuse("order: only newest is possible", ErrorCode.INVALID_OPTION)
+    if unknown := set(query.getlist("state")) - {state.value for state in State}:
+        states = ", ".join(state.value for state in State)
+        detail = f"no job has the state {min(unknown)!r:.100}; there are {states}"
+        raise Misuse(f"{detail}. A job that has failed for good is dead", ErrorCode.INVALID_OPTION)
     fields |= {name: query.getlist(name) for name in ("queue", "state") if name in query}
     try:
         return msgspec.convert(fields, Match, strict=False)

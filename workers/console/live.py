@@ -1,6 +1,6 @@
 """`/api/live`: notifications of changes, as server-sent events."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -15,7 +15,7 @@ async def follow(request: Request) -> Response:
     notifications = console_of(request).feed.listen(request.query_params.get("topic", "all"))
     first = await anext(notifications)
 
-    async def events() -> AsyncIterator[bytes]:
+    async def events() -> AsyncGenerator[bytes, None]:
         try:
             yield server_event("news", first)
             async for each in notifications:

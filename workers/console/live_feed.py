@@ -36,6 +36,7 @@ TOPICS: dict[str, Callable[[Places], bytes]] = {
     "pipelines": lambda places: places.pipelines,
     "workers": lambda places: places.workers,
     "limits": lambda places: places.limits,
+    "activity": lambda places: places.activity,
 }
 """The prefix of keys that each topic covers."""
 
@@ -126,6 +127,8 @@ class LiveFeed:
         while True:
             try:
                 async with self._store.client.watch(prefix, prefix=True) as watch:
+                    if topic.last.lost or not topic.last.number:
+                        await self._ask()  # a member without a quorum still opens watches
                     topic.notify()  # the watch covers all changes after what pages read now
                     notified_s = clock()
                     await self._change(watch, of_all=name == "all")
@@ -146,14 +149,17 @@ class LiveFeed:
         batch = asyncio.create_task(next_batch(watch))
         try:
             while not (await asyncio.wait((batch,), timeout=QUIET_S))[0]:
-                async with asyncio.timeout(ANSWER_S):
-                    await self._store.client.get(self._store.places.steward, limit=1)
+                await self._ask()
                 if of_all and await self._members_changed():
                     return
             batch.result()
         finally:
             batch.cancel()
             await asyncio.wait((batch,))
+
+    async def _ask(self) -> None:
+        async with asyncio.timeout(ANSWER_S):
+            await self._store.client.get(self._store.places.steward, limit=1)
 
     async def _members_changed(self) -> bool:
         """Whether the leader, or the members that answer, have changed since the last call."""

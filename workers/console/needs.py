@@ -24,11 +24,12 @@ EXPLAINED_MAX = 20  # gates, and pipelines, checked for missing approvals
 
 
 class Offer(msgspec.Struct, frozen=True):
-    """An action that can help: POST `body` to `path`."""
+    """An action that can help: POST `body` to `path`, after asking `question` if there is one."""
 
     label: str
     path: str
     body: dict[str, Any] = {}
+    question: str = ""
 
 
 class Need(msgspec.Struct, frozen=True):
@@ -98,7 +99,8 @@ def _offers(overview: Overview, kind: str, name: str) -> Iterator[Offer]:
                 yield Offer("Resume", f"/api/queues/{name}/resume")
             if dead := queue.counts[State.DEAD]:
                 match = {"queue": [name], "state": [State.DEAD.value]}
-                yield Offer(f"Retry {dead} dead", "/api/jobs/retry", {"match": match})
+                question = f"Retry {dead} dead jobs of {name}?" if dead > 1 else ""
+                yield Offer(f"Retry {dead} dead", "/api/jobs/retry", {"match": match}, question)
 
 
 async def _gates(console: Console) -> AsyncIterator[Need]:

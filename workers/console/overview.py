@@ -6,6 +6,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.workers.app import json_form
+from coord.workers.console.activity import marks_since
 from coord.workers.console.console import console_of
 from coord.workers.console.needs import find_needs
 from coord.workers.console.responses import get
@@ -21,6 +22,10 @@ async def show(request: Request) -> dict[str, Any]:
         "head": [{"text": text, "bad": bad} for text, bad in head(overview)],
         "needs": json_form.as_json(await find_needs(console, overview)),
         "samples": json_form.as_json(list(console.overviews.samples)),
+        "marks": await marks_since(
+            console,
+            min((each.unix_ms for each in console.overviews.samples), default=overview.unix_ms),
+        ),
     }
 
 

@@ -15,7 +15,7 @@ from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitView
 from coord.workers.overview.looking import look_at_queues
-from coord.workers.worker_registry import living_workers
+from coord.workers.worker_registry import WorkerEntry, living_workers
 
 
 class ReasonBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -38,11 +38,14 @@ async def list_queues(request: Request) -> dict[str, Any]:
     jobs = console_of(request).jobs
     views, count = await look_at_queues(jobs)
     workers = await living_workers(jobs.client, jobs.places)
-    served_by = {
-        view.name: [each.name for each in workers if view.name in each.queues and not each.ending]
-        for view in views
-    }
-    return {"queues": [_queue(view, served_by[view.name]) for view in views], "count": count}
+    return {"queues": [_queue(view, workers) for view in views], "count": count}
+
+
+async def show_queue(request: Request) -> dict[str, Any]:
+    """Return one queue with its workers."""
+    jobs = console_of(request).jobs
+    view = await jobs.view(request.path_params["name"])
+    return _queue(view, await living_workers(jobs.client, jobs.places))
 
 
 async def pause(request: Request) -> dict[str, Any]:
@@ -80,7 +83,8 @@ async def remove_limit(request: Request) -> dict[str, Any]:
     return {"name": name, "removed": await console_of(request).limits.remove(name)}
 
 
-def _queue(view: QueueView, served_by: list[str]) -> dict[str, Any]:
+def _queue(view: QueueView, workers: list[WorkerEntry]) -> dict[str, Any]:
+    served_by = [each.name for each in workers if view.name in each.queues and not each.ending]
     counts = {state.value: count for state, count in view.counts.items()}
     return {
         "name": view.name,
@@ -116,6 +120,7 @@ async def demand(request: Request) -> dict[str, Any]:
 ROUTES: list[Route] = [
     get("/api/demand", demand),
     get("/api/queues", list_queues),
+    get("/api/queues/{name}", show_queue),
     post("/api/queues/{name}/pause", pause),
     post("/api/queues/{name}/resume", resume),
     get("/api/limits", list_limits),

@@ -1,6 +1,8 @@
 """JSON responses, request bodies and parameters. All errors have the same form."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
 from typing import Any, TypeVar
 
 import msgspec
@@ -9,9 +11,11 @@ from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Unavailable
+from coord.workers.console.console import console_of
 from coord.workers.errors import UnknownGate, UnknownJob, UnknownPipeline, UnknownSchedule
 
 BODY_BYTES_MAX = 2_000_000
+IDLE_S = 15.0  # proxies usually end a response after 60 s without data
 UNKNOWN = (UnknownJob, UnknownGate, UnknownPipeline, UnknownSchedule)
 _STATUS = {
     ErrorCode.PERMISSION_DENIED: 403,
@@ -29,8 +33,13 @@ def get(path: str, handler: Handler) -> Route:
 
 
 def post(path: str, handler: Handler) -> Route:
-    """Return a route for POST; a CoordError becomes an error response."""
-    return Route(path, _endpoint(handler), methods=["POST"])
+    """Return a route for POST like `get`; its changes go into the activity log."""
+
+    async def acting(request: Request) -> object:
+        async with console_of(request).jobs.activity.acting("console"):
+            return await handler(request)
+
+    return Route(path, _endpoint(acting), methods=["POST"])
 
 
 async def read_body(request: Request, kind: type[T]) -> T:
@@ -84,15 +93,40 @@ def error_response(text: str, status: int, outcome: str = "not done") -> Respons
     return json_response({"error": text, "outcome": outcome}, status)
 
 
-def event_stream(events: AsyncIterator[bytes]) -> Response:
-    """Return a response of server-sent events, which proxies do not delay."""
+def event_stream(events: AsyncGenerator[bytes, None]) -> Response:
+    """Return a response of server-sent events, which proxies neither delay nor end as idle."""
     headers = {"cache-control": "no-store", "x-accel-buffering": "no"}
-    return StreamingResponse(events, media_type="text/event-stream", headers=headers)
+    return StreamingResponse(_kept_alive(events), media_type="text/event-stream", headers=headers)
 
 
 def server_event(name: str, value: object) -> bytes:
     """Return one server-sent event with a value as JSON."""
     return f"event: {name}\ndata: ".encode() + msgspec.json.encode(value) + b"\n\n"
+
+
+async def _kept_alive(events: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
+    """Yield events, and a comment whenever there has been none for a while."""
+    passed = asyncio.Queue[bytes](1)
+
+    async def pass_on() -> None:
+        async with aclosing(events):
+            async for event in events:
+                await passed.put(event)
+
+    passing = asyncio.create_task(pass_on(), name="console events")
+    taking = asyncio.create_task(passed.get())
+    try:
+        while not (passing.done() and passed.empty() and not taking.done()):
+            waits = (taking,) if passing.done() else (taking, passing)
+            if not (await asyncio.wait(waits, timeout=IDLE_S, return_when="FIRST_COMPLETED"))[0]:
+                yield b": still here\n\n"
+            elif taking.done():
+                yield taking.result()
+                taking = asyncio.create_task(passed.get())
+        passing.result()
+    finally:
+        passing.cancel()
+        taking.cancel()
 
 
 def _status_of(error: CoordError) -> int:

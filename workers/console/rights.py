@@ -19,9 +19,16 @@ Allowed = dict[str, bool | list[str]]
 """For each action: whether it is allowed, or in which queues."""
 
 _QUEUE_ACTIONS: dict[str, Callable[[Places, str], Iterable[bytes]]] = {
-    "jobs/cancel": lambda at, queue: (*_job_keys(at, queue), at.cancels, at.due, at.uniques),
+    "jobs/cancel": lambda at, queue: (
+        *_job_keys(at, queue),
+        at.cancels,
+        at.due,
+        at.uniques,
+        at.errors,
+    ),
     "jobs/retry": lambda at, queue: (*_job_keys(at, queue), at.queue(queue).dead, at.groups),
     "jobs/delete": lambda at, queue: (*_job_keys(at, queue), at.queue(queue).dead, at.groups),
+    "jobs/start": lambda at, queue: (*_job_keys(at, queue), at.due, at.uniques),
     "queues/pause": lambda at, queue: (at.queue(queue).shut, at.queue(queue).pauser),
     "queues/resume": lambda at, queue: (at.queue(queue).shut, at.queue(queue).pauser),
 }

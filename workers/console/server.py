@@ -14,6 +14,7 @@ from coord.certificates.port import PortTls
 from coord.certificates.serving import serving_context
 from coord.client.channel import allow_many_connections
 from coord.errors import Misuse, NotDone
+from coord.workers.app.app import App
 from coord.workers.console.application import console_application
 from coord.workers.console.sessions import Sessions
 
@@ -62,18 +63,19 @@ async def serve(
     listening: socket.socket,
     names: Iterable[str] = (),
     tls: ssl.SSLContext | None = None,
+    app: App | None = None,
 ) -> None:
     """Serve until cancelled; then end the live updates of all pages, and return.
 
     Args:
         sessions: the sessions of its users, already entered.
         listening: the socket.
-        names: see `console_application`.
+        names, app: see `console_application`.
         tls: the TLS context; None for plain HTTP.
     """
     allow_many_connections()  # each page and each user has connections
     host, port = listening.getsockname()[:2]
-    application = console_application(sessions, names)
+    application = console_application(sessions, names, app)
     config = uvicorn.Config(
         application,
         log_config=None,

@@ -50,6 +50,7 @@ def _end_worker(order: Order) -> Callable[[Request], Awaitable[dict[str, Any]]]:
         await read_body(request, EmptyBody)
         if not await give_order(jobs.client, jobs.places, name, order):
             raise Refused(f"no living worker named {name!r:.200}")
+        await jobs.activity.note(order.value, "worker", name)
         return {"worker": name, "told_to": order.value}
 
     return end

@@ -16,6 +16,7 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import ask
 from coord.recipes.parts.timer import Timer
+from coord.workers.activity.log import ActivityLog, recorded
 from coord.workers.flows.errors import NotMendable
 from coord.workers.flows.records import (
     POSITIONS,
@@ -114,6 +115,7 @@ class FlowStore:
         self._jobs = JobStore(client, places, timer)
         self._client = client
         self._places = self._jobs.places
+        self.activity: ActivityLog = self._jobs.activity
 
     async def view(self, job_id: JobId | str) -> FlowView:
         """Return the journal of a job; it is empty if the job is not durable, or has ended well.
@@ -173,6 +175,7 @@ class FlowStore:
             start = ops.prefix_end(prefix + name + b"/")
             yield JobId.parse(name.decode(errors="replace"))
 
+    @recorded("job", is_rare=True)
     async def redo(self, job_id: JobId | str, step: str, *, by: str = "") -> int:
         """Forget the records from a step on, and let the job continue there.
 
@@ -208,6 +211,7 @@ class FlowStore:
                     return forgotten
         raise Contended
 
+    @recorded("job", is_rare=True)
     async def answer(self, job_id: JobId | str, step: str, value: object, *, by: str = "") -> str:
         """Set the result of a step or a wait, and let the job continue.
 

@@ -12,6 +12,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.activity.log import ActivityLog, recorded
 from coord.workers.errors import UnknownGate
 from coord.workers.gates.chore import changing, forgetting, noting
 from coord.workers.gates.conditions import Given, encode_given, signal_names_of
@@ -48,7 +49,9 @@ class GateStore:
         self._client = client
         self._places = GatePlaces(places or Places())
         self._timer = timer or WallTimer()
+        self.activity: ActivityLog = ActivityLog(client, places or Places(), self._timer)
 
+    @recorded("gate")
     async def set(self, gate: Gate, by: str = "", *, keep: bool = False) -> None:
         """Define or redefine a gate: it is then closed, and all its signals are deleted.
 
@@ -122,6 +125,7 @@ class GateStore:
         notes = (decode(kv.value, Note) for kv in reply.kvs)
         return tuple(note for note in notes if note is not None)
 
+    @recorded("gate", is_rare=True)
     async def signal(self, name: str, signal: str, message: str = "", by: str = "") -> None:
         """Give a signal to a gate; it remains until the gate has used it or is redefined.
 
@@ -152,12 +156,14 @@ class GateStore:
         if old := await forgetting(self._client, self._places, name):
             await self._client.txn(success=old)
 
+    @recorded("gate", is_rare=True)
     async def withdraw(self, name: str, signal: str) -> bool:
         """Withdraw a signal; return whether it had been given."""
         key = self._places.signals(check_name("gate", name)) + check_name("signal", signal).encode()
         reply = await self._client.txn([ops.exists(key)], [ops.delete(key)])
         return reply.succeeded
 
+    @recorded("gate", is_rare=True)
     async def open(self, name: str, by: str = "") -> None:
         """Open a gate by hand; it then stays open until it is closed by hand or redefined.
 
@@ -167,6 +173,7 @@ class GateStore:
         """
         await self._move(name, by, is_open=True)
 
+    @recorded("gate", is_rare=True)
     async def shut(self, name: str, by: str = "") -> None:
         """Close a gate; if its condition holds, it may open again at once.
 
@@ -176,6 +183,7 @@ class GateStore:
         """
         await self._move(name, by, is_open=False)
 
+    @recorded("gate", is_rare=True)
     async def remove(self, name: str) -> None:
         """Delete a gate with its history; it no longer keeps its queue closed.
 

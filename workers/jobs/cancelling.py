@@ -7,6 +7,7 @@ from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.requests import TxnOp, TxnReply
 from coord.recipes.errors import Contended
 from coord.workers.jobs.durable import AT_ONCE, FlowKeys
+from coord.workers.jobs.error_kinds import without_entry
 from coord.workers.jobs.finding import Found, find_surely
 from coord.workers.jobs.functions import wanted_by
 from coord.workers.jobs.job import Ending, JobId
@@ -121,6 +122,21 @@ async def purge(site: Site, queue: str, state: State) -> int:
     return gone
 
 
+async def delete(site: Site, job_id: JobId, *, only_dead: bool = False) -> None:
+    """Remove one job as `purge` does.
+
+    Raises:
+        Refused: it is unknown or running, has changed meanwhile, or is not dead with `only_dead`.
+    """
+    found = await find_surely(site, job_id)
+    if only_dead and found.state is not State.DEAD:
+        raise Refused(f"job {job_id} is no longer dead")
+    if found.state is State.HELD:
+        raise Refused("the job is running; cancel it first")
+    if not await drop(site, [found]):
+        raise Refused("the job has changed in the meantime; try again")
+
+
 async def drop(site: Site, chunk: Sequence[Found]) -> int:
     """Remove at most 64 jobs as `purge` does; return how many were removed."""
     for _ in range(TRIES_MAX):
@@ -158,4 +174,10 @@ async def _dropping(site: Site, found: Found) -> Move:
             keys.append(site.places.group_ended(found.job.group) + str(found.id).encode())
     is_durable = found.job is not None and found.job.is_durable
     journal = FlowKeys(site.places, found.id).forgetting() if is_durable else ()
-    return Move((unchanged,), (*map(ops.delete, keys), *journal))
+    is_indexed = found.state is State.DEAD
+    entry = (
+        without_entry(site.places, found.id, found.job, State.DEAD)
+        if found.job and is_indexed
+        else []
+    )
+    return Move((unchanged,), (*map(ops.delete, keys), *journal, *entry))

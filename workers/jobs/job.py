@@ -91,6 +91,7 @@ _ITEM = re.compile(r"[0-9][0-7][0-9a-f]{19}")  # revisions have 63 bits
 HISTORY_MAX = 10  # attempts stored in full; older ones are only counted
 ARGS_KEPT_BYTES_MAX = 16 * 1024  # in an ending, which stays in the memory of every member
 RESULT_BYTES_MAX = VALUE_BYTES_MAX - 1024  # the rest is for the names and times in its ending
+NOT_KEPT = "(not kept:"  # starts what stands in place of such an argument
 DAY_MS = 86_400_000
 FLOW = "@flow"  # starts the names of the arguments that mark a durable job; see `durable`
 GROUP_TTL_MS = DAY_MS  # how long a job without a stored ending remains counted in its group
@@ -461,9 +462,9 @@ def _shortened(args: dict[str, object]) -> dict[str, object]:
     for name in sorted(sizes, key=sizes.__getitem__):
         left_bytes -= sizes[name]
         if not sizes[name]:
-            kept[name] = "(not kept: JSON cannot show it)"
+            kept[name] = f"{NOT_KEPT} JSON cannot show it)"
         elif left_bytes < 0:
-            kept[name] = f"(not kept: {sizes[name]} bytes)"
+            kept[name] = f"{NOT_KEPT} {sizes[name]} bytes)"
     return kept
 
 

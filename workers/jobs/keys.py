@@ -31,6 +31,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/GROUP/open/ID        a job of the group that has not ended
     group/GROUP/ended/ID       a job of the group that has ended          value: Ending
     group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job
+    group/@error/Q/KIND/STATE/MS/ITEM   a dead or retrying job, by its error   value: ErrorKind
     flow/ID/record/NAME        a call of a durable function               value: Record
     flow/ID/note/NAME/N/CHILD  a job that such a call has enqueued, until the call is recorded
     flow/ID/act/SEQ            what a user has done to the job            value: Act
@@ -39,6 +40,8 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     awaited/ID                 the jobs that a durable function has last waited for
     cancel/undo/ID             a request to cancel one, and to undo its work   value: Act
     outbox/ROW/ID              the receipt for a row of an outbox, under a lease for its time
+    log/activity/SEQ           a change by a person, under a lease for its time   value: Activity
+    statistics/MS/WORKER/START what a worker has run in one period, likewise     value: Report
     progress/ID                progress of a running job, under its worker's lease
     worker/NAME                a living worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
@@ -243,6 +246,29 @@ class Places:
     def groups(self) -> bytes:
         """The prefix of all groups."""
         return self.space + b"group/"
+
+    @property
+    def errors(self) -> bytes:
+        """The prefix of the index of errors; a group, as all who change jobs may write those."""
+        return self.groups + b"@error/"
+
+    def errors_of(self, queue: str, kind: str) -> bytes:
+        """Return the prefix of a queue's jobs with one kind of error."""
+        return self.errors + f"{queue}/{kind}/".encode()
+
+    @property
+    def activity(self) -> bytes:
+        """The prefix of the activity log; a log, as all who change jobs may write those."""
+        return self.logs + b"activity/"
+
+    @property
+    def statistics(self) -> bytes:
+        """The prefix of the counts of workers, oldest first."""
+        return self.space + b"statistics/"
+
+    def statistics_at(self, unix_ms: int) -> bytes:
+        """Return the prefix of the counts for the period that starts at this time."""
+        return self.statistics + b"%016x/" % max(unix_ms, 0)
 
     @property
     def flows(self) -> bytes:

@@ -139,7 +139,7 @@ def found_at(queue: str, states: Set[State], prefix: bytes, kv: KeyValue) -> Fou
 
 LOOKED_AT_MAX = 2_000  # jobs read per search
 READ_AT_ONCE = 200
-_PLACES: tuple[frozenset[State], ...] = (
+PLACES: tuple[frozenset[State], ...] = (
     frozenset({State.HELD}),
     frozenset({State.READY}),
     frozenset({State.PARKED}),
@@ -178,7 +178,7 @@ async def search(
     jobs: list[Found] = []
     looked_at = 0
     for queue in queues:
-        for number, place in enumerate(_PLACES):
+        for number, place in enumerate(PLACES):
             if (queue, number) < begin[:2] or not states & place:
                 continue
             start = begin[2] if (queue, number) == begin[:2] else ""

@@ -11,6 +11,7 @@ from functools import cache, partial
 
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.activity.log import ActivityLog, recorded
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs import cancelling, enqueueing, finding, listing, queues, waiting, waking
 from coord.workers.jobs import cancelling as purging
@@ -39,6 +40,7 @@ class JobStore:
         self.site: Site = Site(client, places or Places(), timer, ExpiryLeases(client, timer))
         self._waits: Callable[[str], SharedWaits] = cache(partial(SharedWaits, self.site))
         self._newest: tuple[JobId | None, int] = None, 0
+        self.activity: ActivityLog = ActivityLog(client, self.site.places, timer)
 
     @property
     def client(self) -> JobClient:
@@ -144,6 +146,7 @@ class JobStore:
         """
         return collect(self._waits, [*map(_parsed, job_ids)], timeout_s)
 
+    @recorded("job")
     async def cancel(
         self, job_id: JobId | str, reason: str = "", *, now: bool = False, by: str = ""
     ) -> State:
@@ -166,6 +169,7 @@ class JobStore:
         """
         return await cancelling.cancel(self.site, _parsed(job_id), reason, now, by)
 
+    @recorded("job")
     async def wake(self, job_id: JobId | str, *, by: str = "") -> State:
         """Let a job that waits for a time go on now. If it runs, its next snooze ends at once.
 
@@ -179,6 +183,7 @@ class JobStore:
         """
         return await waking.wake(self.site, _parsed(job_id), by)
 
+    @recorded("job")
     async def signal(
         self, job_id: JobId | str, name: str, value: object = None, *, by: str = ""
     ) -> None:
@@ -194,6 +199,7 @@ class JobStore:
         """
         await waking.signal(self.site, _parsed(job_id), name, value, by)
 
+    @recorded("job", "retry")
     async def replay(self, job_id: JobId | str, *, by: str = "") -> None:
         """Return a dead job to its old place in the queue, with its attempts counted from 0.
 
@@ -236,10 +242,12 @@ class JobStore:
         """Return the names of all queues that have any data."""
         return await queues.queues(self.site)
 
+    @recorded("queue", is_rare=True)
     async def pause(self, queue: str, reason: str = "") -> None:
         """Stop workers from claiming jobs of a queue until it is resumed; running jobs continue."""
         await queues.pause(self.site, queue, reason)
 
+    @recorded("queue", is_rare=True)
     async def resume(self, queue: str) -> bool:
         """Let workers claim again, unless the queue is also closed for another reason.
 
@@ -248,6 +256,7 @@ class JobStore:
         """
         return await queues.resume(self.site, queue)
 
+    @recorded("queue", is_rare=True)
     async def purge(self, queue: str, state: State) -> int:
         """Remove all jobs of one state from a queue.
 

@@ -15,6 +15,7 @@ from coord.errors import CoordError
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, CompareResult, CompareTarget, DeleteRange, Put, TxnOp
 from coord.workers.jobs.durable import FlowKeys, started_anew
+from coord.workers.jobs.error_kinds import error_entry, is_retrying, without_entry
 from coord.workers.jobs.functions import Wanted, wanted_by
 from coord.workers.jobs.job import (
     Attempt,
@@ -321,6 +322,7 @@ def fall_due(places: Places, due: Due, kv: KeyValue, job: Job, *, queue_limited:
             queue has come under one since.
     """
     steps = into_line(places, due.job, job, queue_limited=queue_limited, value=kv.value)
+    steps += without_entry(places, due.job, job, State.LATER)
     if due.unix_ms != job.due_unix_ms:  # woken early by another entry than its own
         steps.append(due_delete(places, job.due_unix_ms, due.job, DueKind.RUN))
     return Move(
@@ -344,6 +346,7 @@ def wake(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limited
             ops.delete(kv.key),
             due_delete(places, job.due_unix_ms, job_id, DueKind.RUN),
             *into_line(places, job_id, woken, queue_limited=queue_limited),
+            *without_entry(places, job_id, job, State.LATER),
         ),
     )
 
@@ -424,6 +427,8 @@ def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limit
         job, tries=0, snoozes=0, started_unix_ms=0, due_unix_ms=0, expires_unix_ms=0
     )
     steps = into_line(places, job_id, fresh, queue_limited=queue_limited)
+    if kv.key.startswith(at.dead):
+        steps += without_entry(places, job_id, job, State.DEAD)
     if job.group:
         name = str(job_id).encode()
         ended = places.group_ended(job.group) + name
@@ -487,6 +492,7 @@ def end_steps(
     if ending.state is State.DEAD:
         steps.append(ops.put(at.done + item, encode_ending(ending)))
         steps.append(ops.put(at.dead + item, encode_job(job)))
+        steps.append(error_entry(places, job_id, job, State.DEAD))
     elif job.result_ttl_ms:
         steps.append(ops.put(at.done + item, encode_record(ending, job), lease=lease))
     for limit in job.limits:
@@ -564,6 +570,7 @@ def put_off(places: Places, job_id: JobId, job: Job, worker: str, token: int, du
         ops.missing(places.cancel(job_id)),
     )
     freed = [ops.delete(places.admitted(limit) + name) for limit in job.limits]
+    indexed = [error_entry(places, job_id, job, State.LATER)] if is_retrying(job) else []
     return Move(
         guards,
         (
@@ -571,6 +578,7 @@ def put_off(places: Places, job_id: JobId, job: Job, worker: str, token: int, du
             ops.put(at.later + item, encode_job(waiting)),
             due_put(places, due_ms, job_id, DueKind.RUN),
             *freed,
+            *indexed,
         ),
     )
 
@@ -690,6 +698,7 @@ def end_waiting(
     steps: list[TxnOp] = [ops.delete(kv.key)]
     if kv.key.startswith(places.queue(job_id.queue).later):
         steps.append(due_delete(places, job.due_unix_ms, job_id, DueKind.RUN))
+        steps += without_entry(places, job_id, job, State.LATER)
     steps += [ops.delete(places.waiting(limit) + name) for limit in job.limits]
     steps += forget_left(places, job_id, kv, job)
     steps.append(ops.delete(places.cancel(job_id)))

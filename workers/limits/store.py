@@ -11,6 +11,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.activity.log import ActivityLog, recorded
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
@@ -228,7 +229,9 @@ class LimitStore:
         self._client = client
         self._places = places or Places()
         self._timer = timer or WallTimer()
+        self.activity: ActivityLog = ActivityLog(client, self._places, self._timer)
 
+    @recorded("limit")
     async def set(self, name: str, rule: Limit) -> None:
         """Set the rule of a limit; it takes effect at once.
 
@@ -254,6 +257,7 @@ class LimitStore:
             steps.append(ops.put(self._places.queue(queue).limit, name))
         await self._client.txn(success=steps)
 
+    @recorded("limit")
     async def remove(self, name: str) -> bool:
         """Remove the rule of a limit; its waiting jobs are admitted if their other limits allow it.
 

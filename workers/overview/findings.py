@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from coord.workers.app.context import WAITS_FOR
+from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.states import State
 from coord.workers.overview.cluster_findings import LAG_ENTRIES as LAG_ENTRIES
 from coord.workers.overview.cluster_findings import SLOW_TURN_MS as SLOW_TURN_MS
@@ -19,7 +20,7 @@ LATE_MS = 10_000  # what should have happened earlier than this is late
 WAITED_MS = 30_000
 AHEAD_MS = 2_000  # difference to this machine's clock
 SLOW_READ_MS = 250.0
-CAUSES_TOLD = 3
+CAUSES_TOLD = 5
 
 
 def findings(facts: Facts) -> list[Finding]:
@@ -117,7 +118,7 @@ def _queue(facts: Facts, overview: Overview, queue: QueueFacts) -> Iterator[Find
         yield warning(about, f"{waits}, though {free_slots(overview, queue)} slots are free")
     elif ready and oldest_ms > WAITED_MS:
         yield note(about, waits)
-    yield from _dead(about, queue)
+    yield from _dead(about, queue, [each for each in overview.errors if each.queue == view.name])
 
 
 def _waiting_for_others(overview: Overview, queue: QueueFacts) -> dict[str, str]:
@@ -136,7 +137,7 @@ def _waiting_for_others(overview: Overview, queue: QueueFacts) -> dict[str, str]
     return found
 
 
-def _dead(about: str, queue: QueueFacts) -> Iterator[Finding]:
+def _dead(about: str, queue: QueueFacts, groups: list[ErrorGroup]) -> Iterator[Finding]:
     dead = queue.view.counts[State.DEAD]
     if not dead:
         return
@@ -144,10 +145,14 @@ def _dead(about: str, queue: QueueFacts) -> Iterator[Finding]:
     if missing:
         text = f"jobs died because workers know no function {', '.join(missing)}"
         yield error(about, f"{text}: start workers with the application that has it")
-    kinds = queue.causes.most_common(CAUSES_TOLD)
-    detail = "\n".join(f"{count} x {cause}" for cause, count in kinds)
-    names = ", ".join(sorted({found.name for found in queue.dead})[:CAUSES_TOLD])
-    yield warning(about, f"{_jobs(dead)} dead, of {names}; see coord queue dead", detail)
+    told = [each for each in groups if each.dead][:CAUSES_TOLD]
+    lines = [f"{each.dead} x {each.text}" for each in told]
+    if (others := dead - sum(each.dead for each in told)) > 0:
+        lines.append(f"{others} x other errors" if told else "not yet grouped by their errors")
+    names = ", ".join(
+        sorted({each.name for each in told} or {each.name for each in queue.dead})[:CAUSES_TOLD]
+    )
+    yield warning(about, f"{_jobs(dead)} dead, of {names}; see coord errors", "\n".join(lines))
 
 
 def _is_unknown(name: str, queue: QueueFacts) -> bool:

@@ -14,6 +14,7 @@ from coord.errors import CoordError
 from coord.protocol.requests import MembersReply, MemberState, StatusReply
 from coord.recipes.election import Election
 from coord.recipes.progress import Progress
+from coord.workers.jobs.error_groups import error_groups
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.unrun import look_for_unrun
@@ -84,6 +85,7 @@ async def look(store: JobStore) -> Overview:
         schedules_count=schedules[1],
         listed=listed,
         unrun=unrun,
+        errors=tuple(await error_groups(site)),
     )
 
 

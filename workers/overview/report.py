@@ -155,6 +155,8 @@ def _without_words(overview: dict[str, Any]) -> None:
     """Remove texts written by users and jobs."""
     for progress in overview["progress"].values():
         progress["message"] = ""
+    for group in overview["errors"]:
+        group["text"] = ""
     for queue in overview["queues"]:
         queue["shut"] = sorted(queue["shut"])
     for run in overview["pipelines"]:

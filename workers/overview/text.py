@@ -8,6 +8,7 @@ import msgspec
 from attrs import frozen
 
 from coord.durations import span_text as span_text
+from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.overview.values import Member, Overview, Rates
@@ -15,7 +16,8 @@ from coord.workers.pipelines.run import STAGE_ENDED, Run, StageState
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
 
 QUEUE_STATES = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
-ROWS_MAX = {"queues": 15, "workers": 12, "running": 12, "pipelines": 6, "schedules": 6}
+ERROR_CHARS = 40
+ROWS_MAX = {"queues": 15, "errors": 6, "workers": 12, "running": 12, "pipelines": 6, "schedules": 6}
 
 
 @frozen
@@ -80,6 +82,10 @@ def parts(overview: Overview, rates: Rates, now_unix_ms: int) -> Iterator[Part]:
     rows = [_queue_row(queue, rates) for queue in busiest]
     columns = ("queue", *(state.value for state in QUEUE_STATES), "ended/s", "shut by")
     yield from _part("queues", columns, rows, overview.queues_count)
+    rows = [_error_row(group, now_unix_ms) for group in overview.errors]
+    yield from _part(
+        "errors", ("error", "job", "queue", "dead", "retrying", "last"), rows, len(rows)
+    )
     rows = [_worker_row(worker, rates, now_unix_ms) for worker in overview.workers]
     columns = ("worker", "host", "queues", "slots", "held", "done", "failed", "ended/s", "up", "")
     yield from _part("workers", columns, rows, len(rows))
@@ -93,6 +99,25 @@ def parts(overview: Overview, rates: Rates, now_unix_ms: int) -> Iterator[Part]:
     yield from _part(
         "schedules", ("schedule", "job", "queue", "due in"), rows, overview.schedules_count
     )
+
+
+def fitted(tables: Iterable[Part], lines: int) -> tuple[list[Part], str]:
+    """Return tables that fit into so many lines, and a line about those that do not.
+
+    The longest table loses rows first. Each needs an empty line and its heading.
+    """
+    shown, left_out = list(tables), list[Part]()
+    while (
+        sum(2 + len(each.rows) + bool(each.more) for each in shown) + bool(left_out) > lines
+        and shown
+    ):
+        at, longest = max(enumerate(shown), key=lambda each: (len(each[1].rows), each[0]))
+        if len(longest.rows) > 1:
+            shown[at] = attrs.evolve(longest, rows=longest.rows[:-1], more=longest.more + 1)
+        else:
+            left_out.insert(0, shown.pop())
+    counts = ", ".join(f"{each.title} {len(each.rows) + each.more}" for each in left_out)
+    return shown, f"no room for {counts}" if counts else ""
 
 
 def as_json(overview: Overview, rates: Rates) -> dict[str, Any]:
@@ -115,6 +140,7 @@ def as_json(overview: Overview, rates: Rates) -> dict[str, Any]:
         ],
         "workers": [msgspec.to_builtins(worker) for worker in overview.workers],
         "unrun": [attrs.asdict(unrun) for unrun in overview.unrun],
+        "errors": msgspec.to_builtins(overview.errors),
         "progress": {job: msgspec.to_builtins(each) for job, each in overview.progress.items()},
         "pipelines": [{"id": made, **msgspec.to_builtins(run)} for made, run in overview.pipelines],
         "pipelines_count": overview.pipelines_count,
@@ -143,6 +169,12 @@ def _queue_row(queue: QueueView, rates: Rates) -> tuple[str, ...]:
     counts = (str(queue.counts[state]) for state in QUEUE_STATES)
     shut = ", ".join(f"{why} {said}".rstrip() for why, said in sorted(queue.shut.items()))
     return (queue.name, *counts, _rate(rates.queues.get(queue.name)), shut)
+
+
+def _error_row(group: ErrorGroup, now_unix_ms: int) -> tuple[str, ...]:
+    text = group.text if len(group.text) <= ERROR_CHARS else f"{group.text[: ERROR_CHARS - 1]}…"
+    last = f"{span_text(now_unix_ms - group.last_unix_ms)} ago" if group.last_unix_ms else ""
+    return (text, group.name, group.queue, str(group.dead), str(group.retrying), last)
 
 
 def _worker_row(worker: WorkerEntry, rates: Rates, now_unix_ms: int) -> tuple[str, ...]:

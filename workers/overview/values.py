@@ -7,6 +7,7 @@ from attrs import evolve, frozen
 from coord.errors import CoordError
 from coord.protocol.requests import MemberState, StatusReply
 from coord.recipes.progress import Progress
+from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.queues import QueueView
 from coord.workers.overview.unrun import Unrun
 from coord.workers.pipelines.run import Run
@@ -60,6 +61,7 @@ class Overview:
         schedules_count: the number of all schedules.
         listed: the members as known to the leader; empty if it does not answer.
         unrun: jobs that no living worker can run.
+        errors: dead and retrying jobs by their kind of error, the largest group first.
     """
 
     unix_ms: int
@@ -76,6 +78,7 @@ class Overview:
     schedules_count: int
     listed: tuple[MemberState, ...] = ()
     unrun: tuple[Unrun, ...] = ()
+    errors: tuple[ErrorGroup, ...] = ()
 
     def shows_the_same(self, other: "Overview") -> bool:
         """Tell whether two overviews differ only in time, revision and members."""

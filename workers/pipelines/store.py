@@ -15,6 +15,7 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.activity.log import ActivityLog, recorded
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import (
     NothingToRetry,
@@ -67,7 +68,9 @@ class PipelineStore:
         timer = timer or WallTimer()
         self.site: Site = Site(client, places or Places(), timer, ExpiryLeases(client, timer))
         self.places: PipelinePlaces = PipelinePlaces(self.site.places)
+        self.activity: ActivityLog = ActivityLog(client, self.site.places, self.site.timer)
 
+    @recorded("pipeline")
     async def start(self, pipeline: Pipeline, once: str = "") -> str:
         """Start a pipeline.
 
@@ -184,6 +187,7 @@ class PipelineStore:
             self.site, pipeline, await self.spec(pipeline), run, brief=brief
         )
 
+    @recorded("pipeline", is_rare=True)
     async def cancel(self, pipeline: str, reason: str = "") -> None:
         """Request the cancellation of a pipeline.
 
@@ -198,6 +202,7 @@ class PipelineStore:
         said = (reason or "cancelled") + (f", by {user}" if user else "")
         await self._tell(pipeline, *cancel_steps(self.places, pipeline, said))
 
+    @recorded("pipeline", is_rare=True)
     async def signal(self, pipeline: str, name: str, message: str = "", by: str = "") -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends.
 
@@ -217,6 +222,7 @@ class PipelineStore:
         key = self.places.signal(pipeline, check_name("signal", name))
         await self._tell(pipeline, ops.put(key, encode_given(given)))
 
+    @recorded("pipeline", is_rare=True)
     async def retry(self, pipeline: str, stage: str = "", *, again: bool = False) -> None:
         """Continue a pipeline that has ended; without `again`, successful jobs are not repeated.
 
@@ -263,6 +269,7 @@ class PipelineStore:
                 return
         raise Contended
 
+    @recorded("pipeline")
     async def remove(self, pipeline: str) -> None:
         """Delete an ended pipeline now, with all its results.
 

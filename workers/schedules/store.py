@@ -18,6 +18,7 @@ from coord.protocol.requests import RangeReply
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.activity.log import ActivityLog, recorded
 from coord.workers.errors import UnknownSchedule
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
@@ -65,6 +66,7 @@ class ScheduleStore:
         self, client: KeyStore, places: Places | None = None, timer: Timer | None = None
     ) -> None:
         self._desk = Desk(client, SchedulePlaces(places or Places()), timer or WallTimer())
+        self.activity: ActivityLog = ActivityLog(client, places or Places(), self._desk.timer)
 
     @property
     def client(self) -> KeyStore:
@@ -81,6 +83,7 @@ class ScheduleStore:
         """The clock for the times of edits."""
         return self._desk.timer
 
+    @recorded("schedule")
     async def set(
         self, schedule: Schedule, *, by: str = "", why: str = "", revision: int | None = None
     ) -> int:
@@ -115,6 +118,7 @@ class ScheduleStore:
 
         return await self._desk.edit(schedule.name, Signed("set", by, why), change, revision)
 
+    @recorded("schedule", is_rare=True)
     async def pause(self, name: str, *, by: str = "", why: str = "") -> int:
         """Stop a schedule until it is resumed; jobs already enqueued continue.
 
@@ -126,6 +130,7 @@ class ScheduleStore:
         """
         return await self._switch(name, Signed("pause", by, why), paused=True)
 
+    @recorded("schedule", is_rare=True)
     async def resume(self, name: str, *, by: str = "", why: str = "") -> int:
         """Resume a schedule. Due times during the pause are skipped; see `backfill`.
 
@@ -137,6 +142,7 @@ class ScheduleStore:
         """
         return await self._switch(name, Signed("resume", by, why), paused=False)
 
+    @recorded("schedule")
     async def remove(self, name: str, *, by: str = "", why: str = "") -> int:
         """Remove a schedule; its history remains, and `undo` restores it.
 
@@ -152,6 +158,7 @@ class ScheduleStore:
 
         return await self._desk.edit(name, Signed("remove", by, why), change)
 
+    @recorded("schedule", is_rare=True)
     async def undo(self, name: str, *, to: int | None = None, by: str = "", why: str = "") -> int:
         """Restore the previous version, or version `to`, as a new edit that applies from now on.
 
@@ -166,6 +173,7 @@ class ScheduleStore:
         """
         return await self._desk.undo(name, to, by, why)
 
+    @recorded("schedule")
     async def forget(self, name: str) -> int:
         """Remove a schedule with its state and history; only its jobs remain.
 
@@ -186,6 +194,7 @@ class ScheduleStore:
         assert isinstance(edits, RangeReply)
         return edits.count
 
+    @recorded("schedule")
     async def run(self, name: str, *, overlap: bool = False) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change.
 
@@ -203,6 +212,7 @@ class ScheduleStore:
         """
         return await editing.run(self._desk, name, overlap=overlap)
 
+    @recorded("schedule", is_rare=True)
     async def backfill(
         self, name: str, after_unix_ms: int, until_unix_ms: int, *, by: str = ""
     ) -> int:

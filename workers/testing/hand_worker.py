@@ -104,8 +104,9 @@ class HandWorker:
         if state is State.DEAD:
             job = job.with_attempt(Attempt(attempt, cause, self._name))
         ending = Ending(
-            state, job.name, held.kv.create_revision, attempt, self._name, result, cause=cause
-        )
+            state, job.name, held.kv.create_revision, attempt, self._name, result,
+            cause=cause, history=held.job.history,
+        )  # fmt: skip
         return end_held(self._places, held.id, job, self._name, ending)
 
     async def is_asked_to_end(self, held: Held) -> bool:

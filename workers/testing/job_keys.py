@@ -29,6 +29,7 @@ class Kind(Enum):
     GROUP_ENDED = "group/ended"
     KEPT = "group/kept"
     LEFT = "left"
+    ERROR = "error"
 
 
 _INDEX = frozenset(
@@ -80,6 +81,8 @@ def spot_of(places: Places, key: bytes) -> Spot | None:
                 return Spot(Kind.UNIQUE, JobId.parse(job), unique)
             case ["limit", limit, "waiting" | "admitted" as kind, job]:
                 return Spot(Kind(kind), JobId.parse(job), limit)
+            case ["group", "@error", queue, _, state, _, item]:
+                return Spot(Kind.ERROR, _job(queue, item), state)
             case ["group", group, "open" | "ended" | "kept" as kind, job]:
                 return Spot(Kind(f"group/{kind}"), JobId.parse(job), group)
     except (Misuse, ValueError):

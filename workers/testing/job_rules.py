@@ -17,6 +17,7 @@ from attrs import define, field
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.testing.violation import Violation
 from coord.workers.jobs.debounce import is_debounced
+from coord.workers.jobs.error_kinds import error_entry, is_retrying
 from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED, STEPS, State
@@ -126,11 +127,20 @@ class JobRules:
         elif ending is not None:
             state = ending.state
         job = decode_job(self._keys[standing[0][0]].value) if standing else None
+        self._check_error(job_id, state, job)
         before = self.jobs.get(job_id)
         was_over = before is not None and (before.state in ENDED or before.state is Gone.GONE)
         entry = self._move(job_id, state, job, changes)
         if entry is not None:
             self._check_index(job_id, entry, was_over=was_over)
+
+    def _check_error(self, job_id: JobId, state: Stand, job: Job | None) -> None:
+        found = [key for key, spot in self._spots[job_id].items() if spot.kind is Kind.ERROR]
+        wanted = []
+        if job and (state is State.DEAD or (state is State.LATER and is_retrying(job))):
+            wanted = [error_entry(self._places, job_id, job, state).key]
+        if found != wanted:
+            self._fail(job_id, f"is {state.value}, and indexed by its error as {found}")
 
     def _ending(self, job_id: JobId) -> Ending | None:
         at = self._places.queue(job_id.queue)

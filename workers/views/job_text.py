@@ -83,7 +83,8 @@ def attempts_of(found: Found) -> tuple[Attempt, ...]:
     if ending is None:
         return found.job.history if found.job else ()
     # Numbers repeat after a replay or an interruption.
-    is_known = any(each.number == ending.attempt for each in ending.history)
+    alike = [each.cause for each in ending.history if each.number == ending.attempt]
+    is_known = alike and (ending.state is not State.DEAD or ending.cause.startswith(alike[-1]))
     if not ending.attempt or (is_known and not ending.started_unix_ms):
         return ending.history
     last = Attempt(

@@ -269,10 +269,13 @@ def _dead(held: HeldJob, attempt: Attempt) -> End:
 
 
 def _done(held: HeldJob, outcome: Finished, worker: str, now_unix_ms: int) -> Ending:
-    result = msgspec.Raw(outcome.result)
+    result, log = msgspec.Raw(outcome.result), outcome.log
+    if held.cancel_reason is not None:
+        reason = held.cancel_reason or "no reason was given"
+        log = f"{log}\nit succeeded although it was cancelled: {reason}".lstrip("\n")
     return _ending(
         held, State.DONE, worker, now_unix_ms,
-        log=outcome.log, result=result, result_msgpack=outcome.result_msgpack,
+        log=log, result=result, result_msgpack=outcome.result_msgpack,
     )  # fmt: skip
 
 

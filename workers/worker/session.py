@@ -38,6 +38,7 @@ from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.handover import Handover
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.schedules.chore import ScheduleChore
+from coord.workers.statistics.writing import StatisticsWriter
 from coord.workers.steward.chore import Chore
 from coord.workers.steward.due import DueChore
 from coord.workers.steward.steward import Steward
@@ -68,7 +69,7 @@ from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
-from coord.workers.worker.telemetry import Tally, log_verdict
+from coord.workers.worker.telemetry import Tally, count_attempt, log_verdict
 from coord.workers.worker.unrunnable_jobs import UnrunnableJobs
 from coord.workers.worker_registry import JOBS_TOLD_MAX
 
@@ -92,7 +93,9 @@ class WorkerSession:
         tally: Tally,
         timer: Timer,
         draw: Draw,
+        statistics: StatisticsWriter | None = None,
     ) -> None:
+        self._statistics = statistics
         self._client = client
         self._session = session
         self._settings = settings
@@ -175,13 +178,14 @@ class WorkerSession:
                 waker = group.create_task(self._stand_for_waker())
                 orders = group.create_task(registration.follow_orders())
                 saying = group.create_task(registration.keep())
+                counting = group.create_task(self._keep_statistics())
                 self._fetcher.open(group)
                 self._committer.open(group)
                 await shutdown.at_least(Urgency.DRAIN)
                 await self._wind_up(shutdown)
                 for task in (following, stops, feeding, permits, lost, orders, saying):
                     task.cancel()
-                for task in (steward, waker):
+                for task in (steward, waker, counting):
                     task.cancel()
         except BaseExceptionGroup as failures:
             if failures.subgroup(SessionLost) is not None:
@@ -198,6 +202,10 @@ class WorkerSession:
         await asyncio.sleep(STACKS_S)
         text = self._pool.words[-VALUE_BYTES_MAX // 4 :]
         await registration.say_under(self._places.stacks(self._name), text.encode())
+
+    async def _keep_statistics(self) -> None:
+        if self._statistics is not None:
+            await self._statistics.keep(self._places)
 
     async def _stand_for_steward(self) -> None:
         if self._settings.steward:
@@ -397,6 +405,8 @@ class WorkerSession:
             self._reporter.clear(job)
         log_verdict(self._log, held, verdict, how)
         self._tally.count(job, verdict, how, is_leaving=not self._claiming)
+        if how is Settled.DONE and self._statistics is not None:
+            count_attempt(self._statistics, held, verdict)
         if not self._held:
             self._empty_handed.set()
 
@@ -533,6 +543,8 @@ class WorkerSession:
             async with asyncio.timeout(self._settings.hand_back_s):
                 await self._recorder.quiet()
                 await self._committer.quiet()
+                if self._statistics is not None:
+                    await self._statistics.write(self._places)
         for job in sorted(str(held.id) for held in self._held.values()):
             log.warning("not returned; returns when the lease expires", worker=self._name, job=job)
 

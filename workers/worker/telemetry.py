@@ -25,6 +25,7 @@ from coord.process.echo import LAST_WORDS_S, Echo
 from coord.workers.jobs.headers import trace_id_of
 from coord.workers.jobs.job import headline
 from coord.workers.jobs.states import State
+from coord.workers.statistics.writing import StatisticsWriter
 from coord.workers.worker.held_job import End, HeldJob, Leave, PutBack, Retry, Settled, Verdict
 
 _is_plain = re.compile(r"[!-~]+").fullmatch
@@ -105,6 +106,18 @@ class Tally:
             self.expired += state is State.EXPIRED
         else:
             self.snoozed += 1
+
+
+def count_attempt(statistics: StatisticsWriter, held: HeldJob, verdict: Verdict) -> None:
+    """Count an attempt that has succeeded or failed, once the store has its verdict."""
+    queue, job, started_unix_ms = held.id.queue, held.job, held.started_unix_ms
+    if isinstance(verdict, End):
+        if (ending := verdict.ending).state is State.DONE:
+            statistics.attempt(queue, job, started_unix_ms, ending.ended_unix_ms).done += 1
+        elif ending.state is State.DEAD:
+            statistics.attempt(queue, job, started_unix_ms, ending.ended_unix_ms).dead += 1
+    elif isinstance(verdict, Retry):
+        statistics.attempt(queue, job, started_unix_ms, verdict.attempt.ended_unix_ms).retried += 1
 
 
 def log_verdict(

@@ -23,6 +23,7 @@ from coord.recipes.parts.timer import SteadyTimer, Timer, WallTimer
 from coord.version import VERSION
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
+from coord.workers.statistics.writing import StatisticsWriter
 from coord.workers.worker.child_pool import ChildPool, Pace
 from coord.workers.worker.clock_check import ClockCheck
 from coord.workers.worker.held_job import Draw
@@ -88,6 +89,7 @@ class Worker:
         """The job functions whose queue this worker does not serve, with that queue."""
         self.shutdown = Shutdown()
         self.tally = Tally()
+        self._statistics = StatisticsWriter(client, self._timer, self.entry)
 
     @property
     def places(self) -> Places:
@@ -245,8 +247,9 @@ class Worker:
         # The steward's chores must not start with a wrong clock.
         await self._unless_told_to_end(self._clock.compared.wait())
         self._session = WorkerSession(
-            client, session, settings, self._pool, self._pace, self.tally, self._timer, self._draw
-        )
+            client, session, settings, self._pool, self._pace, self.tally, self._timer, self._draw,
+            self._statistics,
+        )  # fmt: skip
         registration = Registration(
             client, session, settings.places, self.entry, self._obey, lambda: self._pool.known
         )

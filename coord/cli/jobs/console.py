@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
@@ -17,6 +18,7 @@ from coord.cli.own_store import tell_own_store
 from coord.cli.recipes.connection import until_told
 from coord.client.credentials import Access
 from coord.process.parent_death import die_with_parent
+from coord.workers.app.load import load_app
 from coord.workers.jobs.store import JobStore
 
 
@@ -50,6 +52,12 @@ from coord.workers.jobs.store import JobStore
     metavar="FILE",
     help="Private key of the certificate, without a password.",
 )
+@click.option(
+    "-A",
+    "--app",
+    metavar="MODULE[:APP]",
+    help="The application, which then checks the jobs that are started on the page.",
+)
 @space_option
 @click.option(
     "--endpoints",
@@ -73,6 +81,7 @@ def console(
     names: Sequence[str],
     cert_file: str | None,
     key_file: str | None,
+    app: str | None,
     space: str | None,
     endpoints: str | None,
     timeout_ms: int,
@@ -95,7 +104,11 @@ def console(
     from coord.workers.console import server  # its libraries are an extra
     from coord.workers.console.sessions import Sessions
 
-    places, own_access = places_for(space, None), access()
+    if app is not None:
+        sys.path.insert(0, "")  # as `python -m` does
+    application = load_app(app) if app else None
+    places, own_access = places_for(space, app), access()
+    endpoints = endpoints or (application and ",".join(application.endpoints)) or None
     tls = PortTls(cert_file=cert_file or "", key_file=key_file or "")
 
     @asynccontextmanager
@@ -108,7 +121,7 @@ def console(
         context = server.tls_context(tls)
         listening = server.listen(listen, allow_remote=allow_remote)
         async with Sessions(open_jobs) as sessions:
-            await server.serve(sessions, listening, names, context)
+            await server.serve(sessions, listening, names, context, application)
 
     tell_own_store(endpoints)
     return asyncio.run(until_told(served()))

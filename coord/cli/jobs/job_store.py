@@ -25,7 +25,8 @@ def with_job_store(command: Command) -> Callable[..., int]:
     async def run(client: SessionStore, *args: Any, space: str | None, **kwargs: Any) -> None:
         # Clients of commands can also create leases, which the recipes' port does not declare.
         store = JobStore(cast("JobClient", client), places_for(space, kwargs.get("app")))
-        await command(store, *args, **kwargs)
+        async with store.activity.acting("command"):
+            await command(store, *args, **kwargs)
 
     return run
 

@@ -137,6 +137,7 @@ async def submit(
     await tell_if_nobody_runs(store.client, store.places, new.queue, new.job)
     job = msgspec.structs.replace(new.job, needs_hooks=True)
     job_id = await store.enqueue(new.queue, job, new.priority, new.when_taken, new.wait_max_ms)
+    await store.activity.note("start", "job", job_id, name)
     if form is Format.JSON:
         print_json({"id": str(job_id), "queue": job_id.queue, "name": name})
     elif form is Format.TABLE:

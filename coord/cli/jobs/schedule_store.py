@@ -23,7 +23,8 @@ def with_schedules(command: Command) -> Callable[..., int]:
     @functools.wraps(command)
     async def run(client: SessionStore, *args: Any, space: str | None, **kwargs: Any) -> None:
         store = ScheduleStore(client, places_for(space, kwargs.get("app")))
-        await command(store, *args, **kwargs)
+        async with store.activity.acting("command"):
+            await command(store, *args, **kwargs)
 
     return run
 

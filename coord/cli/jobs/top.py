@@ -27,7 +27,7 @@ from coord.errors import CoordError, ErrorCode
 from coord.recipes.parts.interfaces import Following, next_batch
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.looking import look, with_members
-from coord.workers.overview.text import Part, as_json, head, parts
+from coord.workers.overview.text import Part, as_json, fitted, head, parts
 from coord.workers.overview.values import Overview, Rates, rates
 from coord.workers.views.job_text import when
 
@@ -52,7 +52,7 @@ Draw = Callable[[Overview | None, Rates, str], None]
 @write_out(Format.TABLE)
 @with_job_store
 async def top(store: JobStore, form: Format, interval_ms: int, once: bool) -> None:
-    """Show members, queues, workers, running jobs, pipelines and schedules live.
+    """Show members, queues, errors, workers, running jobs, pipelines and schedules live.
 
     Press q or Ctrl-C to exit. "done" counts finished, cancelled and expired jobs whose record is
     still kept. "ended/s" counts the same for a queue, but all ended jobs for a worker.
@@ -73,16 +73,25 @@ async def top(store: JobStore, form: Format, interval_ms: int, once: bool) -> No
         await _live(store, interval_ms)
 
 
-def screen(overview: Overview | None, ended: Rates, trouble: str, now_unix_ms: int) -> Group:
-    """Return the overview as a rich layout."""
+def screen(
+    overview: Overview | None, ended: Rates, trouble: str, now_unix_ms: int, height: int = 0
+) -> Group:
+    """Return the overview as a rich layout; with a height, in at most so many lines."""
     clock = when(now_unix_ms)
     lines: list[Text | Table] = [Text(f"coord top  {clock}", style="bold")]
     if trouble:
         lines.append(Text(trouble, style="red"))
     if overview is not None:
         lines += [Text(line, style="red" if bad else "") for line, bad in head(overview)]
-        for part in parts(overview, ended, now_unix_ms):
-            lines += [Text(""), _table(part)]
+        tables, rest = fitted(
+            parts(overview, ended, now_unix_ms), (height or sys.maxsize) - len(lines)
+        )
+        for part in tables:
+            lines += [Text(""), _table(part, may_wrap=not height)]
+        lines += [Text(rest, style="dim")] if rest else []
+    for line in lines:
+        if height and isinstance(line, Text):
+            line.no_wrap, line.overflow = True, "ellipsis"
     return Group(*lines)
 
 
@@ -133,7 +142,9 @@ async def _live(store: JobStore, interval_ms: int) -> None:
 
         def draw(overview: Overview | None, ended: Rates, trouble: str) -> None:
             now_unix_ms = timer.now_unix_ms()
-            live.update(screen(overview, ended, trouble, now_unix_ms), refresh=True)
+            live.update(
+                screen(overview, ended, trouble, now_unix_ms, live.console.height), refresh=True
+            )
 
         await first_of(follow(store, draw, interval_ms), left.wait())
 
@@ -164,13 +175,19 @@ def _keys() -> Iterator[asyncio.Event]:
             termios.tcsetattr(keyboard, termios.TCSADRAIN, before)
 
 
-def _table(part: Part) -> Table:
+def _table(part: Part, *, may_wrap: bool) -> Table:
     table = Table(box=None, header_style="bold", padding=(0, 2, 0, 0))
     for at, column in enumerate(part.columns):
         numbers = at and all(row[at].replace(".", "").isdigit() or not row[at] for row in part.rows)
-        table.add_column(column, justify="right" if numbers else "left", no_wrap=at == 0)
+        title = Text(column, no_wrap=not may_wrap)
+        table.add_column(title, justify="right" if numbers else "left", no_wrap=at == 0)
     for row in part.rows:
-        table.add_row(*(Text(cell) for cell in row))
+        table.add_row(
+            *(
+                Text(cell if may_wrap else " ".join(cell.split()), no_wrap=not may_wrap or None)
+                for cell in row
+            )
+        )
     if part.more:
         table.add_row(Text(f"and {part.more} more", style="dim"))
     return table

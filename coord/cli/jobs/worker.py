@@ -127,6 +127,7 @@ stop = worker.command(
 async def _order(store: JobStore, name: str, order: Order) -> None:
     if not await give_order(store.client, store.places, name, order):
         raise _unknown(name)
+    await store.activity.note(order.value, "worker", name)
     click.echo(f"{name}: told to {order.value}")
 
 

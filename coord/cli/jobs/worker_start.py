@@ -110,7 +110,12 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     help="Also import this module, or all modules of this package. May be repeated.",
 )
 @click.option(
-    "-Q", "--queues", default="default", show_default=True, help="Queues to serve: a,b,c."
+    "-Q",
+    "--queues",
+    multiple=True,
+    default=["default"],
+    show_default=True,
+    help="Queues to serve: a,b,c. May be repeated.",
 )
 @click.option(
     "--fair", is_flag=True, help="Serve all queues equally. Default: the first one that has jobs."
@@ -280,7 +285,7 @@ def _settings(
     *,
     app: str | None,
     only_steward: bool,
-    queues: str,
+    queues: Sequence[str],
     slots: int,
     name: str | None,
     tags: Sequence[str],
@@ -303,7 +308,9 @@ def _settings(
         # Containers may share a host name, and each has a process 1.
         name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(4)}",
         crew,
-        queues=() if only_steward else tuple(queue.strip() for queue in queues.split(",")),
+        queues=()
+        if only_steward
+        else tuple(queue.strip() for queue in ",".join(queues).split(",")),
         fair=options["fair"],
         ttl_ms=options["ttl_ms"],
         grace_s=options["grace_s"],

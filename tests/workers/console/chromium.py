@@ -27,6 +27,7 @@ DRIVER = shutil.which("chromedriver")
 BROWSER = shutil.which("chromium")
 _WAIT_S = 30.0
 _LOOK_S = 0.05
+_TABS_MAX = 200
 _CLICKS = 5  # attempts, because an element can be replaced between being found and clicked
 _ELEMENT = "element-6066-11e4-a52e-4f735466cecf"  # the key of element references in the protocol
 _PHONE = {"width": 390, "height": 844, "pixelRatio": 2.0}
@@ -128,6 +129,20 @@ class Page:
         element = self.wait_for(selector)[_ELEMENT]
         self._ask(f"element/{element}/clear")
         self._ask(f"element/{element}/value", text=text)
+
+    def press(self, key: str) -> None:
+        """Press Tab, Enter or ArrowLeft."""
+        value = {"Tab": "\ue004", "Enter": "\ue007", "ArrowLeft": "\ue012"}[key]
+        strokes = [{"type": kind, "value": value} for kind in ("keyDown", "keyUp")]
+        self._ask("actions", actions=[{"type": "key", "id": "keyboard", "actions": strokes}])
+
+    def tab_to(self, selector: str, text: str = "") -> None:
+        """Wait for an element, and press Tab until it has the focus."""
+        for _ in range(_TABS_MAX):
+            if self.wait_for(selector, text) == self.run("return document.activeElement"):
+                return
+            self.press("Tab")
+        raise TimeoutError(f"Tab does not reach {selector} with {text!r}")
 
     def choose(self, selector: str, value: str) -> None:
         """Set the value of a field, with the events that a user would cause."""

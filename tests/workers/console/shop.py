@@ -4,10 +4,13 @@ python -m tests.workers.console.shop PICTURES     # screenshots of all pages
 """
 
 import logging
+import random
 import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from copy import copy
+from functools import partial
 from pathlib import Path
 from subprocess import DEVNULL, Popen
 
@@ -26,6 +29,8 @@ from coord.workers.pipelines.spec import Call, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Every, Schedule
 from coord.workers.schedules.store import ScheduleStore
+from coord.workers.statistics.writing import StatisticsWriter
+from coord.workers.worker_registry import WorkerEntry
 from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.served import Served, serving
 
@@ -76,6 +81,7 @@ async def fill(jobs: JobStore) -> None:
             NewJob("releases", job("deploy", version="2.4.1")),
         ]
     )  # fmt: skip
+    await _fill_last_day(jobs)
     await jobs.pause("images", "the disk is being replaced, back at 15:00")
     schedules = ScheduleStore(jobs.client, jobs.places)
     for schedule in (
@@ -104,6 +110,27 @@ async def fill(jobs: JobStore) -> None:
     await PipelineStore(jobs.client, jobs.places).start(Pipeline("monthly-figures", stages))
 
 
+async def _fill_last_day(jobs: JobStore) -> None:
+    """Write statistics in which a release has made `charge` slower."""
+    timer, chance = jobs.site.timer, random.Random(1)
+    now_unix_ms = timer.now_unix_ms()
+    for tag, hours, run_ms in (("1.3", range(9, 3, -1), 200), ("1.4", range(3, 0, -1), 700)):
+        entry = WorkerEntry("w", "", 1, "", (), 1, (tag,), now_unix_ms - hours[0] * 3_600_000)
+        writer = StatisticsWriter(jobs.client, timer, partial(copy, entry))
+        for hour in hours:
+            for second in sorted(chance.sample(range(3_000), 400)):
+                at = now_unix_ms - hour * 3_600_000 + second * 1200
+                job = Job("charge", created_unix_ms=at - round(chance.expovariate(1 / 50)))
+                counts = writer.attempt(
+                    "payments", job, at, at + round(run_ms * chance.lognormvariate(0, 0.4))
+                )
+                counts.done += 1
+                counts.retried += chance.random() < run_ms / 5000
+                if second % 50 == 0:
+                    await writer.write(jobs.places)
+        await writer.write(jobs.places)
+
+
 @contextmanager
 def served_shop(endpoints: str, folder: Path) -> Iterator[Served]:
     """Start a console for the shop. Its jobs wait for a worker."""
@@ -113,10 +140,10 @@ def served_shop(endpoints: str, folder: Path) -> Iterator[Served]:
 
 
 @contextmanager
-def running_worker(endpoints: str) -> Iterator[None]:
+def running_worker(endpoints: str, space: str = "shop/") -> Iterator[None]:
     """Run a worker for the shop."""
     command = [*COORD, "worker", "start", "-A", APP, "-Q", QUEUES, "-c", "2"]
-    command += ["--endpoints", endpoints, "--name", "worker-1"]
+    command += ["--endpoints", endpoints, "--name", "worker-1", "--space", space]
     with Popen(command, stdout=DEVNULL, stderr=DEVNULL) as worker:
         try:
             yield
@@ -145,6 +172,8 @@ def paths(served: Served) -> dict[str, str]:
         "overview": "", "jobs": "jobs", "schedules": "schedules", "queues": "queues",
         "gates": "gates", "pipelines": "pipelines", "workers": "workers",
         "schedule": "schedules/nightly-report", "new-schedule": "schedules/new",
+        "errors": "errors", "functions": "functions", "function": "functions/charge",
+        "queue": "queues/payments", "activity": "activity", "search": "jobs?text=ann",
         "gate": "gates/release", "new-gate": "gates/new", **served.do(find),
     }  # fmt: skip
 
@@ -159,22 +188,21 @@ def take_pictures(page: Page, served: Served, folder: Path, look: str) -> None:
 
 
 def main(folder: Path) -> None:
-    """Take screenshots of all pages, for desktop and phone, light and dark."""
+    """Take screenshots of all pages, for desktop, tablet and phone, light and dark."""
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="coord-") as scratch:
         at = Path(scratch)
         with started_cluster(at, nodes=3) as cluster, opened_shop(cluster.endpoints, at) as served:
-            for phone in (False, True):
-                with chromium(at / f"browser{phone}", phone=phone) as page:
-                    if not phone:
-                        page.resize(1280, 900)
+            for size, width in (("desktop", 1280), ("tablet", 820), ("phone", 0)):
+                with chromium(at / size, phone=not width) as page:
+                    if width:
+                        page.resize(width, 900)
                     page.open(served.address)
                     page.wait_for(".need", "3 jobs are dead")
                     page.wait_for("#main", "customers of November")
                     for scheme in ("light", "dark"):
                         page.prefer(scheme)
-                        look = f"{'phone' if phone else 'desktop'}-{scheme}"
-                        take_pictures(page, served, folder, look)
+                        take_pictures(page, served, folder, f"{size}-{scheme}")
 
 
 if __name__ == "__main__":

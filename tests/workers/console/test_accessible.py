@@ -44,19 +44,15 @@ def shop(endpoints: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[S
 
 
 def faults(page: Page, axe: str) -> list[tuple[str, str, str]]:
-    """Return the serious violations: rule, description and HTML element."""
+    """Return the violations: rule, description and HTML element."""
     page.evaluate(axe)
     found: dict[str, Any] = page.run("return axe.run(document, {resultTypes: ['violations']})")
-    return [
-        (each["id"], each["help"], each["nodes"][0]["html"])
-        for each in found["violations"]
-        if each["impact"] in ("serious", "critical")
-    ]
+    return [(each["id"], each["help"], each["nodes"][0]["html"]) for each in found["violations"]]
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("phone", [False, True], ids=["desktop", "phone"])
-def test_axe_finds_nothing_serious(
+def test_axe_finds_nothing(
     shop: Served, axe: str, tmp_path: Path, phone: bool, scheme: str
 ) -> None:
     with chromium(tmp_path, phone=phone) as page:

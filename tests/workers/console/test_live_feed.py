@@ -1,6 +1,7 @@
 """The live feed: notifications at once, after each change, and when the cluster is lost."""
 
 import asyncio
+from functools import partial
 from typing import Any
 
 import pytest
@@ -61,6 +62,21 @@ async def test_listeners_are_notified_when_the_cluster_is_lost_and_when_it_is_ba
     client.is_lost = False
     while (await anext(listening)).lost:
         pass
+    await listening.aclose()
+
+
+@in_loop
+async def test_a_member_that_only_opens_watches_does_not_count_as_back() -> None:
+    client = LosingClient(LocalCluster())
+    client.watch = partial(LocalClient.watch, client)  # type: ignore[method-assign]
+    listening = live_feed.LiveFeed(JobStore(client)).listen("jobs")
+    await anext(listening)
+    client.is_lost = True
+    assert (await anext(listening)).lost
+    news = asyncio.ensure_future(anext(listening))
+    assert not (await asyncio.wait((news,), timeout=0.1))[0]
+    client.is_lost = False
+    assert not (await news).lost
     await listening.aclose()
 
 

@@ -94,6 +94,11 @@ def test_no_page_causes_an_error_in_the_browser(served: Served, page: Page) -> N
         "gates",
         "pipelines",
         "workers",
+        "errors",
+        "functions",
+        "functions/send",
+        "queues/mail",
+        "activity",
     ):
         page.open(f"{served.address}/{path}")
         page.wait_for("#main h1")

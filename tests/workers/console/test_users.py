@@ -176,7 +176,7 @@ def test_after_the_log_in_the_page_offers_what_the_user_may_do(
         assert not page.shows("td button", "Pause")
         page.click("#who button", "Log out")
         enter(page, "operator", "operator")
-        page.click("tr:has([href*='queue=mail']) button", "Pause")
+        page.click("tr:has([href='/queues/mail']) button", "Pause")
         page.wait_for("tr", "by operator")
         page.click("#who button", "Log out")
         page.wait_for(".log-in")

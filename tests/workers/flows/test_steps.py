@@ -29,7 +29,8 @@ def keys(kit: Kit) -> list[bytes]:
     """Return all keys that stand for durable functions."""
     every = kit.client.get(b"coord/", prefix=True, keys_only=True).kvs
     places = (b"coord/flow/", b"coord/signal/", b"coord/awaited/", b"coord/group/", b"coord/due/")
-    return [kv.key for kv in every if kv.key.startswith((*places, b"coord/cancel/"))]
+    found = (kv.key for kv in every if kv.key.startswith((*places, b"coord/cancel/")))
+    return [key for key in found if not key.startswith(b"coord/group/@error/")]
 
 
 def test_a_recorded_step_survives_sleeps_and_errors_of_the_body(shop: Shop, kit: Kit) -> None:

@@ -179,7 +179,7 @@ async def test_purging_cancels_what_waits_in_chunks_and_tells_who_waits_for_it()
     await settle()
     cluster.applied.clear()
     assert await store.purge("mail", State.READY) == 100
-    assert len(cluster.applied) == 3  # a lease, two chunks
+    assert len(cluster.applied) == 5  # a lease, two chunks; a lease and a record of the purge
     assert (await waiting).cause == "purged"
     counts = await store.counts("mail")
     assert (counts[State.READY], counts[State.DONE]) == (0, 100)

@@ -200,8 +200,8 @@ async def test_dead_jobs_are_told_without_what_they_say() -> None:
     (held,) = await worker.take("q")
     await worker.bury(held, "ValueError: s3cret")
     (finding,) = findings(await patient.facts())
-    assert finding.text == "1 job is dead, of f; see coord queue dead"
-    assert finding.detail == "1 x ValueError: s3cret"
+    assert finding.text == "1 job is dead, of f; see coord errors"
+    assert finding.detail == "1 x ValueError: #"
 
 
 @in_loop

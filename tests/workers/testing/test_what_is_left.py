@@ -30,7 +30,7 @@ def test_nothing_is_left_of_jobs_that_ended_long_ago_but_rules_and_the_dead() ->
         kit.pipelines.start(Pipeline("nightly", (Stage("only", listed(work.call(1))),)))
         kit.run()
         kept = everything(kit)
-        assert sum(key.startswith("coord/group/") for key in kept) == 6
+        assert sum(key.startswith("coord/group/") for key in kept) == 7  # one is by its error
         kit.advance(days=60)
         assert {key.split("/")[1] for key in everything(kit)} == {"group", "limit", "queue"}
         app.jobs.purge("mail", State.DEAD)

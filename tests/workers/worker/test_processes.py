@@ -12,9 +12,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
 import coord
 from coord.cli.exits import ExitCode
+from coord.cli.main import main
 from coord.testing.local_cluster import started_cluster, wait_for
 from coord.workers import App
 from coord.workers.jobs.job import Ending, Job, decode_ending, encode_job
@@ -250,6 +252,25 @@ def test_a_worker_that_is_only_steward_moves_delayed_jobs_and_runs_none(
         assert (steward.returncode, handle.status().state) == (0, State.READY)
     assert "Missing option '-A' / '--app'" in shop.run("start").stderr
     assert "mutually exclusive" in shop.run("start", "--only-steward", "--no-steward").stderr
+
+
+def test_errors_are_counted_retried_and_recorded_by_commands(shop: Shop, endpoints: str) -> None:
+    def run(*words: str) -> str:
+        ran = CliRunner().invoke(main, [*words, "--endpoints", endpoints, "--space", shop.space])
+        assert ran.exit_code == 0, ran.output
+        return ran.stdout
+
+    for number in (1, 2, 3):
+        shop.enqueue(Job("read", {"pipe": f"/nowhere/{number}"}, attempts_max=1))
+    worker = shop.worker("w", "--until-empty", "-Q", "default", "-Q", "other")
+    assert "slots for default, other" in worker.communicate(timeout=60)[1]
+    (group,) = json.loads(run("errors", "-w", "json"))
+    assert (group["dead"], group["text"][-12:]) == (3, "'/nowhere/#'")
+    assert json.loads(run("top", "-w", "json"))["errors"] == [group]
+    assert run("errors", "--retry", group["id"], "--yes") == "retried 3 jobs\n"
+    (record,) = json.loads(run("activity", "retry", "-w", "json"))
+    assert (record["source"], record["count"]) == ("command", 3)
+    assert "and 2 more" in run("activity")
 
 
 def test_a_killed_child_costs_an_attempt_and_no_worker(shop: Shop, tmp_path: Path) -> None:

@@ -2,7 +2,7 @@
 
 import { isAllowed, post } from "./api.js";
 import { h } from "./dom.js";
-import { formatDuration, formatElapsed, formatRelative, formatTime } from "./format.js";
+import { formatElapsed, formatRelative, formatTime, plural } from "./format.js";
 
 /** A link to a page of the console. */
 export const link = (path, ...children) => h("a", { href: path }, ...children);
@@ -65,9 +65,9 @@ export const jsonText = (value) => h("pre", null, JSON.stringify(value, null, 2)
 /** A button that sends a change and shows the result at the bottom of the page; null if the user may not.
  *
  * Options: `question` to ask first, `done` to show on success, `style`, `then` to call with the response,
- * and the `queue` of a job, on which the user's rights can depend. */
-export function actionButton(label, path, body = {}, { question, done, style = "", then, queue } = {}) {
-  if (!isAllowed(path, queue)) return null;
+ * the `queue` of a job, on which the user's rights can depend, and a path that needs the same `rights`. */
+export function actionButton(label, path, body = {}, { question, done, style = "", then, queue, rights = path } = {}) {
+  if (!isAllowed(rights, queue)) return null;
   return h("button", { type: "button", class: style, onclick: async (event) => {
     const pressed = event.currentTarget;
     if (question && !(await askToConfirm(question, label))) return;
@@ -75,9 +75,15 @@ export function actionButton(label, path, body = {}, { question, done, style = "
     try {
       const content = typeof body === "function" ? body() : body;
       let response = await post(path, content);
-      while (response.after) response = await post(path, { ...content, after: response.after }); // the next jobs that match
-      const refused = response.refused?.[0];
-      if (refused) notify(`Not done: ${refused.error}`, "bad");
+      const refused = [...(response.refused ?? [])];
+      let count = response.done ?? 0;
+      while (response.after) { // the next jobs that match
+        notify(`${label}: ${plural(count, "job")} so far`);
+        response = await post(path, { ...content, after: response.after });
+        refused.push(...response.refused);
+        count += response.done;
+      }
+      if (refused.length) notify(`${count ? `${plural(count, "job")} done, ${refused.length} not` : "Not done"}: ${refused[0].error}`, "bad");
       else notify(done ?? `${label}: done`);
       pressed.busy = pressed.disabled = false; // the next update may change this button into another one
       await then?.(response);
@@ -85,8 +91,14 @@ export function actionButton(label, path, body = {}, { question, done, style = "
       notify(errorText(error), "bad");
     } finally {
       pressed.busy = pressed.disabled = false;
+      keepFocus(pressed);
     }
   } }, label);
+}
+
+/** A button loses the focus while it is disabled, or when it goes; give it back, or to the page. */
+export function keepFocus(pressed) {
+  if (document.activeElement === document.body) (pressed.isConnected ? pressed : document.getElementById("main")).focus({ preventScroll: true });
 }
 
 /** Why a request failed, and whether it may have had an effect. */
@@ -117,24 +129,3 @@ export function notify(text, style = "good") {
   document.getElementById("message").replaceChildren(message);
   if (style === "good") setTimeout(close, 6000);
 }
-
-/** A small line chart; its label has the last and the highest value. */
-export function chart(title, samples, valueOf, format = rounded) {
-  const values = samples.map(valueOf);
-  const duration = samples.length > 1 ? formatDuration(samples.at(-1).unix_ms - samples[0].unix_ms, 1) : "";
-  const most = Math.max(1e-9, ...values);
-  const last = values.at(-1) ?? 0;
-  if (values.length < 2) values.push(last, last);
-  const width = 240, height = 48;
-  const step = width / Math.max(1, values.length - 1);
-  const at = (value, index) => `${(index * step).toFixed(1)},${(height - 2 - (value / most) * (height - 6)).toFixed(1)}`;
-  const line = `M${values.map(at).join("L")}`;
-  return h("figure", { class: "chart" },
-    h("figcaption", null, title, h("strong", null, format(last))),
-    h("svg", { viewBox: `0 0 ${width} ${height}`, role: "img", preserveAspectRatio: "none", "aria-label": `${title}: now ${format(last)}, at most ${format(most)}` },
-      h("path", { class: "area", d: `${line}L${width},${height}L0,${height}Z` }),
-      h("path", { class: "line", d: line })),
-    h("p", null, h("span", null, duration ? `the last ${duration}` : "from now on"), h("span", null, `at most ${format(most)}`)));
-}
-
-const rounded = (value) => (value >= 10 || Number.isInteger(value) ? Math.round(value).toLocaleString("en") : value.toFixed(value < 0.1 ? 0 : 1));

@@ -3,7 +3,7 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 const SVG_NAMES = new Set(["svg", "g", "path", "rect", "text", "line", "circle", "title:svg"]);
-const HANDLERS = ["onclick", "onchange", "oninput", "onsubmit", "onkeydown", "ontoggle"];
+const HANDLERS = ["onclick", "onchange", "oninput", "onsubmit", "onkeydown", "ontoggle", "onblur", "onpointermove", "onpointerleave"];
 
 /** Create an element. Properties that start with "on" are event handlers; null and false are ignored. */
 export function h(name, properties, ...children) {
@@ -52,7 +52,7 @@ function isSameElement(now, next) {
 }
 
 function update(now, next) {
-  if (now.busy) return; // a button whose request is running
+  if (now.busy) return; // a button whose request is running, or a chart that is being read
   for (const { name } of [...now.attributes]) {
     if (!next.hasAttribute(name) && name !== "open") now.removeAttribute(name);
   }

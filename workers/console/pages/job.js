@@ -3,8 +3,9 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { progressText } from "./overview.js";
-import { absoluteTime, actionButton, badge, emptyText, jsonText, link, pageHeader, section, table } from "./components.js";
-import { formatDuration } from "./format.js";
+import { absoluteTime, actionButton, badge, elapsedTime, emptyText, jsonText, link, pageHeader, section, table } from "./components.js";
+import { formatShortDuration, formatDuration } from "./format.js";
+import { startForm } from "./start_form.js";
 
 const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete" };
 const NEVER_UNIX_MS = Date.UTC(9999, 0);
@@ -27,16 +28,16 @@ export function view(job, route, { refresh, go, draw }) {
   const cause = job.state === "done" ? "" : ending?.cause || job.job?.history?.at(-1)?.cause || "";
   return [
     pageHeader([job.name || "(unknown function)", " ", badge(job.state)], job.can.map(actionFor)),
-    h("p", { class: "quiet" }, job.id, " in ", link(`/jobs?queue=${job.queue}`, `queue ${job.queue}`), job.tags.map((tag) => [" · ", tag])),
+    h("p", { class: "quiet" }, job.id, " in ", link(`/queues/${job.queue}`, `queue ${job.queue}`), " · ", link(`/functions/${encodeURIComponent(job.name)}`, "its function"), job.tags.map((tag) => [" · ", tag])),
     cause ? h("section", { class: "failed" }, h("h2", null, job.state === "dead" ? "Why it died" : "The last error"), h("pre", null, cause)) : null,
     currentState(job),
     job.journal ? journal(job, refresh) : null,
     section("Timeline", timeline(job)),
     job.state === "held" ? section("Live log", liveLog(job, draw)) : null,
-    job.attempts.length ? section("Attempts", h("ol", { class: "attempts" }, job.attempts.map((each) => attempt(each, cause)))) : null,
+    job.attempts.length ? section("Attempts", h("ol", { class: "attempts" }, job.attempts.map((each, at) => attempt(each, at, cause)))) : null,
     args ? section("Arguments", jsonText(args)) : null,
     ending && job.state === "done" ? section("Result", jsonText(ending.result)) : null,
-    job.is_cut ? h("p", null, link(`/jobs/${encodeURIComponent(job.id)}?full`, "Show long values in full")) : null,
+    job.is_cut ? h("p", null, link(`/jobs/${encodeURIComponent(job.id)}?full`, "Show long values in full"), " to read or copy them") : args ? startForm("Start a copy", { name: job.name, args, queue: job.queue, like: job.id }, go) : null,
   ];
 }
 
@@ -44,7 +45,7 @@ export function view(job, route, { refresh, go, draw }) {
 function currentState(job) {
   if (job.state === "held") {
     const cancelled = job.cancel_reason == null ? null : h("p", { class: "bad" }, `It was asked to end: ${job.cancel_reason}`);
-    return section("Running", h("p", null, `on worker ${job.worker} `, progressText(job.progress)), cancelled);
+    return section("Running", h("p", null, `on worker ${job.worker} `, job.started_unix_ms ? ["since ", absoluteTime(job.started_unix_ms), ", ", elapsedTime(job.started_unix_ms), " "] : null, progressText(job.progress)), cancelled);
   }
   if (!["ready", "later", "parked"].includes(job.state)) return null;
   return section("Why it waits",
@@ -94,20 +95,23 @@ function parsed(text) {
   }
 }
 
+const took = (ms) => (ms < 10_000 ? formatShortDuration(ms) : formatDuration(ms));
+
 function timeline(job) {
   const steps = [[job.created_unix_ms, "enqueued"]];
   for (const each of job.attempts) {
     steps.push([each.started_unix_ms, `attempt ${each.number} began${each.worker ? ` on ${each.worker}` : ""}`]);
-    if (each.ended_unix_ms) steps.push([each.ended_unix_ms, `attempt ${each.number} ended after ${formatDuration(each.ended_unix_ms - each.started_unix_ms)}`]);
+    if (each.ended_unix_ms) steps.push([each.ended_unix_ms, `attempt ${each.number} ended${each.started_unix_ms ? ` after ${took(each.ended_unix_ms - each.started_unix_ms)}` : ""}`]);
   }
+  steps.push([job.started_unix_ms, `attempt ${job.attempt} began on ${job.worker}`]);
   if (job.job?.due_unix_ms < NEVER_UNIX_MS && job.state === "later") steps.push([job.job.due_unix_ms, "due"]);
   if (job.ending) steps.push([job.ending.ended_unix_ms, job.state]);
   return h("ol", { class: "timeline" }, steps.filter(([at]) => at).map(([at, what]) => h("li", null, absoluteTime(at), " ", what)));
 }
 
-function attempt(each, shownCause) {
+function attempt(each, at, shownCause) {
   const failed = Boolean(each.cause);
-  return h("li", { "data-key": each.number },
+  return h("li", { "data-key": `${at} ${each.number}` },
     h("h3", null, `Attempt ${each.number}`, " ", badge(failed ? "failed" : "done"), " ", h("small", null, each.worker)),
     failed ? (each.cause === shownCause ? h("p", { class: "quiet" }, "see above") : h("pre", null, each.cause)) : null,
     each.log ? h("details", null, h("summary", null, "Log"), h("pre", null, each.log)) : null);

@@ -2,13 +2,15 @@
 
 import { get, isAllowed, post } from "./api.js";
 import { h } from "./dom.js";
-import { actionButton, askToConfirm, badge, emptyText, errorText, link, notify, pageHeader, relativeTime, stateLabel, table } from "./components.js";
+import { actionButton, askToConfirm, badge, emptyText, errorText, keepFocus, link, notify, pageHeader, relativeTime, stateLabel, table } from "./components.js";
 import { formatNumber, plural } from "./format.js";
+import { savedFilters } from "./saved_filters.js";
 
 const STATES = ["held", "ready", "later", "parked", "dead", "done", "cancelled", "expired"];
 const ACTIONS = { retry: ["dead"], cancel: ["held", "ready", "later", "parked"], delete: STATES.filter((state) => state !== "held") };
 const FIELDS = [["name", "Function"], ["tag", "Tag"], ["worker", "Worker"]];
 const PERIODS = [["", "any time"], ["3600000", "the last hour"], ["86400000", "the last day"], ["604800000", "the last week"]];
+const PAGE_JOBS = 50;
 const QUEUES_MS = 30_000;
 
 const selected = new Set();
@@ -19,8 +21,19 @@ export const topic = "jobs";
 export const title = () => "Jobs";
 export const enter = () => { selected.clear(); pages = []; };
 
-export async function load({ query }) {
-  const [found] = await Promise.all([get(`/api/jobs${query.size ? `?${apiQuery(query)}` : ""}`), findQueues()]);
+/** Search until a page is full or no job is left. A search that needs several requests is not repeated by itself. */
+export async function load({ query }, show) {
+  const wanted = apiQuery(query);
+  if ([...wanted.keys()].some((name) => !["queue", "state", "after"].includes(name))) wanted.set("order", "newest");
+  let [found] = await Promise.all([get(`/api/jobs${query.size ? `?${wanted}` : ""}`), findQueues()]);
+  const all = found.left;
+  while (found.after && found.jobs.length < PAGE_JOBS) {
+    if (!show({ ...found, queues: queues.names, searching: { all, left: found.left }, isSettled: true })) break;
+    wanted.set("after", found.after);
+    wanted.set("limit", PAGE_JOBS - found.jobs.length);
+    const more = await get(`/api/jobs?${wanted}`);
+    found = { ...more, jobs: [...found.jobs, ...more.jobs], isSettled: true };
+  }
   return { ...found, queues: queues.names };
 }
 
@@ -48,16 +61,20 @@ export function view(data, { query }, tools) {
   return [
     pageHeader("Jobs"),
     filters(data, query, tools),
+    savedFilters(query, tools.draw),
+    query.get("error") ? h("p", null, "Only jobs with one kind of error. ", link("/errors", "Back to the errors")) : null,
     actionBar(data, query, states, tools),
-    data.jobs.length ? list(data.jobs, tools) : emptyText(data.after
-      ? "No match among the jobs searched so far."
-      : "No matching jobs."),
+    data.searching ? progress(data.searching) : null,
+    data.jobs.length ? list(data.jobs, tools) : data.searching ? null : emptyText("No matching jobs."),
     h("div", { class: "acts" },
       pages.length ? h("button", { type: "button", onclick: () => turn(query, tools, pages.pop()) }, "← Back") : null,
-      data.after ? h("button", { type: "button", onclick: () => { pages.push(query.get("after") ?? ""); turn(query, tools, data.after); } },
-        data.jobs.length ? "More →" : "Search further →") : null),
+      data.after && !data.searching ? h("button", { type: "button", onclick: () => { pages.push(query.get("after") ?? ""); turn(query, tools, data.after); } }, "More →") : null,
+      data.isSettled && !data.searching ? h("button", { type: "button", onclick: () => tools.refresh() }, "Search again") : null),
   ];
 }
+
+const progress = ({ all, left }) => h("p", { class: "quiet searching" }, "Searching… ",
+  all ? [h("progress", { value: all - left, max: all, "aria-label": "Searched" }), ` ${plural(left, "job")} to go`] : null);
 
 function turn(query, tools, after) {
   const next = new URLSearchParams(query);
@@ -70,7 +87,8 @@ function filters(data, query, { go }) {
   const change = (event) => {
     const fields = new FormData(event.currentTarget.form ?? event.currentTarget);
     pages = [];
-    go(`/jobs?${new URLSearchParams([...fields].filter(([, value]) => value))}`, { replace: true });
+    const wanted = new URLSearchParams([...fields].filter(([, value]) => value)).toString();
+    go(`/jobs?${wanted}`, { replace: wanted === location.search.slice(1) });
   };
   const submit = (event) => { event.preventDefault(); change(event); };
   const choice = (name, label, options) => h("label", null, label,
@@ -81,6 +99,7 @@ function filters(data, query, { go }) {
   return h("form", { class: "filters", role: "search", onsubmit: submit },
     h("label", { class: "wide" }, "Search",
       h("input", { type: "search", name: "text", value: query.get("text") ?? "", placeholder: "id, name, tag, argument, error", onchange: change })),
+    query.get("error") ? h("input", { type: "hidden", name: "error", value: query.get("error") }) : null,
     choice("state", "State", [["", "any"], ...STATES.map((state) => [state, stateLabel(state)])]),
     choice("queue", "Queue", [["", "all"], ...queues.map((name) => [name, name])]),
     h("details", { open: Boolean(more) }, h("summary", null, "More"),
@@ -143,6 +162,7 @@ async function actOnAll(pressed, act, query, tools) {
   } finally {
     pressed.busy = pressed.disabled = false;
     pressed.textContent = label;
+    keepFocus(pressed);
     tools.refresh();
   }
   return undefined;

@@ -1,19 +1,20 @@
 // Shows the page for the current URL, and updates it when the cluster changes.
 
 import { clearSession, getSession, loadRights, post } from "./api.js";
-import { errorText, link, notify } from "./components.js";
+import { askToConfirm, errorText, link, notify } from "./components.js";
 import { h, morph } from "./dom.js";
 import { browserZone, chooseZone, zone } from "./format.js";
 import { logInPage } from "./log_in.js";
 
 // The page at /jobs is jobs.js, that of one job is job.js. Each page exports title(route), topic (of its
 // live updates), load(route) → data, and view(data, route, tools) → nodes, where the tools are draw(),
-// refresh() and go(). It can export enter(route) and leave().
+// refresh() and go(). It can export enter(route), leave(), and isUnsaved(). Loading can take long:
+// load gets a second argument, show(data), for what there is so far, which returns false once the page is left.
 const TITLES = {
   "": "Overview", jobs: "Jobs", schedules: "Schedules", queues: "Queues", gates: "Gates",
-  pipelines: "Pipelines", workers: "Workers",
+  pipelines: "Pipelines", workers: "Workers", errors: "Errors", functions: "Functions", activity: "Activity",
 };
-const WITH_DETAILS = ["jobs", "schedules", "gates", "pipelines"]; // these also have a page for a single one
+const WITH_DETAILS = ["jobs", "schedules", "queues", "gates", "pipelines", "functions"]; // these also have a page for a single one
 const REDRAW_MS = 10_000; // keeps texts such as "5 s ago" current
 const RECONNECT_MS = 2_000;
 const PRELOAD_MS = 2_000; // then all pages are loaded, so that they can be opened if the console is gone
@@ -32,6 +33,7 @@ function readRoute() {
 
 /** Open a page of the console. */
 export function go(path, { replace = false } = {}) {
+  history.replaceState({ scrollY }, ""); // for the way back
   history[replace ? "replaceState" : "pushState"](null, "", path);
   open();
 }
@@ -71,12 +73,14 @@ async function open({ anew = false } = {}) {
     scrollTo(0, 0);
     page.enter?.(route);
   }
+  shown.scrollY = history.state?.scrollY;
   listen(page.topic);
   await refresh();
 }
 
 /** Load the data of the page again; once at a time, and once more if something changed meanwhile. */
-async function refresh() {
+async function refresh({ isNews = false } = {}) {
+  if (isNews && shown?.data?.isSettled) return; // too costly to repeat for each change
   if (loading) {
     isOutdated = true;
     return;
@@ -86,16 +90,20 @@ async function refresh() {
     isOutdated = false;
     const current = shown;
     try {
-      const [data] = await Promise.all([current.page.load(current.route), loadRights()]);
-      if (current !== shown) isOutdated = true;
-      else {
+      const show = (data) => {
+        if (current !== shown) return false;
         current.data = data;
         draw();
-      }
+        return true;
+      };
+      const [data] = await Promise.all([current.page.load(current.route, show), loadRights()]);
+      if (!show(data)) isOutdated = true;
+      else if (data.isSettled) isOutdated = false;
     } catch (error) {
       if (current !== shown) isOutdated = true;
       else if (error.status === 401) showLogIn(current);
-      else if (!current.data) {
+      else if (!current.data || error.status === 400) {
+        current.data = null;
         main.replaceChildren(h("h1", null, current.page.title(current.route)), h("p", { class: "bad" }, error.message));
       }
     }
@@ -124,11 +132,13 @@ function draw() {
   if (!shown?.data) return;
   if (!performance.getEntriesByName("content").length) performance.mark("content"); // for measurements
   morph(main, h("main", null, shown.page.view(shown.data, shown.route, { draw, refresh, go })));
+  if (shown.scrollY) scrollTo(0, shown.scrollY);
+  shown.scrollY = 0;
 }
 
 function drawNav(part) {
   const links = Object.entries(TITLES).map(([path, title], index) =>
-    h("a", { href: `/${path}`, accesskey: index + 1, "aria-current": path === part ? "page" : null }, title));
+    h("a", { href: `/${path}`, accesskey: (index + 1) % 10, "aria-current": path === part ? "page" : null }, title));
   const nav = document.getElementById("nav");
   morph(nav, h("nav", null, links));
   const current = nav.querySelector("[aria-current]"); // can be outside of the visible part on a phone
@@ -171,7 +181,7 @@ function listen(topic) {
   source.addEventListener("news", (event) => {
     const { lost, log_in: needsLogIn } = JSON.parse(event.data);
     showStatus(!lost ? "live" : needsLogIn ? "" : `The cluster does not answer (${lost}). This page reconnects by itself.`, Boolean(lost) && !needsLogIn);
-    if (!lost || needsLogIn) refresh();
+    if (!lost || needsLogIn) refresh({ isNews: true });
   });
   source.onerror = () => {
     if (source !== updates) return;
@@ -191,14 +201,20 @@ document.addEventListener("visibilitychange", () => {
   else if (shown?.page) listen(shown.page.topic);
 });
 
-document.addEventListener("click", (event) => {
+document.addEventListener("click", async (event) => {
   const target = event.target.closest("a[href^='/']");
   if (!target || event.defaultPrevented || event.button || event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();
+  if (shown?.page?.isUnsaved?.() && !(await askToConfirm("Your changes are not saved. Discard them?", "Discard"))) return;
   go(target.getAttribute("href"));
   if (target.closest("nav")) main.focus({ preventScroll: true });
 });
-addEventListener("popstate", () => open());
+addEventListener("beforeunload", (event) => shown?.page?.isUnsaved?.() && event.preventDefault());
+addEventListener("popstate", () => {
+  if (shown?.page?.isUnsaved?.()) notify("Your changes were not saved.", "bad");
+  open();
+});
+history.scrollRestoration = "manual";
 setInterval(draw, REDRAW_MS);
 open();
 setTimeout(() => Promise.allSettled([...Object.keys(TITLES).map(importList), ...WITH_DETAILS.map(importDetails)]), PRELOAD_MS);

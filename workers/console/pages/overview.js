@@ -2,7 +2,8 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
-import { actionButton, badge, chart, emptyText, link, relativeTime, section, table } from "./components.js";
+import { timeChart } from "./charts.js";
+import { actionButton, badge, emptyText, link, relativeTime, section, table } from "./components.js";
 import { formatDuration, formatNumber, formatShortDuration, formatTime, plural } from "./format.js";
 
 const ROWS = 8;
@@ -18,6 +19,7 @@ export function view(data, route, { refresh }) {
   const running = data.workers.flatMap((worker) => worker.jobs.map((job) => ({ ...job, worker: worker.name })))
     .filter((job) => job.started_unix_ms).sort((a, b) => a.started_unix_ms - b.started_unix_ms);
   const soon = data.schedules.filter((each) => each.next_unix_ms).sort((a, b) => a.next_unix_ms - b.next_unix_ms);
+  const chart = (name, field, format) => timeChart(name, data.samples, [["", (each) => each[field]]], { format, marks: data.marks });
   const held = data.workers.reduce((sum, worker) => sum + worker.held, 0);
   const slots = data.workers.reduce((sum, worker) => sum + worker.slots, 0);
   return [
@@ -25,16 +27,16 @@ export function view(data, route, { refresh }) {
       needs.length ? `${plural(needs.length, "thing needs", "things need")} attention` : "All is well"),
     h("ul", { class: "needs" }, needs.map((need) => card(need, refresh))),
     h("div", { class: "charts" },
-      chart("Ended per second", data.samples, (each) => each.ended_per_s),
-      chart("Jobs ready", data.samples, (each) => each.ready),
-      chart("Jobs running", data.samples, (each) => each.held),
-      chart("Longest wait", data.samples, (each) => each.wait_ms, formatShortDuration),
-      chart("Running time", data.samples, (each) => each.run_ms, formatShortDuration)),
+      chart("Ended per second", "ended_per_s"),
+      chart("Jobs ready", "ready"),
+      chart("Jobs running", "held"),
+      chart("Longest wait", "wait_ms", formatShortDuration),
+      chart("Running time", "run_ms", formatShortDuration)),
     h("div", { class: "two" },
       h("div", null,
         section("Queues", data.queues.length
           ? table("The busiest queues", [
-            ["queue", (queue) => link(`/jobs?queue=${queue.name}`, queue.name)],
+            ["queue", (queue) => link(`/queues/${queue.name}`, queue.name)],
             ["ready", (queue) => formatNumber(queue.ready), "number"],
             ["running", (queue) => formatNumber(queue.held), "number"],
             ["later", (queue) => formatNumber(queue.later + queue.parked), "number"],
@@ -64,14 +66,16 @@ export function view(data, route, { refresh }) {
 }
 
 function card(need, refresh) {
+  const isAboutDead = need.texts.some((text) => text.includes("dead"));
   return h("li", { class: "need", "data-severity": need.severity, "data-key": `${need.kind} ${need.name}` },
     h("div", null,
       h("h2", null, subject(need), " ", h("small", null, SEVERITIES[need.severity])),
       need.texts.map((text) => h("p", null, text)),
-      need.details.map(detail)),
+      need.details.map((text) => (isAboutDead ? text.split("\n").map(detail) : detail(text)))),
     h("div", { class: "acts" },
-      need.offers.map((offer) => actionButton(offer.label, offer.path, offer.body, { style: "strong", then: refresh })),
-      need.kind === "queue" ? link(`/jobs?queue=${need.name}${need.texts.some((text) => text.includes("dead")) ? "&state=dead" : ""}`, "Show the jobs") : null));
+      need.offers.map((offer) => actionButton(offer.label, offer.path, offer.body, { style: "strong", question: offer.question, then: refresh })),
+      need.kind === "queue" && isAboutDead ? link(`/errors?queue=${need.name}`, "Show the errors") : null,
+      need.kind === "queue" ? link(`/jobs?queue=${need.name}${isAboutDead ? "&state=dead" : ""}`, "Show the jobs") : null));
 }
 
 /** Details of a card; if they have several lines, only the first is shown until it is opened. */
@@ -84,7 +88,7 @@ function detail(text) {
 /** What a card is about, with a link to its page. */
 function subject({ kind, name, title: label }) {
   const title = name ? `${kind} ${label || name}` : kind;
-  const page = { queue: "/queues", schedule: `/schedules/${name}`, gate: `/gates/${name}`, pipeline: `/pipelines/${name}`, worker: "/workers", member: "/workers" }[kind];
+  const page = { queue: `/queues/${name}`, schedule: `/schedules/${name}`, gate: `/gates/${name}`, pipeline: `/pipelines/${name}`, worker: "/workers", member: "/workers" }[kind];
   return page ? link(page, title) : title;
 }
 

@@ -32,6 +32,7 @@ export function view(data, route, { refresh }) {
       stage.when === "success" ? null : h("p", { class: "quiet" }, `It runs ${stage.when === "failure" ? "only" : "also"} after a failure.`),
       stage.cause ? h("p", { class: "bad" }, stage.cause) : null,
       stage.unrun.map((text) => h("p", { class: "bad" }, text)),
+      stage.state === "waiting" ? null : (stage.opened_by ?? []).map((text) => h("p", { class: "quiet" }, `It opened because ${text}`)),
       stage.waits_for ? ["It opens when", conditions(stage.waits_for)] : null,
       Object.entries(stage.failed).slice(0, FAILED_SHOWN).map(([job, state]) => h("p", null, link(`/jobs/${job}`, job), " ", badge(state))),
       !runs && ["failed", "cancelled", "done"].includes(stage.state) && (data.state !== "done" || stage.failures)
@@ -67,12 +68,12 @@ function diagram(stages) {
     const x1 = at[from].x + WIDE, y1 = at[from].y + HIGH / 2, x2 = at[to].x, y2 = at[to].y + HIGH / 2;
     return h("path", { class: "edge", "data-state": byName[from].state, d: `M${x1},${y1}C${x1 + GAP_X / 2},${y1} ${x2 - GAP_X / 2},${y2} ${x2},${y2}` });
   };
-  const short = (text) => (text.length > 19 ? `${text.slice(0, 18)}…` : text);
+  const short = (text, most) => (text.length > most ? `${text.slice(0, most - 1)}…` : text);
   return h("div", { class: "drawing", tabindex: 0, role: "group", "aria-label": "Stages from left to right; the list below has the same information" },
     h("svg", { width, height, viewBox: `0 0 ${width} ${height}`, "aria-hidden": "true" },
       stages.flatMap((stage) => stage.needs.filter((need) => need in byName).map((need) => edge(need, stage.name))),
       stages.map((stage) => h("g", { class: "box", "data-state": stage.state, transform: `translate(${at[stage.name].x},${at[stage.name].y})` },
         h("rect", { width: WIDE, height: HIGH, rx: 8 }),
-        h("text", { x: 12, y: 24, class: "name" }, short(stage.name)),
-        h("text", { x: 12, y: 44 }, stage.signals.length ? `waits for ${short(stage.signals[0])}` : `${stage.state} · ${stage.done}/${Math.max(stage.listed, stage.open + stage.done + stage.failures)}`)))));
+        h("text", { x: 12, y: 24, class: "name" }, short(stage.name, 16)),
+        h("text", { x: 12, y: 44 }, short(stage.signals.length ? `waits for ${stage.signals[0]}` : `${stage.state} · ${stage.done}/${Math.max(stage.listed, stage.open + stage.done + stage.failures)}`, 22))))));
 }

@@ -5,7 +5,7 @@ import { h } from "./dom.js";
 import { actionButton, badge, emptyText, errorText, link, notify, pageHeader, section, table } from "./components.js";
 import { formatNumber, limitText } from "./format.js";
 
-const STATES = [["ready", "ready"], ["held", "running"], ["later", "later"], ["parked", "parked"], ["dead", "dead"], ["done", "ended"]];
+export const STATES = [["ready", "ready"], ["held", "running"], ["later", "later"], ["parked", "parked"], ["dead", "dead"], ["done", "ended"]];
 
 export const topic = "all";
 export const title = () => "Queues and limits";
@@ -19,15 +19,13 @@ export function view({ queues, count, limits, celery }, route, { refresh }) {
   return [
     pageHeader("Queues and limits"),
     queues.length ? table(count > queues.length ? `The first ${queues.length} of ${formatNumber(count)} queues` : "By name", [
-      ["queue", (queue) => link(`/jobs?queue=${queue.name}`, queue.name)],
+      ["queue", (queue) => link(`/queues/${queue.name}`, queue.name)],
       ...STATES.map(([state, word]) => [word, (queue) => queue.counts[state] && state !== "done"
         ? link(`/jobs?queue=${queue.name}&state=${state}`, formatNumber(queue.counts[state])) : formatNumber(queue.counts[state]), "number"]),
       ["workers", (queue) => queue.served_by.length || badge("none"), "number"],
       ["", (queue) => Object.entries(queue.shut).map(([why, text]) => h("p", null, badge(why.startsWith("gate-") ? "gate" : "paused"), " ",
         why.startsWith("gate-") ? link(`/gates/${why.slice(5)}`, why.slice(5)) : text))],
-      ["", (queue) => "pause" in queue.shut
-        ? actionButton("Resume", `/api/queues/${queue.name}/resume`, {}, { style: "strong", then: refresh })
-        : actionButton("Pause", `/api/queues/${queue.name}/pause`, {}, { then: refresh }), "acts"],
+      ["", (queue) => pauseButton(queue, refresh), "acts"],
     ], queues) : emptyText("No queue has jobs."),
     celery.length ? section("Celery", table("Queues of Celery applications", [
       ["queue", (queue) => [queue.name, queue.space ? h("small", null, queue.space) : null]],
@@ -48,6 +46,10 @@ export function view({ queues, count, limits, celery }, route, { refresh }) {
       isAllowed("/api/limits/set") ? form(queues, refresh) : null),
   ];
 }
+
+export const pauseButton = (queue, refresh) => ("pause" in queue.shut
+  ? actionButton("Resume", `/api/queues/${queue.name}/resume`, {}, { style: "strong", then: refresh })
+  : actionButton("Pause", `/api/queues/${queue.name}/pause`, {}, { then: refresh }));
 
 function form(queues, refresh) {
   const save = async (event) => {

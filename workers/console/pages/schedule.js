@@ -19,7 +19,8 @@ const pageOf = (id) => (id.includes(":") ? `/jobs/${id}` : `/pipelines/${id}`);
 
 export const topic = "schedules";
 export const title = ({ name }) => (name === NEW ? "New schedule" : `Schedule ${name}`);
-export const enter = () => { preview = { next: [], error: "" }; edits = null; };
+export const enter = () => { preview = { next: [], error: "" }; previews++; edits = null; };
+export const isUnsaved = () => edits !== null;
 
 export async function load({ name }) {
   if (name !== NEW) return get(`/api/schedules/${name}`);
@@ -41,9 +42,9 @@ export function view(data, route, tools) {
     data.isNew ? pageHeader("New schedule") : pageHeader([data.name, " ", data.paused ? badge("paused") : null],
       actionButton("Run now", `${at}/run`, {}, { style: "strong", then: ({ job }) => go(pageOf(job)) }),
       data.paused ? actionButton("Resume", `${at}/resume`, {}, { then: refresh }) : actionButton("Pause", `${at}/pause`, {}, { then: refresh }),
-      data.history.length > 1 ? actionButton("Undo the last edit", `${at}/undo`, {}, { then: () => { edits = null; return refresh(); } }) : null,
+      data.history.length > 1 ? actionButton("Undo the last edit", `${at}/undo`, {}, { then: () => { enter(); return refresh(); } }) : null,
       actionButton("Remove", `${at}/remove`, {}, { question: `Remove schedule ${data.name}? It can be restored.`, then: refresh })),
-    data.isNew ? null : h("p", null, ruleText(data.rule), data.next_unix_ms ? [". Next: ", absoluteTime(data.next_unix_ms), " ", h("small", null, relativeTime(data.next_unix_ms))] : null,
+    data.isNew ? null : h("p", null, ruleText(data.rule), data.next_unix_ms ? [". Next: ", absoluteTime(data.next_unix_ms), ` in ${zone} `, h("small", null, relativeTime(data.next_unix_ms))] : null,
       data.unended ? [". ", link(pageOf(data.unended), `Its last ${kind}`), " is still running or waiting"] : null),
     h("div", { class: "beside" }, form(data, tools), due(data)),
     data.fired?.length ? section(`Last ${kind}s`, table("Newest first", [
@@ -72,7 +73,7 @@ function form(data, { draw, refresh, go }) {
       const body = { job: fields.job, args: JSON.parse(fields.args || "{}"), queue: fields.queue, overlap: fields.overlap, why: fields.why,
         rule: ruleOf(fields), revision: edits?.revision ?? data.revision ?? 0 };
       await post(`/api/schedules/${encodeURIComponent(name)}/set`, body);
-      edits = null;
+      enter();
       notify(`${name} is saved`);
       if (data.isNew) go(`/schedules/${name}`, { replace: true });
       else refresh();
@@ -145,5 +146,5 @@ function history(data, at, refresh) {
   return section("History", h("ol", { class: "history" }, newestFirst.map((edit, index) => h("li", { "data-key": edit.number },
     h("p", null, h("strong", null, `${edit.number}. ${edit.what}`), " ", absoluteTime(edit.at_unix_ms), ` by ${edit.by || "?"}`, edit.why ? `: ${edit.why}` : ""),
     edit.changes.length ? h("ul", { class: "changes" }, edit.changes.map((each) => h("li", null, each))) : null,
-    index ? actionButton(`Restore version ${edit.number}`, `${at}/undo`, { to: edit.number }, { then: () => { edits = null; return refresh(); } }) : null))));
+    index ? actionButton(`Restore version ${edit.number}`, `${at}/undo`, { to: edit.number }, { then: () => { enter(); return refresh(); } }) : null))));
 }

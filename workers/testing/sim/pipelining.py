@@ -225,7 +225,9 @@ class _PipelineLog:
             Violation: it must not have happened.
         """
         kv, places = event.kv, self._places
-        if kv.key.startswith(self._play.places.groups):
+        if kv.key.startswith(self._play.places.groups) and not kv.key.startswith(
+            self._play.places.errors
+        ):
             self._take_job(event)
         if event.kind is not EventKind.PUT:
             return

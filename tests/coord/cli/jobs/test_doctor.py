@@ -36,7 +36,7 @@ def test_findings_end_with_1_and_tell_no_values(coord_command: JobCommands) -> N
     told = coord_command("doctor")
     assert told.exit_code == 1
     assert told.output == (
-        "warning  queue q: 1 job is dead, of f; see coord queue dead\n"
+        "warning  queue q: 1 job is dead, of f; see coord errors\n"
         "note     queue other: is held shut by pause; 0 jobs are ready\n"
         "2 findings\n"
     )
@@ -44,7 +44,7 @@ def test_findings_end_with_1_and_tell_no_values(coord_command: JobCommands) -> N
 
 def test_values_are_told_when_asked_for(coord_command: JobCommands) -> None:
     asyncio.run(_ill(coord_command))
-    assert "1 x ValueError: s3cret" in coord_command("doctor", "--with-values").output
+    assert "1 x ValueError: #" in coord_command("doctor", "--with-values").output
     assert "s3cret" in coord_command("doctor", "--with-values", "-w", "json").output
 
 

@@ -4,6 +4,8 @@ import asyncio
 import json
 from collections.abc import Callable
 
+import pytest
+
 from coord.cli.jobs.top import follow, screen
 from coord.client.ops import Text
 from coord.errors import Unavailable
@@ -11,6 +13,7 @@ from coord.protocol.requests import RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.overview.text import Part, fitted
 from coord.workers.overview.values import Overview, Rates
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.samples import entry, in_office, on_the_roll, ready
@@ -114,3 +117,12 @@ async def _filled(coord_command: JobCommands) -> None:
     await in_office(client)
     await on_the_roll(client, entry("w", "mail"))
     await ready(coord_command.store, queue="mail")
+
+
+@pytest.mark.parametrize("lines", [3, 10, 20])
+def test_what_does_not_fit_the_terminal_is_counted(lines):
+    tables = [Part(title, (), ((),) * 12, 5) for title in ("queues", "running", "schedules")]
+    shown, rest = fitted(tables, lines)
+    assert sum(3 + len(each.rows) for each in shown) + bool(rest) <= lines
+    assert all(len(each.rows) + each.more == 17 for each in shown)
+    assert all(f"{each.title} 17" in rest for each in tables[len(shown) :])

@@ -117,12 +117,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A job of {{ $labels.queue }} has waited for {{ $value }} s for a worker"
+          console: "/queues/{{ $labels.queue }}"
 
       - alert: CoordJobsDie
         expr: delta(coord_jobs{state="dead"}[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} jobs of {{ $labels.queue }} were given up in 15 minutes"
+          console: "/errors?queue={{ $labels.queue }}"
 
       - alert: CoordSchedulesLate
         expr: max by (cluster) (coord_schedules_late) > 0
@@ -130,3 +132,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} schedules are due and do not fire"
+          console: "/schedules"

@@ -1,0 +1,50 @@
+"""What is recorded, for whom, and for how long."""
+
+import pytest
+
+from coord.testing.local import LocalCluster, in_loop
+from coord.workers.errors import UnknownJob
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.store import JobStore
+
+
+async def told(store):
+    return [
+        (each.source, each.action, each.count, each.detail)
+        async for _, each in store.activity.newest()
+    ]
+
+
+@in_loop
+async def test_of_programs_only_rare_and_signed_changes_are_recorded():
+    store = JobStore(LocalCluster().client())
+    first, second = [await store.enqueue("q", Job("f")) for _ in range(2)]
+    await store.cancel(first)
+    await store.cancel(second, "a mistake", by="ann")
+    await store.pause("q", reason="deploy")
+    await store.resume("q")
+    await store.resume("q")  # changes nothing
+    assert await told(store) == [
+        ("program", "resume", 1, ""),
+        ("program", "pause", 1, "deploy"),
+        ("program", "cancel", 1, "a mistake"),
+    ]
+    kvs = (await store.client.get(store.places.activity, prefix=True)).kvs
+    assert all(kv.lease for kv in kvs)
+
+
+@in_loop
+async def test_like_changes_of_a_person_are_one_record_even_if_the_last_fails():
+    store = JobStore(LocalCluster().client())
+    ids = [await store.enqueue("q", Job("f")) for _ in range(30)]
+
+    async def cancel_all():
+        async with store.activity.acting("command"):
+            for each in (*ids, "q:5000000000000012a0000"):
+                await store.cancel(each)
+
+    with pytest.raises(UnknownJob):
+        await cancel_all()
+    ((_, record),) = [each async for each in store.activity.newest()]
+    assert (record.source, record.count, record.names) == ("command", 30, ids[:20])
+    assert record.has(f"CANCEL {ids[3]}")

@@ -1,0 +1,185 @@
+"""The activity log: a record of each change that a person makes, kept for 30 days.
+
+Methods of the stores are marked as `recorded`. The console and the commands call them inside
+`acting`, which merges like changes into one record. Calls of programs are recorded if they are
+rare by nature, or name a person. A record is written after its change, so a process that dies in
+between leaves none.
+"""
+
+import functools
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from enum import Enum
+from typing import Any, Literal, TypeVar, cast
+
+import msgspec
+import structlog
+
+from coord.client import ops
+from coord.errors import CoordError, ErrorCode
+from coord.process.user import this_person
+from coord.protocol.requests import SortOrder
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
+from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.timer import Timer
+from coord.workers.interfaces import user_of
+from coord.workers.jobs.keys import Places
+
+KEPT_MS = 30 * 86_400_000
+NAMES_MAX = 20
+DETAIL_CHARS_MAX = 500
+PAGE_RECORDS = 1_000
+_DETAILS = ("signal", "name", "step", "stage", "state", "rule", "reason", "why", "message")
+Source = Literal["console", "command", "program"]
+Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
+
+log = structlog.get_logger("activity")
+
+
+class Activity(msgspec.Struct, kw_only=True):
+    """One record.
+
+    Attributes:
+        unix_ms: when it was done, by the clock of the process that did it.
+        by: the name that was given, or else the user, or else USER@HOST.
+        user: the user of the cluster; "" if it has none.
+        source: "console", "command" or "program".
+        action: such as "pause" or "retry".
+        kind: "job", "queue", "limit", "schedule", "gate", "pipeline" or "worker".
+        names: the first 20 names or ids of what was changed.
+        count: the number of all.
+        detail: such as the reason, or the name of a signal.
+    """
+
+    unix_ms: int = 0
+    by: str = ""
+    user: str = ""
+    source: str = ""
+    action: str
+    kind: str
+    names: list[str]
+    count: int = 1
+    detail: str = ""
+
+    def has(self, text: str) -> bool:
+        """Tell whether it contains each word of a text, ignoring case."""
+        own = (self.by, self.user, self.source, self.action, self.kind, *self.names, self.detail)
+        words = " ".join(own).casefold()
+        return all(word in words for word in text.casefold().split())
+
+
+_collected: ContextVar[list[Activity] | None] = ContextVar("activities", default=None)
+
+
+class ActivityLog:
+    """The log of one space."""
+
+    def __init__(self, client: KeyStore, places: Places, timer: Timer) -> None:
+        self._client, self._places, self._timer = client, places, timer
+        self._leases = ExpiryLeases(cast("LeaseMaker", client), timer)
+
+    @asynccontextmanager
+    async def acting(self, source: Source) -> AsyncIterator[None]:
+        """Record the changes made inside, when it ends; also those before an error."""
+        token = _collected.set(records := list[Activity]())
+        try:
+            yield
+        finally:
+            _collected.reset(token)
+            for record in records:
+                await self._write(record, source)
+
+    async def note(self, action: str, kind: str, name: str, detail: str = "", by: str = "") -> None:
+        """Record a change that has been made; if that fails, it is only logged."""
+        new = Activity(
+            unix_ms=self._timer.now_unix_ms(), by=by, action=action, kind=kind, names=[str(name)],
+            detail=detail[:DETAIL_CHARS_MAX],
+        )  # fmt: skip
+        records = _collected.get()
+        if records is None:
+            await self._write(new, "program")
+        elif (
+            records
+            and (last := records[-1]).action == action
+            and (last.kind, last.detail) == (kind, new.detail)
+        ):
+            last.count += 1
+            last.names += new.names if len(last.names) < NAMES_MAX else []
+        else:
+            records.append(new)
+
+    async def newest(self) -> AsyncIterator[tuple[str, Activity]]:
+        """Yield all records with their ids, newest first."""
+        prefix = self._places.activity
+        end, limit, has_more = ops.prefix_end(prefix), 64, True
+        while has_more:
+            reply = await self._client.get(
+                prefix, range_end=end, limit=limit, sort_order=SortOrder.DESCEND
+            )
+            for kv in reply.kvs:
+                for record in _decoded(kv.value):
+                    yield kv.key.removeprefix(prefix).decode(), record
+                end = kv.key
+            has_more, limit = reply.more, PAGE_RECORDS
+
+    async def _write(self, record: Activity, source: Source) -> None:
+        try:
+            record.user, record.source = await user_of(self._client), source
+            record.by = record.by or record.user or this_person()
+            lease = await self._leases.lease_for(KEPT_MS)
+            put = ops.put(
+                self._places.activity, msgspec.json.encode(record), lease=lease, sequence=True
+            )
+            await self._client.txn(success=[put])
+        except CoordError as error:
+            self._leases.forget()
+            if error.code is not ErrorCode.PERMISSION_DENIED:  # a signaller may write nothing else
+                log.warning("done, but not recorded", action=record.action, error=str(error))
+
+
+def recorded(kind: str, action: str = "", *, is_rare: bool = False) -> Callable[[Method], Method]:
+    """Record the calls of a store's method that succeed, in the store's `activity`.
+
+    Args:
+        kind: what its first argument names; if that is no text, its result does.
+        action: default: the name of the method.
+        is_rare: also record the calls of programs that name nobody in `by`.
+    """
+
+    def decorate(method: Callable[..., Awaitable[Any]]) -> Any:
+        names = list(inspect.signature(method).parameters)[1:]
+
+        @functools.wraps(method)
+        async def recording(store: Any, *args: Any, **named: Any) -> Any:
+            result = await method(store, *args, **named)
+            given = dict(zip(names, args, strict=False)) | named
+            by = given.get("by") or ""
+            if result is not False and (is_rare or by or _collected.get() is not None):
+                first = given.pop(names[0])
+                name = (
+                    first
+                    if isinstance(first, str)
+                    else result
+                    if isinstance(result, str)
+                    else first.name
+                )
+                details = (given[each] for each in _DETAILS if given.get(each))
+                detail = "; ".join(
+                    str(each.value if isinstance(each, Enum) else each) for each in details
+                )
+                await store.activity.note(action or method.__name__, kind, str(name), detail, by)
+            return result
+
+        return recording
+
+    return decorate
+
+
+def _decoded(value: bytes) -> Iterator[Activity]:
+    try:
+        yield msgspec.json.decode(value, type=Activity)
+    except UNREADABLE:
+        return

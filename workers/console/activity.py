@@ -1,0 +1,73 @@
+"""`/api/activity`: who has changed what, with the request that undoes it where there is one."""
+
+from typing import Any
+
+import msgspec
+from starlette.requests import Request
+from starlette.routing import Route
+
+from coord.workers.activity.log import Activity
+from coord.workers.console.console import Console, console_of
+from coord.workers.console.needs import Offer
+from coord.workers.console.responses import get, int_parameter
+
+PAGE_RECORDS = 100
+MARKS_MAX = 200
+_OPPOSITES = {
+    ("queue", "pause"): "resume",
+    ("queue", "resume"): "pause",
+    ("gate", "open"): "shut",
+}
+
+
+async def list_activity(request: Request) -> dict[str, Any]:
+    """Return the newest records that have all words of `text`, and the `kind` and `name` given."""
+    query, limit = request.query_params, int_parameter(request, "limit", PAGE_RECORDS, PAGE_RECORDS)
+    kind, name, after = query.get("kind"), query.get("name"), query.get("after")
+    records: list[dict[str, Any]] = []
+    changed_later: set[tuple[str, str]] = set()
+    async for record_id, each in console_of(request).jobs.activity.newest():
+        subjects = {(each.kind, one) for one in each.names}
+        is_wanted = kind in (None, each.kind) and name in (None, *each.names)
+        if is_wanted and each.has(query.get("text", "")) and (not after or record_id < after):
+            if len(records) == limit:
+                return {"records": records, "after": records[-1]["id"]}
+            is_last = each.count == 1 and not subjects & changed_later
+            undo = await _undo(console_of(request), each) if is_last else None
+            records.append(msgspec.structs.asdict(each) | {"id": record_id, "undo": undo})
+        changed_later |= subjects
+    return {"records": records, "after": ""}
+
+
+async def marks_since(console: Console, unix_ms: int, queue: str = "") -> list[dict[str, Any]]:
+    """Return the newest changes since a time, for charts; with a queue, not those of others."""
+    marks: list[dict[str, Any]] = []
+    async for _, each in console.jobs.activity.newest():
+        if each.unix_ms < unix_ms or len(marks) == MARKS_MAX:
+            break
+        queues = {name.partition(":")[0] for name in each.names}
+        if not queue or each.kind not in ("queue", "job") or queue in queues:
+            what = (
+                f"{each.kind} {each.names[0]}" if each.count == 1 else f"{each.count} {each.kind}s"
+            )
+            marks.append(
+                {"unix_ms": each.unix_ms, "kind": "act", "text": f"{each.by}: {each.action} {what}"}
+            )
+    return marks
+
+
+async def _undo(console: Console, record: Activity) -> Offer | None:
+    path = f"/api/{record.kind}s/{record.names[0]}"
+    if (record.kind, record.action) == ("gate", "signal"):
+        signal = record.detail.partition("; ")[0]
+        return Offer("Withdraw", f"{path}/signal", {"signal": signal, "withdraw": True})
+    if record.kind == "schedule" and record.action in ("set", "pause", "resume", "remove"):
+        versions = await console.schedules.history(record.names[0])
+        # A program may have edited it since, without a record.
+        if len(versions) > 1 and versions[-1].edit.at_unix_ms <= record.unix_ms:
+            return Offer("Undo", f"{path}/undo", {"to": versions[-2].number})
+    opposite = _OPPOSITES.get((record.kind, record.action))
+    return Offer("Undo", f"{path}/{opposite}") if opposite else None
+
+
+ROUTES: list[Route] = [get("/api/activity", list_activity)]

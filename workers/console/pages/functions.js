@@ -1,0 +1,14 @@
+// All job functions, with their figures of the last day.
+
+import { get } from "./api.js";
+import { emptyText, pageHeader } from "./components.js";
+import { functionTable } from "./statistics.js";
+
+export const topic = "all";
+export const title = () => "Functions";
+export const load = () => get("/api/functions");
+
+export const view = (functions) => [
+  pageHeader("Functions"),
+  functions.length ? functionTable(functions) : emptyText("No worker is running, and no job has run in the last day."),
+];

@@ -1,0 +1,94 @@
+"""`/api/jobs/start`: enqueue a job, or a copy of one with changed arguments."""
+
+from typing import Any
+
+import msgspec
+from starlette.requests import Request
+from starlette.routing import Route
+
+from coord.errors import Refused
+from coord.workers.app.app import App
+from coord.workers.app.call import Call, JobOptions
+from coord.workers.console.console import Console, console_of
+from coord.workers.console.redaction import redacted, restored
+from coord.workers.console.responses import post, read_body
+from coord.workers.jobs.finding import Found, find_surely
+from coord.workers.jobs.job import NOT_KEPT, BadArguments, JobId, plain_value
+from coord.workers.worker_registry import knowing_workers
+
+
+class StartBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A job to enqueue.
+
+    Attributes:
+        name: the name of its function.
+        args: its arguments by name.
+        queue: "" for the one that the application declares, or else "default".
+        like: the id of a job that gives its tags, limits and priority, and the values of hidden
+            arguments.
+    """
+
+    name: str
+    args: dict[str, Any] = {}
+    queue: str = ""
+    like: str = ""
+
+
+async def start(request: Request) -> dict[str, str]:
+    """Check the job as the application does, or else by the names that workers know; enqueue it."""
+    console, body = console_of(request), await read_body(request, StartBody)
+    app: App | None = request.app.state.application
+    args, changes = body.args, dict[str, Any]({"queue": body.queue} if body.queue else {})
+    if body.like:
+        like = await find_surely(console.jobs.site, JobId.parse(body.like))
+        args, changes = _arguments(args, like), _options(like) | changes
+    call: Call[Any]
+    if app is None:
+        await _check_names(console, body.name, args)
+        call = Call(body.name, args, JobOptions().changed(changes))  # type: ignore[arg-type]
+    else:
+        args = app.codecs.decode_args(body.name, args) if app.codecs else args
+        call = app.job_type(body.name).options(**changes).call(**args)
+    new = call.new_job(console.jobs.site.timer.now_unix_ms())
+    job = msgspec.structs.replace(new.job, needs_hooks=True)
+    job_id = await console.jobs.enqueue(
+        new.queue, job, new.priority, new.when_taken, new.wait_max_ms
+    )
+    await console.jobs.activity.note("start", "job", job_id, body.name)
+    return {"id": str(job_id)}
+
+
+def _arguments(edited: dict[str, Any], like: Found) -> dict[str, Any]:
+    """Return edited arguments; those that are as they were shown keep their stored values."""
+    stored = like.args or {}
+    shown = redacted(stored, full=True)
+    found = restored(edited, plain_value(stored))
+    for name in stored.keys() & edited.keys():
+        if edited[name] == shown[name]:
+            if isinstance(shown[name], str) and shown[name].startswith(NOT_KEPT):
+                raise BadArguments(f"argument {name!r} was not kept with the result; enter it")
+            found[name] = stored[name]
+    return found
+
+
+def _options(like: Found) -> dict[str, Any]:
+    known = like.job or like.ending
+    # The others are added by the framework.
+    limits = [
+        each for each in (known.limits if known else ()) if not each.startswith(("queue.", "@"))
+    ]
+    tags = [each for each in like.tags if not each.startswith("schedule:")]
+    return {"queue": like.id.queue, "priority": like.id.priority, "tags": tags, "limits": limits}
+
+
+async def _check_names(console: Console, name: str, args: dict[str, Any]) -> None:
+    workers = await knowing_workers(console.jobs.client, console.jobs.places)
+    known = [each.known for each in workers if each.worker.queues]
+    if not known:
+        raise Refused("no living worker can check the job; start one, or give the console --app")
+    faults = [each.fault(name, args) if each else "" for each in known]
+    if all(faults):
+        raise BadArguments(min(faults))
+
+
+ROUTES: list[Route] = [post("/api/jobs/start", start)]

@@ -1,0 +1,85 @@
+"""Reads the counts of all workers for the last day; periods that are over are read only once."""
+
+import asyncio
+from collections.abc import Iterator
+
+import msgspec
+from attrs import define, field
+
+from coord.client import ops
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.paging import read_page
+from coord.workers.jobs.site import Site
+from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, Report
+
+_OPEN_MS = 2 * PERIOD_MS  # workers may be late, or their clocks behind
+_PAGE_REPORTS = 500
+Release = tuple[tuple[str, ...], str]
+"""The tags of a worker, and the hash of its functions."""
+
+
+@define
+class Period:
+    """The counts of all workers by queue and function, and the first start of each release."""
+
+    counts: dict[tuple[str, str], Counts] = field(factory=dict)
+    releases: dict[Release, int] = field(factory=dict)
+
+    def add(self, report: Report) -> None:
+        """Add the report of one worker."""
+        for each in report.counts:
+            self.counts.setdefault((each.queue, each.name), Counts(each.queue, each.name)).add(each)
+        release, started = (report.tags, report.functions), report.started_unix_ms
+        self.releases[release] = min(self.releases.get(release, started), started)
+
+    def of(self, queue: str, name: str) -> Iterator[Counts]:
+        """Yield the counts of a queue and a function; "" for any."""
+        for each in self.counts.values():
+            if queue in ("", each.queue) and name in ("", each.name):
+                yield each
+
+
+class StatisticsReader:
+    """The statistics of one space."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self._periods: dict[int, Period] = {}
+        self._closed_unix_ms = 0
+        self._reading = asyncio.Lock()
+
+    async def last_day(self) -> dict[int, Period]:
+        """Return the periods in which any job has run, by their start, oldest first."""
+        async with self._reading:
+            places, now_unix_ms = self._site.places, self._site.timer.now_unix_ms()
+            first = now_unix_ms - KEPT_MS
+            start = places.statistics_at(max(first, self._closed_unix_ms))
+            end, limit, fresh = (
+                ops.prefix_end(places.statistics),
+                _PAGE_REPORTS,
+                dict[int, Period](),
+            )
+            while start:
+                reply, limit = await read_page(self._site.client, start, end, limit)
+                for kv in reply.kvs:
+                    try:
+                        report = msgspec.json.decode(kv.value, type=Report)
+                    except UNREADABLE:
+                        continue
+                    fresh.setdefault(report.unix_ms, Period()).add(report)
+                start = reply.kvs[-1].key + b"\0" if reply.more else b""
+            self._closed_unix_ms = now_unix_ms - _OPEN_MS - PERIOD_MS
+            self._periods = {
+                at: each for at, each in sorted((self._periods | fresh).items()) if at >= first
+            }
+            return self._periods
+
+
+def deployments(periods: dict[int, Period]) -> list[tuple[int, str]]:
+    """Return when a release has first run after another, with the tags of its workers."""
+    starts: dict[Release, int] = {}
+    for period in periods.values():
+        starts = period.releases | starts
+    first = min(periods, default=0)
+    later = sorted((at, ", ".join(tags)) for (tags, _), at in starts.items())[1:]
+    return [each for each in later if each[0] >= first]

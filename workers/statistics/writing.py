@@ -1,0 +1,98 @@
+"""Counts the attempts of a worker, and stores the counts under keys that expire after a day.
+
+A worker has one key for each period in which it has run a job. It rewrites that every few seconds,
+so one that is killed takes the counts of these seconds with it.
+"""
+
+import asyncio
+from collections.abc import Callable
+
+import msgspec
+import structlog
+
+from coord.errors import CoordError
+from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.timer import Timer
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, Report, bucket_of
+from coord.workers.worker_registry import WorkerEntry
+
+WRITE_S = 5.0
+FUNCTIONS_MAX = 500  # in one period; further ones are counted together
+OTHERS = "(others)"
+_PERIODS_MAX = 12  # kept while they cannot be written
+
+log = structlog.get_logger("workers")
+
+
+class StatisticsWriter:
+    """The counts of one worker; they outlive its sessions."""
+
+    def __init__(self, client: JobClient, timer: Timer, look: Callable[[], WorkerEntry]) -> None:
+        self._client, self._timer, self._look = client, timer, look
+        self._leases = ExpiryLeases(client, timer)
+        self._periods: dict[int, dict[tuple[str, str], Counts]] = {}
+        self._newest = 0
+        self._unwritten: set[int] = set()
+        self._has_news = asyncio.Event()
+
+    def attempt(self, queue: str, job: Job, started_unix_ms: int, ended_unix_ms: int) -> Counts:
+        """Count the times of an attempt; return the counts in which the caller notes its result."""
+        # Never an earlier period, whose key would be overwritten with less.
+        period = self._newest = max(self._newest, ended_unix_ms // PERIOD_MS)
+        if period not in self._unwritten:
+            self._begin(period)
+        known = self._periods[period]
+        if (counts := known.get((queue, job.name))) is None:
+            name = job.name if len(known) < FUNCTIONS_MAX else OTHERS
+            counts = known.setdefault((queue, name), Counts(queue, name))
+        if started_unix_ms:
+            bucket = bucket_of(ended_unix_ms - started_unix_ms)
+            counts.runs[bucket] = counts.runs.get(bucket, 0) + 1
+            if job.created_unix_ms and not (job.tries or job.snoozes):
+                bucket = bucket_of(started_unix_ms - max(job.created_unix_ms, job.due_unix_ms))
+                counts.waits[bucket] = counts.waits.get(bucket, 0) + 1
+        return counts
+
+    async def keep(self, places: Places) -> None:
+        """Write some seconds after each change, until cancelled."""
+        while True:
+            await self._has_news.wait()
+            await asyncio.sleep(WRITE_S)
+            await self.write(places)
+
+    async def write(self, places: Places) -> None:
+        """Store what has changed; after an error, that is logged and left for the next call."""
+        self._has_news.clear()
+        for period in sorted(self._unwritten):
+            is_written = False
+            try:
+                lease = await self._leases.lease_for(KEPT_MS)
+                self._unwritten.discard(period)
+                key, value = self._report(places, period)
+                await self._client.put(key, value, lease=lease)
+                is_written = True
+            except CoordError as error:
+                self._leases.forget()
+                log.warning("cannot write statistics", error=str(error))
+                return
+            finally:
+                if not is_written and period in self._periods:
+                    self._begin(period)
+
+    def _begin(self, period: int) -> None:
+        self._periods.setdefault(period, {})
+        self._unwritten.add(period)
+        self._has_news.set()
+        for old in sorted(self._periods)[:-_PERIODS_MAX]:
+            del self._periods[old]
+            self._unwritten.discard(old)
+
+    def _report(self, places: Places, period: int) -> tuple[bytes, bytes]:
+        own, unix_ms = self._look(), period * PERIOD_MS
+        counts = list(self._periods.get(period, {}).values())
+        report = Report(unix_ms, own.name, own.started_unix_ms, own.tags, own.functions, counts)
+        key = places.statistics_at(unix_ms) + f"{own.name}/{own.started_unix_ms}".encode()
+        return key, msgspec.json.encode(report)
