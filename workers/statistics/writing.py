@@ -19,7 +19,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, Report, bucket_of
 from coord.workers.worker_registry import WorkerEntry
 
-WRITE_S = 5.0
+WRITE_MS = 5_000
 FUNCTIONS_MAX = 500  # in one period; further ones are counted together
 OTHERS = "(others)"
 _PERIODS_MAX = 12  # kept while they cannot be written
@@ -60,7 +60,7 @@ class StatisticsWriter:
         """Write some seconds after each change, until cancelled."""
         while True:
             await self._has_news.wait()
-            await asyncio.sleep(WRITE_S)
+            await self._timer.until(self._timer.now_unix_ms() + WRITE_MS)
             await self.write(places)
 
     async def write(self, places: Places) -> None:

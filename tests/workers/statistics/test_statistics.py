@@ -28,8 +28,7 @@ def test_quantiles_are_within_a_tenth():
     assert quantile_ms({}, 0.5) is None
 
 
-def test_a_worker_stores_what_it_has_run(monkeypatch):
-    monkeypatch.setattr(writing, "WRITE_S", 0)
+def test_a_worker_stores_what_it_has_run():
     app = App()
 
     @app.job(attempts_max=2)
