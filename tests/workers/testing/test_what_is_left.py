@@ -34,4 +34,5 @@ def test_nothing_is_left_of_jobs_that_ended_long_ago_but_rules_and_the_dead() ->
         kit.advance(days=60)
         assert {key.split("/")[1] for key in everything(kit)} == {"group", "limit", "queue"}
         app.jobs.purge("mail", State.DEAD)
+        kit.advance(days=60)  # for the record of the purge
         assert everything(kit) == ["coord/limit/few/bucket", "coord/limit/few/rule"]
