@@ -7,11 +7,11 @@ from typing import Any
 from coord.client.blocking import Client
 from coord.recipes.face import Face as Face
 from coord.recipes.parts.timer import Timer
-from coord.workers.activity.log import Activity, Source
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.store import FlowView
 from coord.workers.gates.gate import Gate, GateState, Note
 from coord.workers.gates.reading import GateExplanation
+from coord.workers.jobs.activity import Activity, Source
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import Ending, Job, JobId
 from coord.workers.jobs.keys import Places

@@ -6,10 +6,10 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
-from coord.workers.activity.log import Activity
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.needs import Offer
 from coord.workers.console.responses import get, int_parameter
+from coord.workers.jobs.activity import Activity
 
 PAGE_RECORDS = 100
 MARKS_MAX = 200

@@ -16,7 +16,6 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import ask
 from coord.recipes.parts.timer import Timer
-from coord.workers.activity.log import ActivityLog, recorded
 from coord.workers.flows.errors import NotMendable
 from coord.workers.flows.records import (
     POSITIONS,
@@ -31,6 +30,7 @@ from coord.workers.flows.records import (
 )
 from coord.workers.flows.steps import BadValue, decode_value, encode_value
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.durable import ACTS, RECORDS, Act, FlowKeys, decode_act, mark_of
 from coord.workers.jobs.finding import Found, find_surely
 from coord.workers.jobs.job import JobId

@@ -12,13 +12,13 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.workers.activity.log import ActivityLog, recorded
 from coord.workers.errors import UnknownGate
 from coord.workers.gates.chore import changing, forgetting, noting
 from coord.workers.gates.conditions import Given, encode_given, signal_names_of
 from coord.workers.gates.gate import Gate, GatePlaces, GateState, Note, check_gate, decode, encode
 from coord.workers.gates.reading import GateExplanation, explain
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import TRIES_MAX

@@ -11,10 +11,10 @@ from functools import cache, partial
 
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.workers.activity.log import ActivityLog, recorded
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs import cancelling, enqueueing, finding, listing, queues, waiting, waking
 from coord.workers.jobs import cancelling as purging
+from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Ending, Job, JobId
 from coord.workers.jobs.keys import Places

@@ -11,8 +11,8 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.workers.activity.log import ActivityLog, recorded
 from coord.workers.interfaces import JobClient, user_of
+from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import DEBOUNCE_LIMITS, check_name

@@ -15,7 +15,6 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.workers.activity.log import ActivityLog, recorded
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import (
     NothingToRetry,
@@ -25,6 +24,7 @@ from coord.workers.errors import (
 )
 from coord.workers.gates.conditions import Given, encode_given
 from coord.workers.interfaces import JobClient, user_of
+from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import TRIES_MAX, Site

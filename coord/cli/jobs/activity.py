@@ -7,7 +7,7 @@ import msgspec
 
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.workers.activity.log import Activity
+from coord.workers.jobs.activity import Activity
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import when
 

@@ -1,1 +1,0 @@
-"""Who has done what to jobs, queues, schedules and the like."""
