@@ -130,7 +130,8 @@ def test_every_public_name_is_there_and_explains_itself(name: str) -> None:
     module, _, attribute = name.rpartition(".")
     if module.startswith(("coord.django", "coord.integrations.")):
         library = module.rpartition(".")[2]
-        pytest.importorskip({"sentry": "sentry_sdk"}.get(library, library))
+        needed = {"sentry": "sentry_sdk", "opentelemetry": "opentelemetry.instrumentation"}
+        pytest.importorskip(needed.get(library, library))
     found = getattr(importlib.import_module(module), attribute)
     if inspect.isclass(found) or inspect.isfunction(found) or inspect.ismodule(found):
         assert inspect.getdoc(found), f"{name} has no docstring"
@@ -175,7 +176,7 @@ for found in pkgutil.walk_packages(coord.__path__, "coord."):
         except ModuleNotFoundError as error:
             extras = ("starlette", "uvicorn", "celery", "kombu", "amqp")
             extras += ("asgiref", "django", "django_tasks", "flask", "opentelemetry", "sentry_sdk")
-            assert error.name in extras, error
+            assert error.name.partition(".")[0] in extras, error
 assert threading.active_count() == 1, threading.enumerate()
 """
     done = subprocess.run(
