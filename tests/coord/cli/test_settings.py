@@ -241,7 +241,7 @@ initial-cluster = "n1=tcp://127.0.0.1:7411"
     [
         ("tick-ms = 0", {}, "tick-ms is 0; 1 to 60000 are allowed (from 'tick-ms' in {file})"),
         ("", {"TICK_MS": "0"}, "1 to 60000 are allowed (from COORD_SERVE_TICK_MS)"),
-        ("", {"NAME": "n 9"}, "(from COORD_SERVE_NAME, 'initial-cluster' in {file})"),
+        ("", {"NAME": "n 9"}, "(from COORD_SERVE_NAME)"),
         ("tick-ms = 'soon'", {}, "Invalid value for 'tick-ms' in {file}: 'soon' is not a valid"),
         ("tick-ms = true", {}, "Invalid value for 'tick-ms' in {file}: needs text"),
         ("tick-ms = 2026-01-01", {}, "Invalid value for 'tick-ms' in {file}: needs text"),
@@ -339,5 +339,5 @@ def test_the_example_file_suits_a_member_and_a_worker() -> None:
     assert (member["name"], member["log_format"]) == ("n1", "json")
     assert member["initial_cluster"].count("=tcp://10.0.0.") == 3
     worker = parsed(COMMANDS["worker"], "--config", str(file))
-    assert (worker["queues"], worker["tags"]) == ("mail,default", ("gpu", "ssd"))
+    assert (worker["queues"], worker["tags"]) == (("mail", "default"), ("gpu", "ssd"))
     assert (worker["slots"], worker["fair"], worker["grace_s"]) == (4, True, 60)
