@@ -12,7 +12,7 @@ const NEVER_UNIX_MS = Date.UTC(9999, 0);
 const typed = new Map(); // the values in the fields of a journal, by job and row
 let log = { id: "", source: null, text: "", attempt: 0 };
 
-export const topic = "jobs";
+export const topic = "all"; // its start and its progress are among the keys of its worker
 export const title = ({ name }) => `Job ${name}`;
 export const load = ({ name, query }) => get(`/api/jobs/${encodeURIComponent(name)}${query.has("full") ? "?full" : ""}`);
 
