@@ -60,7 +60,7 @@ class Machine:
             (self.root / folder[1:]).mkdir(parents=True)
         self.install("coord", run_code(None))
         self.install("systemctl", f'#!/bin/sh\nexec {sys.executable} {SYSTEMCTL} "$@"\n')
-        for file in SCRIPTS.iterdir():
+        for file in filter(Path.is_file, SCRIPTS.iterdir()):
             (self.root / file.name).write_text(self.placed(file.read_text()))
 
     def install(self, name: str, text: str) -> None:
