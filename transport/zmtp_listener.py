@@ -275,7 +275,8 @@ class Listener:
                 first = next(iter(unread))
                 del unread[first]
                 self._read_on(first, now_ms)
-                now_ms = monotonic_ms()
+                if unread:
+                    now_ms = monotonic_ms()
 
     def _on_tls_ready(self, connection: Connection, state: int) -> None:
         if connection.is_ready:

@@ -101,6 +101,8 @@ class ZmtpPeers:
     def receive(self, max_messages: int) -> list[bytes]:
         """Return up to `max_messages` received messages; never blocks."""
         listener = self._listener
+        if not listener.inbox:
+            return []
         return [listener.take()[1] for _ in range(min(max_messages, len(listener.inbox)))]
 
     def set_peers(self, addresses: dict[int, str]) -> None:

@@ -10,6 +10,7 @@ import select
 import sys
 import time
 from collections.abc import Callable
+from operator import attrgetter
 from typing import Any, Protocol
 
 from coord.transport import kqueue
@@ -18,6 +19,7 @@ from coord.transport.kqueue import WRITABLE as WRITABLE
 from coord.transport.waker import Waker, new_waker
 
 _TEND_MS = 10.0
+_has_arrived = attrgetter("has_arrived")
 _yield = getattr(os, "sched_yield", lambda: None)
 
 OnReady = Callable[[int], None]
@@ -138,7 +140,7 @@ class Poller:
             for part in self._parts:
                 part.tend(now_ms)
         poll = self._inner.poll
-        if timeout_ms <= 0 or any(part.has_arrived for part in self._parts):
+        if timeout_ms <= 0 or any(map(_has_arrived, self._parts)):
             ready = poll(0)
         else:
             ready = self._look(min(look_ms, timeout_ms)) if look_ms > 0 else []

@@ -6,7 +6,6 @@ are bytes, which Raft never decodes.
 
 from enum import IntEnum
 
-import attrs
 import msgspec
 
 from coord.protocol.ids import LogIndex, NodeId, Term
@@ -206,63 +205,54 @@ Message = _Election | _Replication | _Rest
 # --- events: everything that can happen to the core ---------------------------------------------
 
 
-@attrs.frozen
-class Tick:
+class Tick(msgspec.Struct, frozen=True):
     """One clock tick has passed."""
 
 
-@attrs.frozen
-class Received:
+class Received(msgspec.Struct, frozen=True):
     """A message arrived; the core checks cluster, receiver and sender itself."""
 
     message: Message
 
 
-@attrs.frozen
-class Propose:
+class Propose(msgspec.Struct, frozen=True):
     """Append these payloads, one entry each, if this node leads. Effects.proposed answers."""
 
     payloads: tuple[bytes, ...]
 
 
-@attrs.frozen
-class ProposeMembership:
+class ProposeMembership(msgspec.Struct, frozen=True):
     """Append a member list, if this node leads and no other change is in flight."""
 
     membership: Membership
 
 
-@attrs.frozen
-class Read:
+class Read(msgspec.Struct, frozen=True):
     """Find an index at which a read is linearizable. `context` must be unique for this node."""
 
     context: int
 
 
-@attrs.frozen
-class Written:
+class Written(msgspec.Struct, frozen=True):
     """The Write with this ticket, and all before it, is durable."""
 
     ticket: int
 
 
-@attrs.frozen
-class Compacted:
+class Compacted(msgspec.Struct, frozen=True):
     """Entries up to `index` are no longer needed (applied, and enough kept for peers)."""
 
     index: LogIndex
 
 
-@attrs.frozen
-class SnapshotAvailable:
+class SnapshotAvailable(msgspec.Struct, frozen=True):
     """A durable snapshot of `size_bytes` can be read from for sending."""
 
     meta: SnapshotMeta
     size_bytes: int
 
 
-@attrs.frozen
-class ChunkRead:
+class ChunkRead(msgspec.Struct, frozen=True):
     """The bytes requested by ChunkWanted. `total_bytes` 0: that snapshot no longer exists."""
 
     to: NodeId
@@ -272,16 +262,14 @@ class ChunkRead:
     chunk: bytes
 
 
-@attrs.frozen
-class ChunkStored:
+class ChunkStored(msgspec.Struct, frozen=True):
     """A received chunk was stored in the temporary file, which now has `next_offset` bytes."""
 
     meta: SnapshotMeta
     next_offset: int
 
 
-@attrs.frozen
-class SnapshotInstalled:
+class SnapshotInstalled(msgspec.Struct, frozen=True):
     """The received snapshot is verified, durable and recorded in the write-ahead log.
 
     `accepted` False: it was damaged and discarded; the old state remains.
@@ -291,15 +279,13 @@ class SnapshotInstalled:
     accepted: bool = True
 
 
-@attrs.frozen
-class Transfer:
+class Transfer(msgspec.Struct, frozen=True):
     """Hand leadership to `target` (0: the most advanced voter)."""
 
     target: NodeId
 
 
-@attrs.frozen
-class Spare:
+class Spare(msgspec.Struct, frozen=True):
     """Send no entries and snapshots to these followers, only heartbeats; replaces the last set.
 
     For members that cannot store more and are not needed for a quorum. It holds until this node
@@ -309,8 +295,7 @@ class Spare:
     nodes: frozenset[int]
 
 
-@attrs.frozen
-class StandBack:
+class StandBack(msgspec.Struct, frozen=True):
     """Let others stand for election first (`stands_back`), because they can lead better.
 
     If nobody else does, this node still becomes a candidate, two election timeouts later.
@@ -349,8 +334,7 @@ class Role(IntEnum):
     LEADER = 3
 
 
-@attrs.frozen
-class Write:
+class Write(msgspec.Struct, frozen=True):
     """Make this durable in ticket order, then report Written(ticket).
 
     `entries` replace the log from entries[0].index on. `hard_state` None: unchanged.
@@ -361,24 +345,21 @@ class Write:
     entries: tuple[Entry, ...]
 
 
-@attrs.frozen
-class Proposed:
+class Proposed(msgspec.Struct, frozen=True):
     """Answer to Propose: the index of the payloads, or 0 if refused."""
 
     first_index: LogIndex
     term: Term
 
 
-@attrs.frozen
-class ReadReady:
+class ReadReady(msgspec.Struct, frozen=True):
     """Answer the reads of `context` once `index` is applied. index 0: failed, try again."""
 
     context: int
     index: LogIndex
 
 
-@attrs.frozen
-class Standing:
+class Standing(msgspec.Struct, frozen=True):
     """Role, leader (0: none known) and term, after a step in which any of them changed."""
 
     role: Role
@@ -386,15 +367,13 @@ class Standing:
     term: Term
 
 
-@attrs.frozen
-class SnapshotWanted:
+class SnapshotWanted(msgspec.Struct, frozen=True):
     """A peer needs a snapshot at least as new as `min_index`; answer with SnapshotAvailable."""
 
     min_index: LogIndex
 
 
-@attrs.frozen
-class ChunkWanted:
+class ChunkWanted(msgspec.Struct, frozen=True):
     """Read one chunk of the available snapshot and report it as ChunkRead."""
 
     to: NodeId
@@ -402,8 +381,7 @@ class ChunkWanted:
     offset: int
 
 
-@attrs.frozen
-class ChunkReceived:
+class ChunkReceived(msgspec.Struct, frozen=True):
     """Store this chunk (offset 0 starts a new temporary file) and report ChunkStored.
 
     When `last`, verify, make durable, and report SnapshotInstalled instead; entries of the log
@@ -418,8 +396,7 @@ class ChunkReceived:
     keep_suffix: bool
 
 
-@attrs.frozen
-class Effects:
+class Effects(msgspec.Struct, frozen=True):
     """The effects of one step. Unused fields are empty tuples or None.
 
     Order: `messages` may be sent at once, because the core itself holds back every message that

@@ -13,7 +13,7 @@ from functools import partial
 from hashlib import blake2b
 from typing import Any
 
-import attrs
+import msgspec
 
 from coord.errors import ErrorCode, error_from
 from coord.protocol import limits
@@ -77,8 +77,7 @@ _RENEWALS = {LeaseKeepAlive}
 assert limits.ENTRY_BYTES_MAX // 3 <= 1 << _GRANTS_BITS
 
 
-@attrs.frozen
-class Applied:
+class Applied(msgspec.Struct, frozen=True):
     """The replies of an applied entry, and its revisions (first > last: none)."""
 
     replies: tuple[tuple[Reply, ...], ...]

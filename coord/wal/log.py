@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 import attrs
+import msgspec
 
 from coord.protocol import limits
 from coord.raft.messages import HardState, Write
@@ -59,8 +60,7 @@ class LogEnd(NamedTuple):
     link: Link
 
 
-@attrs.frozen
-class LogState:
+class LogState(msgspec.Struct, frozen=True):
     """Data to repeat in the header of the next segment."""
 
     link: Link
@@ -191,7 +191,7 @@ class Log:
         if not keep_suffix or mark.meta.index > last_index:
             last_index = mark.meta.index
         self._put([items.encode_mark(mark, keep_suffix)], self._state.hard_state, last_index)
-        self._state = attrs.evolve(self._state, mark=mark)
+        self._state = msgspec.structs.replace(self._state, mark=mark)
         self._growth.cover(mark.meta.index)
 
     def take_obsolete(self) -> list[str]:
@@ -289,7 +289,7 @@ class Log:
             old.number + 1,
             old.end,
         )
-        self._state = attrs.evolve(self._state, link=link)
+        self._state = msgspec.structs.replace(self._state, link=link)
 
     def _release_reserve(self) -> bool:
         """Delete the reserve file; False if there is none."""

@@ -19,7 +19,7 @@ import struct
 import zlib
 from collections.abc import Sequence
 
-import attrs
+import msgspec
 
 from coord.errors import Corruption
 from coord.protocol import limits
@@ -40,8 +40,7 @@ _PIECEWISE_BYTES_MAX = 512 * limits.KIB
 assert RECORD_BYTES_MAX > limits.ENTRY_BYTES_MAX + 1024
 
 
-@attrs.frozen
-class Link:
+class Link(msgspec.Struct, frozen=True):
     """The state of a log's record chain, which the next record must match."""
 
     log: int
@@ -49,8 +48,7 @@ class Link:
     previous: int
 
 
-@attrs.frozen
-class Header:
+class Header(msgspec.Struct, frozen=True):
     """A record's header with a valid checksum."""
 
     checksum: int

@@ -171,7 +171,7 @@ class ThreadedStorage:
         handed = self._handed
         if not handed or self._failed.is_set():
             return False
-        if not self._is_lone(handed) or not self._log_free.acquire(blocking=False):
+        if not self._is_lone() or not self._log_free.acquire(blocking=False):
             self._hand_over()
             return False
         self._handed = []
@@ -188,11 +188,11 @@ class ThreadedStorage:
             self._log_jobs.put(write)
         self._handed = []
 
-    def _is_lone(self, handed: list[Write]) -> bool:
-        """Whether nothing is in progress and `handed` is small enough to be written directly."""
+    def _is_lone(self) -> bool:
+        """Whether nothing is in progress, and the queued writes are small enough to do directly."""
         return (
             self._queued_writes == self._served_writes
-            and sum(map(_payload_bytes, handed)) <= INLINE_BYTES_MAX
+            and self._written_in_bytes - self._written_out_bytes <= INLINE_BYTES_MAX
             and time.monotonic() >= self._inline_from_s
         )
 
@@ -224,7 +224,7 @@ class ThreadedStorage:
     def poll(self) -> list[Completion]:
         """Return the answers that are ready, without waiting."""
         answers = self._answers
-        return [answers.popleft() for _ in range(len(answers))]
+        return [answers.popleft() for _ in range(len(answers))] if answers else []
 
     def open_snapshot(self) -> Iterator[bytes]:
         """Read the newest durable snapshot in chunks; nothing if there is none.
@@ -346,4 +346,4 @@ class ThreadedStorage:
 
 
 def _payload_bytes(write: Write) -> int:
-    return sum(len(entry.payload) for entry in write.entries)
+    return sum([len(entry.payload) for entry in write.entries])

@@ -36,6 +36,8 @@ class Consensus:
         self.reads: list[ReadReady] = []
         """Read indexes that were confirmed or failed since the last check."""
         self.standing = Standing(core.role, NodeId(core.leader), Term(core.term))
+        self.leads = core.is_leader
+        """Whether this node considers itself the leader."""
         self.standing_changed = False
         self.members_changed = False
         """Whether the member list has changed since the last check."""
@@ -52,11 +54,6 @@ class Consensus:
         self._news: dict[int, Commit] = {}  # by follower: the last commit index not sent yet
         self._storage = storage
         self._peers = peers
-
-    @property
-    def leads(self) -> bool:
-        """Whether this node considers itself the leader."""
-        return self.standing.role is Role.LEADER
 
     @property
     def serves(self) -> bool:
@@ -90,6 +87,7 @@ class Consensus:
                 self._last_leader = effects.standing.leader
                 self.leader_changes += 1
             self.standing = effects.standing
+            self.leads = effects.standing.role is Role.LEADER
             self.standing_changed = True
         if effects.membership is not None:
             self.members_changed = True

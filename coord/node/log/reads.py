@@ -92,6 +92,8 @@ class Reads:
 
         If none has got an index for GIVE_UP_MS, these are all, so that clients ask another node.
         """
+        if not self._failed:
+            return []
         since_ms = self._failing_since_ms
         if since_ms is not None and now_ms - since_ms >= GIVE_UP_MS:
             late, self._failed = self._failed, []

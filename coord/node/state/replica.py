@@ -15,6 +15,7 @@ from coord.wal.interfaces import SnapshotSaved, Storage
 
 _TIMED_TICKS = 5  # a longer iteration does not advance cluster time further
 _TIDY_ITEMS = 500
+_LOOK_REVISIONS = 50  # fewer can wait for a slow tick
 
 
 class Replica:
@@ -41,7 +42,7 @@ class Replica:
         self._report = report
         self._packing = PackingPace(settings.packing)
         self._compact_mark = LogIndex(0)
-        self._ticked_index = LogIndex(0)
+        self._look_at_revision = 0
         self._more_to_tidy = False
         self._changes = 0  # revisions at the last tidying of the store
 
@@ -54,8 +55,7 @@ class Replica:
     def apply(self, now_ms: float) -> None:
         """Apply a slice of the committed entries; a new leader serves once it has caught up."""
         applying, consensus, settings = self.applying, self._consensus, self._settings
-        replaced = applying.load_slice(self._clock.now_ms)
-        if replaced is not None:
+        if applying.is_loading and (replaced := applying.load_slice(self._clock.now_ms)):
             self._report("store replaced", {"index": replaced.index})
         if consensus.committed:
             began_ms = self._clock.now_ms()
@@ -83,12 +83,13 @@ class Replica:
     def tick(self, now_ms: float, is_slow: bool) -> None:
         """Start a snapshot if one is due; checked only at ticks, so that it costs a put nothing.
 
-        While no entries are applied, only slow ticks look, unless they have to pace the packing.
+        While little changes, only slow ticks look, unless they have to pace the packing.
         """
         applying = self.applying
-        if not is_slow and applying.index == self._ticked_index and not self._packing.has_begun:
+        revision = applying.store.revision
+        if not is_slow and revision < self._look_at_revision and not self._packing.has_begun:
             return
-        self._ticked_index = applying.index
+        self._look_at_revision = revision + _LOOK_REVISIONS
         self.saving.replay.tick(now_ms)
         self._packing.tick(applying.store, now_ms)
         if self.saving.maybe_start(
