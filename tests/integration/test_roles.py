@@ -12,16 +12,18 @@ from click.testing import CliRunner, Result
 
 import coord
 from coord.cli.main import main
+from coord.client.auth import permission
 from coord.errors import ErrorCode, Refused
 from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
 from coord.testing.users import ROOT_PASSWORD, user_ops, users_on
 from coord.workers import App, roles
+from coord.workers.jobs.keys import Places
 
 pytestmark = pytest.mark.integration
 
 SPACE = b"shop/"
 SHOP = """
-from coord.workers import App
+from coord.workers import App, Backoff
 
 app = App(space="shop/")
 
@@ -31,6 +33,10 @@ def add(a: int, b: int) -> int:
 
 @app.job(queue="default", attempts_max=1)
 def fail() -> None:
+    raise ValueError("sold out")
+
+@app.job(queue="default", backoff=Backoff(3_600_000))
+def fail_slowly() -> None:
     raise ValueError("sold out")
 """
 KINDS = ("worker", "enqueuer", "operator", "viewer")
@@ -203,3 +209,38 @@ def test_a_signaller_signals_to_its_queues_and_does_nothing_else(tmp_path) -> No
         with coord.connect(cluster.endpoints, user="root", password=ROOT_PASSWORD) as client:
             (sent,) = client.get(SPACE + b"signal/", prefix=True).kvs
         assert b"hook" in sent.value
+
+
+def test_a_role_that_does_not_cover_the_index_of_errors_still_changes_failed_jobs(
+    run, cluster, tmp_path, monkeypatch
+):
+    def must(user: str, line: str) -> str:
+        result = run(user, line)
+        assert result.exit_code == 0, result.stderr
+        return result.stdout
+
+    def groups() -> list[tuple[int, int]]:
+        found = json.loads(must("operator", "errors --space shop/ -w json"))
+        return [(each["dead"], each["retrying"]) for each in found if each["queue"] == "default"]
+
+    (tmp_path / "shop_of_roles.py").write_text(SHOP)
+    monkeypatch.syspath_prepend(tmp_path)
+    at = Places(SPACE)
+    written = [permission("write", each, prefix=True) for each in (at.queues, at.due, at.cancels)]
+    with coord.connect(cluster.endpoints, user="root", password=ROOT_PASSWORD) as client:
+        client.auth.add_role("narrow", (*roles.viewer(SPACE), *written))
+        client.auth.add_user("narrow", "narrow", roles=["narrow"])
+    must("operator", "queue purge default --state dead --yes --space shop/")
+    submit = "job submit fail --space shop/"
+    dead = [must("operator", f"{submit} --attempts 1").strip() for _ in range(2)]
+    wait_for(lambda: groups() == [(2, 0)], 60, groups)
+    must("operator", "queue pause default --space shop/")
+    must("narrow", f"job retry {dead[0]} --space shop/")
+    must("narrow", "queue purge default --state dead --yes --space shop/")
+    assert groups() == []
+    must("narrow", f"job cancel {dead[0]} --space shop/")
+    must("operator", "queue resume default --space shop/")
+    retrying = must("operator", "job submit fail_slowly -A shop_of_roles:app").strip()
+    wait_for(lambda: groups() == [(0, 1)], 60, groups)
+    must("narrow", f"job cancel {retrying} --space shop/")
+    assert groups() == []

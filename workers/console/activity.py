@@ -43,6 +43,8 @@ async def marks_since(console: Console, unix_ms: int, queue: str = "") -> list[d
     """Return the newest changes since a time, for charts; with a queue, not those of others."""
     marks: list[dict[str, Any]] = []
     async for _, each in console.jobs.activity.newest():
+        if not each.unix_ms:
+            continue  # unreadable; the list shows it
         if each.unix_ms < unix_ms or len(marks) == MARKS_MAX:
             break
         queues = {name.partition(":")[0] for name in each.names}

@@ -24,7 +24,7 @@ from coord.workers.console.responses import (
     read_body,
     server_event,
 )
-from coord.workers.jobs.cancelling import CHUNK_JOBS, WAITING, delete
+from coord.workers.jobs.cancelling import CHUNK_JOBS, WAITING
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.encoded import described_args
@@ -204,8 +204,7 @@ async def _change_job(
         if state not in (State.CANCELLED, State.HELD):
             raise Refused(f"the job has already ended: {state.value}")
     else:
-        await delete(jobs.site, job_id, only_dead=only_dead)
-        await jobs.activity.note("delete", "job", job_id)
+        await jobs.delete(job_id, only_dead=only_dead)
 
 
 async def _newest(console: Console, match: Match, limit: int, after: str) -> Searched:

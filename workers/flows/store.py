@@ -35,6 +35,7 @@ from coord.workers.jobs.durable import ACTS, RECORDS, Act, FlowKeys, decode_act,
 from coord.workers.jobs.finding import Found, find_surely
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.sending import send
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.states import Move, State
 from coord.workers.jobs.store import JobStore
@@ -270,7 +271,7 @@ class FlowStore:
         if what:
             move = await resuming(site, found)
             changes = [*changes, FlowKeys(self._places, found.id).noting(act(site, what, by))]
-        return (await self._client.txn(move.compare, (*changes, *move.ops))).succeeded
+        return (await send(site.client, site.places, move.compare, (*changes, *move.ops))).succeeded
 
 
 def _next_order(view: FlowView) -> int:

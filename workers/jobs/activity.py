@@ -8,7 +8,7 @@ between leaves none.
 
 import functools
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from enum import Enum
@@ -120,8 +120,7 @@ class ActivityLog:
                 prefix, range_end=end, limit=limit, sort_order=SortOrder.DESCEND
             )
             for kv in reply.kvs:
-                for record in _decoded(kv.value):
-                    yield kv.key.removeprefix(prefix).decode(), record
+                yield kv.key.removeprefix(prefix).decode(), _decoded(kv.value)
                 end = kv.key
             has_more, limit = reply.more, PAGE_RECORDS
 
@@ -159,18 +158,19 @@ def recorded(kind: str, action: str = "", *, is_rare: bool = False) -> Callable[
             by = given.get("by") or ""
             if result is not False and (is_rare or by or _collected.get() is not None):
                 first = given.pop(names[0])
-                name = (
-                    first
-                    if isinstance(first, str)
-                    else result
-                    if isinstance(result, str)
-                    else first.name
-                )
+                texts = [each for each in (first, result) if isinstance(each, str)]
+                name = texts[0] if texts else first.name
                 details = (given[each] for each in _DETAILS if given.get(each))
                 detail = "; ".join(
                     str(each.value if isinstance(each, Enum) else each) for each in details
                 )
-                await store.activity.note(action or method.__name__, kind, str(name), detail, by)
+                await store.activity.note(
+                    action or method.__name__,
+                    kind,
+                    name,
+                    detail,
+                    by,
+                )
             return result
 
         return recording
@@ -178,8 +178,8 @@ def recorded(kind: str, action: str = "", *, is_rare: bool = False) -> Callable[
     return decorate
 
 
-def _decoded(value: bytes) -> Iterator[Activity]:
+def _decoded(value: bytes) -> Activity:
     try:
-        yield msgspec.json.decode(value, type=Activity)
+        return msgspec.json.decode(value, type=Activity)
     except UNREADABLE:
-        return
+        return Activity(action="(unreadable)", kind="record", names=[""])

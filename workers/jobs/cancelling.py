@@ -12,6 +12,7 @@ from coord.workers.jobs.finding import Found, find_surely
 from coord.workers.jobs.functions import wanted_by
 from coord.workers.jobs.job import Ending, JobId
 from coord.workers.jobs.listing import every_job
+from coord.workers.jobs.sending import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, Move, State
 from coord.workers.jobs.transitions import ask_to_end, end_waiting, tell_no_more
@@ -29,7 +30,7 @@ async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: 
             return found.state
         if found.job is not None and found.job.is_durable and not now:
             move = await undoing(site, found, reason, by)
-            if (await site.client.txn(move.compare, move.ops)).succeeded:
+            if (await send(site.client, site.places, move.compare, move.ops)).succeeded:
                 return State.HELD
             continue
         if found.state is State.HELD:
@@ -84,7 +85,7 @@ async def take(site: Site, move: Move) -> bool:
     was done, and the next ending gets a new lease.
     """
     try:
-        return (await site.client.txn(move.compare, move.ops)).succeeded
+        return (await send(site.client, site.places, move.compare, move.ops)).succeeded
     except Refused as error:
         if error.code is not ErrorCode.LEASE_NOT_FOUND:
             raise
@@ -123,11 +124,7 @@ async def purge(site: Site, queue: str, state: State) -> int:
 
 
 async def delete(site: Site, job_id: JobId, *, only_dead: bool = False) -> None:
-    """Remove one job as `purge` does.
-
-    Raises:
-        Refused: it is unknown or running, has changed meanwhile, or is not dead with `only_dead`.
-    """
+    """Remove one job; see `JobStore.delete`."""
     found = await find_surely(site, job_id)
     if only_dead and found.state is not State.DEAD:
         raise Refused(f"job {job_id} is no longer dead")
@@ -158,7 +155,7 @@ async def drop(site: Site, chunk: Sequence[Found]) -> int:
 
 async def _drop_at_once(site: Site, chunk: Sequence[Found]) -> int:
     steps: list[TxnOp] = [(await _dropping(site, found)).nested() for found in chunk]
-    reply = await site.client.txn(success=steps)
+    reply = await send(site.client, site.places, (), steps)
     return sum(isinstance(each, TxnReply) and each.succeeded for each in reply.replies)
 
 
@@ -174,10 +171,6 @@ async def _dropping(site: Site, found: Found) -> Move:
             keys.append(site.places.group_ended(found.job.group) + str(found.id).encode())
     is_durable = found.job is not None and found.job.is_durable
     journal = FlowKeys(site.places, found.id).forgetting() if is_durable else ()
-    is_indexed = found.state is State.DEAD
-    entry = (
-        without_entry(site.places, found.id, found.job, State.DEAD)
-        if found.job and is_indexed
-        else []
-    )
+    dead = found.job if found.state is State.DEAD else None
+    entry = without_entry(site.places, found.id, dead, State.DEAD) if dead else []
     return Move((unchanged,), (*map(ops.delete, keys), *journal, *entry))

@@ -30,6 +30,7 @@ from coord.workers.jobs.job import JobId, rank
 from coord.workers.jobs.keys import QueuePlaces
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
+from coord.workers.jobs.sending import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import Move, State
 from coord.workers.jobs.transitions import DueKind, assign, due_delete, queue_limit
@@ -221,7 +222,7 @@ async def _take_key(site: Site, new: NewJob, taken: KeyValue, freeing: Move) -> 
         *(each for each in anew.compare if each != theirs),
     )
     try:
-        reply = await site.client.txn(compare, (*freeing.ops, *anew.ops))
+        reply = await send(site.client, site.places, compare, (*freeing.ops, *anew.ops))
     except Refused as error:
         if error.code is not ErrorCode.LEASE_NOT_FOUND:
             raise
@@ -413,6 +414,6 @@ async def replay(site: Site, job_id: JobId, by: str = "") -> None:
             )
         move, keys = await resuming(site, found), FlowKeys(site.places, job_id)
         noted = [keys.noting(act(site, "retry", by))] if found.job.is_durable else []
-        if (await site.client.txn(move.compare, (*move.ops, *noted))).succeeded:
+        if (await send(site.client, site.places, move.compare, (*move.ops, *noted))).succeeded:
             return
     raise Contended

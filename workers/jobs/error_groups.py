@@ -3,7 +3,7 @@
 Counting takes one request for each kind, however many jobs it has.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Sequence
 from itertools import pairwise
 
 import msgspec
@@ -78,7 +78,7 @@ async def error_groups(site: Site, queue: str = "") -> list[ErrorGroup]:
             )  # fmt: skip
             groups.append(group)
         coming = following.kvs
-    return sorted(groups, key=lambda each: (-each.dead, -each.retrying, each.id))
+    return sorted(groups, key=_largest_first)
 
 
 async def counts_between(site: Site, group_id: str, times_unix_ms: Sequence[int]) -> list[int]:
@@ -123,7 +123,7 @@ async def checked_groups(site: Site, queues: Iterable[str]) -> list[ErrorGroup]:
                     raise
             groups = await error_groups(site, queue)
         found += groups
-    return sorted(found, key=lambda each: (-each.dead, -each.retrying, each.id))
+    return sorted(found, key=_largest_first)
 
 
 async def _fit(site: Site, queue: str, groups: Sequence[ErrorGroup]) -> bool:
@@ -148,28 +148,32 @@ async def _fit(site: Site, queue: str, groups: Sequence[ErrorGroup]) -> bool:
 
 
 async def _repair(site: Site, queue: str) -> None:
-    stale, revision = await read_all(
-        site.client, site.places.errors + f"{queue}/".encode(), prefix=True
-    )
     steps: list[TxnOp] = []
-
-    async def send(step: TxnOp | None) -> None:
-        steps.extend([step] if step else ())
-        if len(steps) >= (_STEPS_MAX if step else 1):
+    async for step in _corrections(site, queue):
+        steps.append(step)
+        if len(steps) == _STEPS_MAX:
             await site.client.txn(success=steps)
-            steps.clear()
+            steps = []
+    if steps:
+        await site.client.txn(success=steps)
 
+
+async def _corrections(site: Site, queue: str) -> AsyncIterator[TxnOp]:
+    """Yield steps that add missing entries and delete stale ones, unless these change meanwhile."""
+    entries = site.places.errors + f"{queue}/".encode()
+    stale, revision = await read_all(site.client, entries, prefix=True)
     for state in _STATES:
         async for found in every_job(site, queue, state):
             if found.job is not None and (state is State.DEAD or is_retrying(found.job)):
                 put = error_entry(site.places, found.id, found.job, state)
                 if stale.pop(put.key, None) is None:
-                    await send(
-                        ops.txn([ops.modified(found.kv.key, "==", found.kv.mod_revision)], [put])
-                    )
+                    yield ops.txn([ops.modified(found.kv.key, "==", found.kv.mod_revision)], [put])
     for key in stale:
-        await send(ops.txn([ops.modified(key, "<", revision + 1)], [ops.delete(key)]))
-    await send(None)
+        yield ops.txn([ops.modified(key, "<", revision + 1)], [ops.delete(key)])
+
+
+def _largest_first(group: ErrorGroup) -> tuple[int, int, str]:
+    return -group.dead, -group.retrying, group.id
 
 
 def _prefix(site: Site, group_id: str) -> bytes:

@@ -102,27 +102,40 @@ async def search_newest(
             ranges, left = await _ranges(
                 site, queues, states, (after or _NEWEST).encode(), revision
             )
-            jobs: list[Found] = []
-            looked_at = 0
-            while True:
-                for each in ranges:
-                    if each.has_more and not each.kvs:
-                        await each.read(site, revision)
-                # Unread jobs are older than this one.
-                oldest = max((_age(each.kvs[0]) for each in ranges if each.has_more), default=b"")
-                taken = [(kv, each) for each in ranges for kv in each.take(oldest)]
-                likely = [pair for pair in taken if may_match(pair[0])]
-                for kv, each in sorted(likely, key=lambda pair: _age(pair[0]), reverse=True):
-                    if len(jobs) == limit:
-                        last = _age(jobs[-1].kv)
-                        looked_at += sum(_age(other) >= last for other, _ in taken)
-                        return Searched(tuple(jobs), last.decode(), left - looked_at)
-                    found = found_at(each.queue, each.states, each.place, kv)
-                    if found is not None and wanted(found):
-                        jobs.append(found)
-                looked_at += len(taken)
-                if not oldest or len(jobs) == limit or looked_at >= LOOKED_AT_MAX:
-                    return Searched(tuple(jobs), oldest.decode(), left - looked_at if oldest else 0)
+            return await _merge(site, revision, ranges, left, wanted, may_match, limit)
+
+
+async def _merge(
+    site: Site,
+    revision: int,
+    ranges: list[_Range],
+    left: int,
+    wanted: Callable[[Found], bool],
+    may_match: Callable[[KeyValue], bool],
+    limit: int,
+) -> Searched:
+    """Look at the jobs of the ranges, `left` in all, from the newest on."""
+    jobs: list[Found] = []
+    looked_at = 0
+    while True:
+        for each in ranges:
+            if each.has_more and not each.kvs:
+                await each.read(site, revision)
+        # Unread jobs are older than this one.
+        oldest = max((_age(each.kvs[0]) for each in ranges if each.has_more), default=b"")
+        taken = [(kv, each) for each in ranges for kv in each.take(oldest)]
+        likely = [pair for pair in taken if may_match(pair[0])]
+        for kv, each in sorted(likely, key=lambda pair: _age(pair[0]), reverse=True):
+            if len(jobs) == limit:
+                last = _age(jobs[-1].kv)
+                looked_at += sum(_age(other) >= last for other, _ in taken)
+                return Searched(tuple(jobs), last.decode(), left - looked_at)
+            found = found_at(each.queue, each.states, each.place, kv)
+            if found is not None and wanted(found):
+                jobs.append(found)
+        looked_at += len(taken)
+        if not oldest or len(jobs) == limit or looked_at >= LOOKED_AT_MAX:
+            return Searched(tuple(jobs), oldest.decode(), left - looked_at if oldest else 0)
 
 
 async def _ranges(

@@ -271,6 +271,16 @@ class JobStore:
         """
         return await purging.purge(self.site, queue, state)
 
+    @recorded("job")
+    async def delete(self, job_id: JobId | str, *, only_dead: bool = False) -> None:
+        """Remove one job as `purge` does.
+
+        Raises:
+            Refused: it is unknown or running, has changed meanwhile, or is not dead with
+                `only_dead`. Nothing was done.
+        """
+        await purging.delete(self.site, _parsed(job_id), only_dead=only_dead)
+
 
 def _parsed(job_id: JobId | str) -> JobId:
     return job_id if isinstance(job_id, JobId) else JobId.parse(job_id)

@@ -10,6 +10,7 @@ from coord.workers.jobs import transitions
 from coord.workers.jobs.durable import Act, FlowKeys, SentSignal
 from coord.workers.jobs.finding import Found, find_surely
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.sending import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, Move, State
 
@@ -45,7 +46,7 @@ async def wake(site: Site, job_id: JobId, by: str) -> State:
         move = transitions.nudge(found.kv) if is_held else await resuming(site, found)
         keys = FlowKeys(site.places, job_id)
         noted = [keys.noting(act(site, "wake", by))] if found.job.is_durable else []
-        if (await site.client.txn(move.compare, (*move.ops, *noted))).succeeded:
+        if (await send(site.client, site.places, move.compare, (*move.ops, *noted))).succeeded:
             return State.HELD if is_held else State.READY
     raise Contended
 

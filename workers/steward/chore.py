@@ -19,6 +19,7 @@ from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.sending import send
 from coord.workers.jobs.states import Move
 
 MOVES_MAX = 32  # per transaction, whose cost grows faster than their number
@@ -166,7 +167,7 @@ def _merged(moves: Sequence[Move]) -> Move:
 
 async def _send(term: Tenure, part: Sequence[Move], beside: tuple[TxnOp, ...]) -> list[bool]:
     nested = [move.nested() for move in part]
-    reply = await term.client.txn([term.guard()], [*nested, *beside])
+    reply = await send(term.client, term.places, [term.guard()], [*nested, *beside])
     if not reply.succeeded:
         raise NotLeader
     taken = []

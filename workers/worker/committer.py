@@ -31,6 +31,7 @@ from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.functions import Wanted
 from coord.workers.jobs.job import Job, decode_ending, decode_job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.sending import send
 from coord.workers.jobs.states import Move, State
 from coord.workers.jobs.transitions import (
     end_held,
@@ -261,7 +262,7 @@ class Committer:
         for entry in batch.entries:
             steps += self._owner.freed(entry.held)
         steps += tell(self._places, _left(batch.entries))
-        reply = await self._client.txn(success=[*steps, *passing.steps])
+        reply = await send(self._client, self._places, (), [*steps, *passing.steps])
         self._refusals = 0
         has_admitted = passing.answered(reply.replies)
         replies = iter(reply.replies)

@@ -7,7 +7,6 @@ from coord.cli.jobs.confirming import YES, confirm
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import NotDone
-from coord.workers.jobs.cancelling import delete
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.error_groups import checked_groups, dead_of
 from coord.workers.jobs.job import JobId
@@ -60,9 +59,7 @@ async def errors(
     confirm(f"{'retry' if retry else 'delete'} {group.dead} dead jobs of {group.name}", yes)
 
     async def change(job_id: JobId) -> None:
-        await (store.replay(job_id) if retry else delete(store.site, job_id, only_dead=True))
-        if discard:
-            await store.activity.note("delete", "job", job_id)
+        await (store.replay(job_id) if retry else store.delete(job_id, only_dead=True))
 
     count, after = 0, ""
     while after or not count:
