@@ -17,7 +17,7 @@ PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
 .PHONY: help bytecode proto demo test test-macos test-long test-planted check check-newest check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
-.PHONY: image manifests test-chart test-web bench-outbox
+.PHONY: image manifests test-chart test-web test-keyboard bench-outbox
 .PHONY: bench-first bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-flows bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
 help: ## list all targets
@@ -108,6 +108,9 @@ test-chart: $(VENV)/.stamp ## install the chart on a real control plane, and run
 test-web: $(VENV)/.stamp ## test Django, FastAPI, Flask, Litestar, OpenTelemetry, Sentry and databases
 	$(BIN)/python -m pip install --quiet --editable '.[web-tests]'
 	$(PYTEST) tests/web
+
+test-keyboard: bytecode ## do every action of the console by keyboard alone; needs Chromium
+	KEYBOARD=1 $(PYTEST) --timeout 300 $(addprefix tests/workers/console/test_,every_action.py pages.py understanding.py users.py)
 
 bench-outbox: $(VENV)/.stamp ## measure the outbox while its parts are killed; needs PostgreSQL
 	$(BIN)/python -m pip install --quiet --editable '.[web-tests]'

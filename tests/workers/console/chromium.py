@@ -5,7 +5,8 @@
         page.click("button", "Retry")
         page.wait_for("main", "ready")
 
-Waiting means to check the page repeatedly, up to a deadline.
+Waiting means to check the page repeatedly, up to a deadline. With KEYBOARD=1 in the environment,
+everything is done by keyboard alone.
 """
 
 import base64
@@ -27,7 +28,11 @@ DRIVER = shutil.which("chromedriver")
 BROWSER = shutil.which("chromium")
 _WAIT_S = 30.0
 _LOOK_S = 0.05
-_TABS_MAX = 200
+_TABS_MAX = 400
+_KEYS = {
+    "Backspace": "\ue003", "Tab": "\ue004", "Enter": "\ue007", "Control": "\ue009", "Space": " ",
+    "Home": "\ue011", "ArrowLeft": "\ue012", "ArrowDown": "\ue015",
+}  # fmt: skip
 _CLICKS = 5  # attempts, because an element can be replaced between being found and clicked
 _ELEMENT = "element-6066-11e4-a52e-4f735466cecf"  # the key of element references in the protocol
 _PHONE = {"width": 390, "height": 844, "pixelRatio": 2.0}
@@ -131,10 +136,9 @@ class Page:
         self._ask(f"element/{element}/value", text=text)
 
     def press(self, key: str) -> None:
-        """Press Tab, Enter or ArrowLeft."""
-        value = {"Tab": "\ue004", "Enter": "\ue007", "ArrowLeft": "\ue012"}[key]
-        strokes = [{"type": kind, "value": value} for kind in ("keyDown", "keyUp")]
-        self._ask("actions", actions=[{"type": "key", "id": "keyboard", "actions": strokes}])
+        """Press a key of `_KEYS`, or type a text, wherever the focus is."""
+        keys = _KEYS.get(key, key.replace("\n", _KEYS["Enter"]))
+        self._strike([(kind, each) for each in keys for kind in ("keyDown", "keyUp")])
 
     def tab_to(self, selector: str, text: str = "") -> None:
         """Wait for an element, and press Tab until it has the focus."""
@@ -153,6 +157,10 @@ class Page:
             field.dispatchEvent(new Event("change", {bubbles: true}));"""
         self.run(script, self.wait_for(selector), value)
 
+    def _strike(self, strokes: list[tuple[str, str]]) -> None:
+        actions = [{"type": kind, "value": value} for kind, value in strokes]
+        self._ask("actions", actions=[{"type": "key", "id": "keyboard", "actions": actions}])
+
     def _tell(self, command: str, **parameters: Any) -> Any:
         """Send a command of the Chrome DevTools Protocol."""
         return self._ask("goog/cdp/execute", cmd=command, params=parameters)
@@ -163,6 +171,39 @@ class Page:
             kind = StaleError if reply["error"] == "stale element reference" else RuntimeError
             raise kind(f"{reply['error']}: {reply['message'][:500]}")
         return reply
+
+
+class KeyboardPage(Page):
+    """A window whose user has no pointer."""
+
+    def click(self, selector: str, text: str = "") -> None:
+        """Go to an element with Tab, and press it."""
+        self.tab_to(selector, text)
+        self.press(
+            "Space" if self.run("return document.activeElement.matches('input')") else "Enter"
+        )
+
+    def type(self, selector: str, text: str) -> None:
+        """Go to a field with Tab, select its text, and type over it."""
+        self.tab_to(selector)
+        keys = (_KEYS["Control"], "a")
+        self._strike([(kind, key) for kind in ("keyDown", "keyUp") for key in keys])
+        self.press("Backspace")
+        self.press(text)
+
+    def choose(self, selector: str, value: str) -> None:
+        """Choose an option with the arrow keys, or type a value."""
+        field = self.wait_for(selector)
+        if not self.run("return arguments[0].matches('select')", field):
+            self.type(selector, value)
+            return
+        self.tab_to(selector)
+        self.press("Home")
+        for _ in range(self.run("return arguments[0].length", field)):
+            if self.run("return document.activeElement.value") == value:
+                return
+            self.press("ArrowDown")
+        raise TimeoutError(f"the arrow keys do not reach {value!r} in {selector}")
 
 
 @contextmanager
@@ -191,7 +232,9 @@ def chromium(folder: Path, *, phone: bool = False) -> Iterator[Page]:
             made = http.post("/session", json=body).json()["value"]
             assert "sessionId" in made, made
             try:
-                yield Page(http, made["sessionId"])
+                yield (KeyboardPage if os.environ.get("KEYBOARD") else Page)(
+                    http, made["sessionId"]
+                )
             finally:
                 http.delete(f"/session/{made['sessionId']}")
     finally:

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from coord.testing.local import in_loop
+from coord.testing.local_cluster import wait_for
 from coord.workers import App
 from coord.workers.gates.conditions import Signal
 from coord.workers.jobs.job import Job
@@ -183,7 +184,7 @@ def test_a_search_goes_on_by_itself_and_is_kept_by_name(served, page):
     page.wait_for("td", "to=ann@example.org")
     page.click("summary", "Keep this search")
     page.type("[name=title]", "Ann's jobs\n")
-    page.choose("[name=state]", "dead")
+    page.choose("[name=state]", "held")
     page.wait_for("#main", "No matching jobs")
     page.run("history.back()")
     page.wait_for("td", "to=ann@example.org")
@@ -224,6 +225,14 @@ def test_time_is_to_scale_in_charts(served, page):
             (unix_ms) => ({ unix_ms })), [["", () => 1]]).querySelector(".line").getAttribute("d"));
     """)
     assert [float(each.partition(",")[0]) for each in line[1:].split("L")] == [0, 1, 240]
+
+
+@in_browser
+def test_the_charts_of_the_overview_go_on_while_nothing_changes(served, page):
+    page.open(served.address)
+    page.wait_for(".chart")
+    points = "return document.querySelector('.chart .line').getAttribute('d').split('L').length"
+    wait_for(lambda: page.run(points) >= 3, 30, lambda: "no further samples")
 
 
 @in_browser

@@ -8,7 +8,7 @@ import { logInPage } from "./log_in.js";
 
 // The page at /jobs is jobs.js, that of one job is job.js. Each page exports title(route), topic (of its
 // live updates), load(route) → data, and view(data, route, tools) → nodes, where the tools are draw(),
-// refresh() and go(). It can export enter(route), leave(), and isUnsaved(). Loading can take long:
+// refresh() and go(). It can export enter(route), leave(), isUnsaved(), and hasSamples. Loading can take long:
 // load gets a second argument, show(data), for what there is so far, which returns false once the page is left.
 const TITLES = {
   "": "Overview", jobs: "Jobs", schedules: "Schedules", queues: "Queues", gates: "Gates",
@@ -16,6 +16,7 @@ const TITLES = {
 };
 const WITH_DETAILS = ["jobs", "schedules", "queues", "gates", "pipelines", "functions"]; // these also have a page for a single one
 const REDRAW_MS = 10_000; // keeps texts such as "5 s ago" current
+const SAMPLE_MS = 2_000;
 const RECONNECT_MS = 2_000;
 const PRELOAD_MS = 2_000; // then all pages are loaded, so that they can be opened if the console is gone
 
@@ -109,6 +110,12 @@ async function refresh({ isNews = false } = {}) {
     }
   } while (isOutdated && shown.page);
   loading = false;
+}
+
+/** Let charts go on while nothing changes: the waiting time in a stuck queue grows without any news. */
+function sample() {
+  const isSeen = !document.hidden && !document.body.classList.contains("lost");
+  if (shown?.page?.hasSamples && shown.data && isSeen && !loading) refresh();
 }
 
 /** Show the log-in form in place of the page. */
@@ -216,6 +223,7 @@ addEventListener("popstate", () => {
 });
 history.scrollRestoration = "manual";
 setInterval(draw, REDRAW_MS);
+setInterval(sample, SAMPLE_MS);
 open();
 setTimeout(() => Promise.allSettled([...Object.keys(TITLES).map(importList), ...WITH_DETAILS.map(importDetails)]), PRELOAD_MS);
 drawUser().then(drawFooter).catch((error) => showStatus(error.message, true));

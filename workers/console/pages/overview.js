@@ -10,6 +10,7 @@ const ROWS = 8;
 const SEVERITIES = { error: "error", warning: "warning", waits: "waits for approval" };
 
 export const topic = "all";
+export const hasSamples = true;
 export const title = () => "Overview";
 export const load = () => get("/api/overview");
 
