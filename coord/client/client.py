@@ -246,7 +246,12 @@ class Client(NodeCalls):
             max_create_revision=max_create_revision,
             value_prefix=value_prefix,
         )
-        return cast(RangeReply, await self._read(request, timeout_ms, serializable, endpoint))
+        if not self._driver.is_running:
+            await self._driver.start()
+        reply: RangeReply = await self._driver.read(
+            request, timeout_ms, serializable, endpoint or ""
+        )
+        return reply
 
     async def delete(
         self,

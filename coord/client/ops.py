@@ -44,6 +44,7 @@ _RELATIONS: dict[str, CompareResult] = {
     "<": CompareResult.LESS,
     ">": CompareResult.GREATER,
 }
+_NOT_GIVEN = 0  # compared by identity, because 0.0 is equal to it and must be refused
 _ID_MAX = 2**63 - 1
 _FIELDS_BYTES = 24  # the other fields of a put, and the lengths
 _encoder = msgspec.msgpack.Encoder()
@@ -180,21 +181,20 @@ def get(
     In a transaction that writes, `value_prefix` has no effect.
     """
     start, end = key_range(key, range_end, prefix, from_key)
-    beginning = text_bytes(value_prefix)
+    beginning = value_prefix if type(value_prefix) is bytes else text_bytes(value_prefix)
     if len(beginning) > limits.KEY_BYTES_MAX:
         detail = f"value_prefix has {len(beginning)} bytes; at most {limits.KEY_BYTES_MAX}"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if beginning and (keys_only or count_only):
         detail = "value_prefix excludes keys_only and count_only"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    natural(
-        limit=limit,
-        revision=revision,
-        min_mod_revision=min_mod_revision,
-        max_mod_revision=max_mod_revision,
-        min_create_revision=min_create_revision,
-        max_create_revision=max_create_revision,
-    )
+    # Most reads give no number, and the check takes as long as all the rest.
+    if limit is not _NOT_GIVEN or revision is not _NOT_GIVEN:
+        natural(limit=limit, revision=revision)
+    if min_mod_revision is not _NOT_GIVEN or max_mod_revision is not _NOT_GIVEN:
+        natural(min_mod_revision=min_mod_revision, max_mod_revision=max_mod_revision)
+    if min_create_revision is not _NOT_GIVEN or max_create_revision is not _NOT_GIVEN:
+        natural(min_create_revision=min_create_revision, max_create_revision=max_create_revision)
     return Range(
         start,
         end,
