@@ -5,7 +5,7 @@
 The speed of a shared machine changes within seconds. Both checkouts therefore keep their clusters
 running, and take turns with runs of about a second, while the other's processes are stopped. A
 figure is the median of the ratios of such pairs, with its 95 % confidence interval. The exit status
-is 1 if the whole interval of a figure is on the worse side of 1.
+is 1 if the whole interval of a figure is on the worse side of 1. Needs Linux and iproute2.
 """
 
 import json
@@ -27,7 +27,9 @@ from tests.bench import checkout_loads
 from tests.bench.coord_cluster import pause
 
 BASE_PORTS = (25_200, 25_400)
-AWAKE_S = 0.15  # processes that were stopped first catch up with their timers
+AWAKE_S = 0.5  # processes that were stopped first catch up with their timers, and connect again
+# Members claim processors by name, also while stopped, so each checkout needs names of its own.
+APART = ("unshare", "--net", "--map-root-user", "sh", "-c", 'ip link set lo up && exec "$@"', "-")
 Pair = tuple[float, float]
 
 
@@ -36,7 +38,7 @@ class Checkout:
 
     def __init__(self, folder: Path, suite: str, port: int) -> None:
         self._process = subprocess.Popen(
-            [folder / ".venv/bin/python", "-P", checkout_loads.__file__, suite, str(port)],
+            [*APART, folder / ".venv/bin/python", "-P", checkout_loads.__file__, suite, str(port)],
             cwd=folder,
             env={**os.environ, "PYTHONPATH": str(folder)},
             stdin=subprocess.PIPE,
