@@ -136,7 +136,7 @@ class Campaign:
         store, timer = JobStore(client), WallTimer()
         pace_s = ENQUEUERS / self._plan.rate
         next_s = time.monotonic()
-        while next_s < until_s:
+        while max(next_s, time.monotonic()) < until_s:  # a slow machine enqueues fewer
             await asyncio.sleep(max(0.0, next_s - time.monotonic()))
             next_s += pace_s
             number, kind = next(self._numbers), draw_kind(luck, self._plan.durable)

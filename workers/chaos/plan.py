@@ -23,7 +23,7 @@ class Plan:
     Attributes:
         seed: the seed for all random choices.
         seconds: how long jobs are enqueued and processes are killed.
-        rate: jobs enqueued per second.
+        rate: jobs enqueued per second, at most.
         workers: number of worker processes.
         slots: slots per worker.
         ttl_s: time to live of the workers' sessions.
