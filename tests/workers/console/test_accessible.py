@@ -14,6 +14,7 @@ from tests.workers.console.served import IN_BROWSER, Served
 from tests.workers.console.shop import opened_shop, paths
 
 AXE = "axe-core@4.14.1"
+OVERFLOWS = "return [...document.forms].some((form) => form.scrollWidth > form.clientWidth + 1)"
 pytestmark = [
     *IN_BROWSER,
     pytest.mark.slow,
@@ -68,4 +69,5 @@ def test_axe_finds_nothing(
             page.wait_for("#main h1")
             if found := faults(page, axe):
                 violations[name] = found
+            assert not page.run(OVERFLOWS), name
         assert violations == {}
