@@ -110,7 +110,7 @@ test-web: $(VENV)/.stamp ## test Django, FastAPI, Flask, Litestar, OpenTelemetry
 	$(PYTEST) tests/web
 
 test-keyboard: bytecode ## do every action of the console by keyboard alone; needs Chromium
-	KEYBOARD=1 $(PYTEST) --timeout 300 $(addprefix tests/workers/console/test_,every_action.py pages.py understanding.py users.py)
+	KEYBOARD=1 $(PYTEST) --timeout 300 -m "" $(addprefix tests/workers/console/test_,every_action.py pages.py understanding.py users.py)
 
 bench-outbox: $(VENV)/.stamp ## measure the outbox while its parts are killed; needs PostgreSQL
 	$(BIN)/python -m pip install --quiet --editable '.[web-tests]'

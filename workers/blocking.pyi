@@ -149,6 +149,8 @@ class JobStore:
         """Let workers claim again, unless the queue is also closed for another reason."""
     def purge(self, queue: str, state: State) -> int:
         """Remove all jobs of one state from a queue."""
+    def delete(self, job_id: JobId | str, *, only_dead: bool = ...) -> None:
+        """Remove one job as `purge` does."""
 
 class LimitStore:
     """The limits of one space, accessed through one client."""

@@ -217,7 +217,7 @@ def test_a_role_that_does_not_cover_the_index_of_errors_still_changes_failed_job
     def must(user: str, line: str) -> str:
         result = run(user, line)
         assert result.exit_code == 0, result.stderr
-        return result.stdout
+        return str(result.stdout)
 
     def groups() -> list[tuple[int, int]]:
         found = json.loads(must("operator", "errors --space shop/ -w json"))
@@ -233,7 +233,7 @@ def test_a_role_that_does_not_cover_the_index_of_errors_still_changes_failed_job
     must("operator", "queue purge default --state dead --yes --space shop/")
     submit = "job submit fail --space shop/"
     dead = [must("operator", f"{submit} --attempts 1").strip() for _ in range(2)]
-    wait_for(lambda: groups() == [(2, 0)], 60, groups)
+    wait_for(lambda: groups() == [(2, 0)], 60, lambda: str(groups()))
     must("operator", "queue pause default --space shop/")
     must("narrow", f"job retry {dead[0]} --space shop/")
     must("narrow", "queue purge default --state dead --yes --space shop/")
@@ -241,6 +241,6 @@ def test_a_role_that_does_not_cover_the_index_of_errors_still_changes_failed_job
     must("narrow", f"job cancel {dead[0]} --space shop/")
     must("operator", "queue resume default --space shop/")
     retrying = must("operator", "job submit fail_slowly -A shop_of_roles:app").strip()
-    wait_for(lambda: groups() == [(0, 1)], 60, groups)
+    wait_for(lambda: groups() == [(0, 1)], 60, lambda: str(groups()))
     must("narrow", f"job cancel {retrying} --space shop/")
     assert groups() == []
