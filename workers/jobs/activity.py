@@ -164,13 +164,7 @@ def recorded(kind: str, action: str = "", *, is_rare: bool = False) -> Callable[
                 detail = "; ".join(
                     str(each.value if isinstance(each, Enum) else each) for each in details
                 )
-                await store.activity.note(
-                    action or method.__name__,
-                    kind,
-                    name,
-                    detail,
-                    by,
-                )
+                await store.activity.note(action or method.__name__, kind, name, detail, by)
             return result
 
         return recording

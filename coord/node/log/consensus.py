@@ -36,7 +36,7 @@ class Consensus:
         self.reads: list[ReadReady] = []
         """Read indexes that were confirmed or failed since the last check."""
         self.standing = Standing(core.role, NodeId(core.leader), Term(core.term))
-        self.leads = core.is_leader
+        self.leads = core.role is Role.LEADER
         """Whether this node considers itself the leader."""
         self.standing_changed = False
         self.members_changed = False

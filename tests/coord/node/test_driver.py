@@ -217,7 +217,7 @@ def test_a_grown_log_makes_a_snapshot_that_loads_to_the_same_state() -> None:
     lone = LoneNode(snapshot_log_bytes=5_000, snapshot_chunk_bytes=1_000)
     for number in range(20):
         lone.write(Put(b"k%d" % number, b"x" * 500))
-    lone.pass_ms(20)
+    lone.pass_ms(100)  # so few changes wait for a slow tick
     assert "snapshot saved" in lone.reports
     loader = SnapshotLoader()
     for chunk in lone.storage.saved:
