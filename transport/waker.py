@@ -23,6 +23,10 @@ class _Descriptors:
         self.reading = reading
         self.writing = writing
 
+    def ring(self) -> None:
+        with contextlib.suppress(BlockingIOError):  # full, so it is readable
+            os.write(self.writing, _ONE)
+
     def __del__(self, close: Callable[[int], None] = os.close) -> None:
         for descriptor in {self.reading, self.writing}:
             close(descriptor)  # an argument, because a program that ends may have forgotten `os`
@@ -58,8 +62,7 @@ class Waker:
     def ring(self) -> None:
         """Make the descriptor readable."""
         if (opened := self._open) is not None:
-            with contextlib.suppress(BlockingIOError):  # full, so it is readable
-                os.write(opened.writing, _ONE)
+            opened.ring()
 
     def hush(self) -> None:
         """Make the descriptor unreadable again."""
@@ -80,9 +83,10 @@ class Waker:
 
     def close(self) -> None:
         """End all waits, and release the descriptor as soon as no thread uses it any more."""
-        # First, because a closed waker no longer rings, and its waiters would sleep on.
-        self.ring()
-        self._open = None
+        # Closed before it rings, so that no waiter takes this for a wake-up, and waits again.
+        opened, self._open = self._open, None
+        if opened is not None:
+            opened.ring()
 
 
 _living: "weakref.WeakSet[Waker]" = weakref.WeakSet()
