@@ -82,8 +82,7 @@ class Losses:
         disk = host.machine.disk
         if host.full or WATERMARK_NAME not in disk.list():
             return
-        # What a full disk or a power loss keeps from the high-water mark, nobody can miss.
-        disk.poke(WATERMARK_NAME, disk.peek(WATERMARK_NAME))
+        host.keep_watermark()
         if not blow.running_ms:
             host.crash()
         self.damages += 1

@@ -19,6 +19,7 @@ from coord.testing.machine import WalMachine
 from coord.testing.taps import Crashed
 from coord.testing.violation import Violation
 from coord.wal.origin import Origin
+from coord.wal.watermark import WATERMARK_NAME
 
 
 class MemberHost(Host[Node, WalMachine]):
@@ -68,6 +69,18 @@ class MemberHost(Host[Node, WalMachine]):
                 super().start()
             except Corruption as damage:
                 self._end_damaged(damage)
+
+    def crash(self) -> None:
+        """See Host."""
+        if self.is_damaged and self.up:
+            self.keep_watermark()
+        super().crash()
+
+    def keep_watermark(self) -> None:
+        """Make the high-water mark durable, because damage beyond it cannot be noticed."""
+        disk = self.machine.disk
+        if WATERMARK_NAME in disk.list():
+            disk.poke(WATERMARK_NAME, disk.peek(WATERMARK_NAME))
 
     def wipe(self) -> None:
         """End the process, and replace this disk with an empty one."""

@@ -96,3 +96,8 @@ def test_one_of_two_voters_can_move() -> None:
 def test_a_first_member_that_moves_before_the_cluster_exists_is_found() -> None:
     """The others went on knocking at its old address only, so it never heard them."""
     assert run_seed(5501381, sick=True).failure == ""
+
+
+def test_a_log_that_is_exchanged_on_a_slow_disk_is_found_by_its_mark() -> None:
+    """The simulated crash also took the mark back, which no member can notice."""
+    assert run_seed(7301947, sick=True).failure == ""
