@@ -28,7 +28,7 @@ from coord.cli.demo.index.processes import Node, Processes, node_programs, worke
 from coord.cli.demo.index.search import search
 from coord.cli.demo.index.summary import Answer, Summary
 from coord.cli.demo.index.view import Build, View, view_of
-from coord.client.racing import unless
+from coord.client.racing import first_of, unless
 from coord.errors import CoordError
 from coord.recipes.mirror import Mirror
 from coord.workers.jobs.job import Job
@@ -188,12 +188,25 @@ class Director:
         Raises:
             CoordError: the build cannot be completed; the message says why.
         """
-        while not self._is_over(view := view_of(mirror.keys), number):
+        changed = asyncio.Event()
+
+        # A view takes longer than a change. With one view for each, a slow machine would show a
+        # build, and try to kill its workers, long after it has ended.
+        async def keep_current() -> None:
+            while True:
+                await mirror.change()
+                changed.set()
+
+        async def look() -> None:
+            while not self._is_over(view := view_of(mirror.keys), number):
+                changed.clear()
+                self._look(view)
+                if number == 2 and len(view.builds) == 2:
+                    await self._kill(client, view, view.builds[1])
+                await changed.wait()
             self._look(view)
-            if number == 2 and len(view.builds) == 2:
-                await self._kill(client, view, view.builds[1])
-            await mirror.change()
-        self._look(view)
+
+        await first_of(keep_current(), look())
 
     def _look(self, view: View) -> None:
         """Record the current state."""
