@@ -81,6 +81,11 @@ class Frontend:
         )  # fmt: skip
         self.probes = Probes(consensus, applying)
 
+    @property
+    def read_count(self) -> int:
+        """How many reads have arrived since the start."""
+        return self._intake.read_count
+
     def next_wake_ms(self, now_ms: float, tick_at_ms: float) -> float:
         """Return when there is work without new input; at the latest `tick_at_ms`."""
         if self._answering.busy or self.proposing.can_go_on:

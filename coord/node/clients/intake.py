@@ -70,6 +70,7 @@ class Intake:
         self._report = report
         self.leader = NodeId(0)
         self.term = Term(0)
+        self.read_count = 0
         self._guard = guard
         self._time = time or ClusterTime()
         self._members_told, self._users_told = directory.edition, guard.edition
@@ -136,6 +137,7 @@ class Intake:
         now_ms: float,
     ) -> None:
         deadline_ms = now_ms + self._settings.request_timeout_ms
+        self.read_count += len(ops)
         read = WaitingRead(route, request, ops, deadline_ms)
         if serializable:
             self._serve_read(read)

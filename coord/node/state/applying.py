@@ -77,6 +77,8 @@ class Applying:
         """Called during long operations to handle urgent work; must not access the store."""
         self.applied_bytes = 0
         """Payload bytes applied since the log in memory was last compacted."""
+        self.operations = 0
+        """How many this process has applied."""
         self._consensus = consensus
         self._writes = writes
         self._streams = streams
@@ -121,6 +123,7 @@ class Applying:
             self.applied_bytes += len(entry.payload)
             if ops >= ops_max:
                 break
+        self.operations += ops
 
     def _apply_batch(self, entry: Entry, time: ClusterTime, now_ms: float) -> int:
         """Apply one entry's batch; return its number of operations."""

@@ -7,6 +7,7 @@ from coord.store.footprint import Footprint
 
 _LOOK_MS = 1_000.0
 _QUIET_SHARE = 0.1  # of the time spent on applying entries, below which a member has time to spare
+_QUIET_OPERATIONS = 5_000  # between two looks; reads and renewals take little or no time to apply
 _QUIET_LOOKS = 5  # in a row: a snapshot in a short lull would slow down the next load
 _PAUSES = 5  # a snapshot follows the last one only after so many times its own duration
 _BUSY_GAIN = 25  # on a busy member, it must also save a restart so many times its processor time
@@ -22,19 +23,21 @@ class ReplayTime:
         self._now_ms = 0.0
         self._since_ms: float | None = None
         self._looked = (0.0, 0.0)  # when, and `spent_ms` then
+        self._operations = 0  # at that look
         self._quiet_looks = 0
         self._took_ms = 0.0  # the last snapshot, which a slow disk makes longer than estimated
 
-    def tick(self, now_ms: float) -> None:
-        """Note the time."""
+    def tick(self, now_ms: float, operations: int = 0) -> None:
+        """Note the time, and how many reads and writes the member has served since its start."""
         self._now_ms = now_ms
         if self._since_ms is None:
             self._since_ms, self._looked = now_ms, (now_ms, 0.0)
         looked_ms, spent_ms = self._looked
         if now_ms - looked_ms >= _LOOK_MS:
             is_quiet = self.spent_ms - spent_ms < _QUIET_SHARE * _LOOK_MS
+            is_quiet &= operations - self._operations < _QUIET_OPERATIONS
             self._quiet_looks = self._quiet_looks + 1 if is_quiet else 0
-            self._looked = (now_ms, self.spent_ms)
+            self._looked, self._operations = (now_ms, self.spent_ms), operations
 
     def restart(self) -> None:
         """Note that a snapshot begins."""

@@ -80,17 +80,18 @@ class Replica:
         is_own = self.applying.term == self._consensus.standing.term
         return is_own and not self._consensus.committed
 
-    def tick(self, now_ms: float, is_slow: bool) -> None:
+    def tick(self, now_ms: float, is_slow: bool, reads: int) -> None:
         """Start a snapshot if one is due; checked only at ticks, so that it costs a put nothing.
 
         While little changes, only slow ticks look, unless they have to pace the packing.
+        `reads` counts those of all clients since the start.
         """
         applying = self.applying
         revision = applying.store.revision
         if not is_slow and revision < self._look_at_revision and not self._packing.has_begun:
             return
         self._look_at_revision = revision + _LOOK_REVISIONS
-        self.saving.replay.tick(now_ms)
+        self.saving.replay.tick(now_ms, reads + applying.operations)
         self._packing.tick(applying.store, now_ms)
         if self.saving.maybe_start(
             applying.store, applying.index, applying.term, applying.membership

@@ -55,3 +55,14 @@ def test_short_lulls_between_loads_start_no_snapshot() -> None:
         replay.tick(1000.0 * second)
         due.append(replay.is_due(feed.store.footprint, is_packed=False))
     assert due == [False] * 11 + [True]
+
+
+@pytest.mark.parametrize(("per_second", "is_due"), [(300, True), (30_000, False)])
+def test_a_member_that_serves_many_reads_or_renewals_is_not_quiet(per_second, is_due) -> None:
+    feed, value = Feed(), bytes(100_000)
+    feed.many(*[Put(b"%d" % number, value) for number in range(300)])
+    replay = ReplayTime(1_000)
+    replay.spent_ms = 2_000
+    for second in range(1, 20):
+        replay.tick(1000.0 * second, per_second * second)
+    assert replay.is_due(feed.store.footprint, is_packed=False) is is_due
