@@ -1,4 +1,4 @@
-"""Awaits the first of several coroutines, and leaves none of the others running."""
+"""Runs coroutines side by side, and leaves none of them running or unawaited."""
 
 import asyncio
 from collections.abc import AsyncIterator, Coroutine, Sequence
@@ -44,3 +44,16 @@ async def _raced(
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def join(group: asyncio.TaskGroup, work: Coroutine[object, object, T]) -> asyncio.Task[T] | None:
+    """Start a task in a group. If the group is ending, close the coroutine and return None.
+
+    Callbacks can still run between the failure of one task and the end of the others. The work they
+    would start then is no longer needed.
+    """
+    try:
+        return group.create_task(work)
+    except RuntimeError:
+        work.close()
+        return None

@@ -221,7 +221,9 @@ MOVED = {
     "coord.workers.model.log_piece": "coord.workers.jobs.logs",
     "coord.workers.model.names": "coord.workers.jobs.names",
     "coord.workers.model.places": "coord.workers.jobs.keys",
-    "coord.workers.model.states": "coord.workers.jobs.states",
+    "coord.workers.model.states": (
+        "coord.workers.jobs.states Move=coord.workers.jobs.transitions:Move"
+    ),
     "coord.workers.pipelines.blocking": "coord.workers.blocking",
     "coord.workers.pipelines.codec": "coord.workers.pipelines.run",
     "coord.workers.pipelines.errors": "coord.workers.errors",
@@ -267,7 +269,7 @@ MOVED = {
     ),
     "coord.workers.running.held_job": "coord.workers.worker.held_job",
     "coord.workers.running.host": "coord.workers.child.concurrent Host=ConcurrentRunner",
-    "coord.workers.running.joining": "coord.workers.worker.joining",
+    "coord.workers.running.joining": "coord.client.racing",
     "coord.workers.running.ledger": (
         "coord.workers.worker.committer Ledger=Committer Desk=CommitterOwner"
     ),
@@ -333,7 +335,7 @@ MOVED = {
     ),
     "coord.workers.steps.held": "coord.workers.jobs.transitions",
     "coord.workers.steps.leave": "coord.workers.jobs.transitions",
-    "coord.workers.steps.move": "coord.workers.jobs.states",
+    "coord.workers.steps.move": "coord.workers.jobs.transitions",
     "coord.workers.steps.waiting": "coord.workers.jobs.transitions",
     "coord.workers.steward.admission": "coord.workers.limits.chore",
     "coord.workers.steward.attention": "coord.workers.limits.chore",
@@ -381,6 +383,7 @@ MOVED = {
     "coord.workers.worker.cancels": "coord.workers.worker.job_requests",
     "coord.workers.worker.echo": "coord.process.echo",
     "coord.workers.worker.log_feeds": "coord.workers.worker.job_requests",
+    "coord.workers.worker.joining": "coord.client.racing",
     "coord.workers.worker.offers": "coord.workers.worker.fetcher",
     "coord.workers.worker.processors": "coord.workers.worker.settings",
     "coord.workers.worker.reload": "coord.cli.jobs.reload",

@@ -37,8 +37,9 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.sending import send
 from coord.workers.jobs.site import TRIES_MAX
-from coord.workers.jobs.states import Move, State
+from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import Move
 from coord.workers.jobs.waking import act, author, resuming
 
 FORGOTTEN_AT_ONCE = 900  # records per transaction

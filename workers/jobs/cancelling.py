@@ -14,8 +14,8 @@ from coord.workers.jobs.job import Ending, JobId
 from coord.workers.jobs.listing import every_job
 from coord.workers.jobs.sending import send
 from coord.workers.jobs.site import TRIES_MAX, Site
-from coord.workers.jobs.states import ENDED, Move, State
-from coord.workers.jobs.transitions import ask_to_end, end_waiting, tell_no_more
+from coord.workers.jobs.states import ENDED, State
+from coord.workers.jobs.transitions import Move, ask_to_end, end_waiting, tell_no_more
 from coord.workers.jobs.waking import act, resuming
 
 WAITING = (State.READY, State.LATER, State.PARKED)

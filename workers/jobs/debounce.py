@@ -12,9 +12,9 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import DEBOUNCE_LIMITS
-from coord.workers.jobs.states import Move
 from coord.workers.jobs.transitions import (
     DueKind,
+    Move,
     due_delete,
     due_put,
     into_line,

@@ -32,8 +32,8 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.sending import send
 from coord.workers.jobs.site import TRIES_MAX, Site
-from coord.workers.jobs.states import Move, State
-from coord.workers.jobs.transitions import DueKind, assign, due_delete, queue_limit
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import DueKind, Move, assign, due_delete, queue_limit
 from coord.workers.jobs.transitions import enqueue as enqueue_step
 from coord.workers.jobs.waking import act, resuming
 

@@ -1,14 +1,10 @@
-"""The states of a job, a table of the steps between them, and the form of a step.
+"""The states of a job, and a table of the steps between them.
 
 The state of a job is the place of its key (see `keys`). Each step is one transaction, built in
 `transitions` as a Move.
 """
 
 from enum import Enum
-
-from attrs import frozen
-
-from coord.protocol.requests import Compare, Txn, TxnOp
 
 
 class State(Enum):
@@ -77,22 +73,3 @@ STEPS: dict[tuple[State, Step], tuple[State, ...]] = {
 def after(state: State, step: Step) -> tuple[State, ...]:
     """Return the states that `step` can lead to; none if it is not possible."""
     return STEPS.get((state, step), ())
-
-
-@frozen
-class Move:
-    """A step of a job as a transaction that is not sent yet.
-
-    It carries out `ops` if all conditions in `compare` hold; otherwise nothing happens.
-    """
-
-    compare: tuple[Compare, ...]
-    ops: tuple[TxnOp, ...]
-
-    def nested(self, *otherwise: TxnOp) -> Txn:
-        """Return the move as a part of a larger transaction.
-
-        Args:
-            otherwise: operations for the case that its conditions do not hold.
-        """
-        return Txn(self.compare, self.ops, otherwise)

@@ -13,7 +13,15 @@ from attrs import frozen
 from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, CompareResult, CompareTarget, DeleteRange, Put, TxnOp
+from coord.protocol.requests import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    DeleteRange,
+    Put,
+    Txn,
+    TxnOp,
+)
 from coord.workers.jobs.durable import FlowKeys, started_anew
 from coord.workers.jobs.error_kinds import error_entry, is_retrying, without_entry
 from coord.workers.jobs.functions import Wanted, wanted_by
@@ -28,7 +36,27 @@ from coord.workers.jobs.job import (
     rank,
 )
 from coord.workers.jobs.keys import Places, QueuePlaces
-from coord.workers.jobs.states import Move, State
+from coord.workers.jobs.states import State
+
+
+@frozen
+class Move:
+    """A step of a job as a transaction that is not sent yet.
+
+    It carries out `ops` if all conditions in `compare` hold; otherwise nothing happens.
+    """
+
+    compare: tuple[Compare, ...]
+    ops: tuple[TxnOp, ...]
+
+    def nested(self, *otherwise: TxnOp) -> Txn:
+        """Return the move as a part of a larger transaction.
+
+        Args:
+            otherwise: operations for the case that its conditions do not hold.
+        """
+        return Txn(self.compare, self.ops, otherwise)
+
 
 # The kind is part of the key, because a job can have several entries for the same time.
 

@@ -12,7 +12,8 @@ from coord.workers.jobs.finding import Found, find_surely
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.sending import send
 from coord.workers.jobs.site import TRIES_MAX, Site
-from coord.workers.jobs.states import ENDED, Move, State
+from coord.workers.jobs.states import ENDED, State
+from coord.workers.jobs.transitions import Move
 
 SIGNALS_MAX = 10_000  # of one job, not taken yet
 

@@ -28,8 +28,7 @@ from coord.recipes.parts.waiting import until_told
 from coord.workers.jobs.debounce import is_debounced, release_key
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.states import Move
-from coord.workers.jobs.transitions import admit_if, into_line, park, queue_limit
+from coord.workers.jobs.transitions import Move, admit_if, into_line, park, queue_limit
 from coord.workers.limits.lanes import LaneKey, Ticket, job_of
 from coord.workers.limits.mirror import LimitMirror
 from coord.workers.limits.permits import Permits

@@ -23,8 +23,8 @@ from coord.workers.jobs.cancelling import cancelled
 from coord.workers.jobs.finding import Found, find
 from coord.workers.jobs.job import Ending, JobId, decode_job, encode_ending
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.states import ENDED, Move, State
-from coord.workers.jobs.transitions import ask_to_end, replay
+from coord.workers.jobs.states import ENDED, State
+from coord.workers.jobs.transitions import Move, ask_to_end, replay
 from coord.workers.pipelines.forgetting import clear_stage
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.plan import (

@@ -30,9 +30,8 @@ from coord.workers.jobs.cancelling import WAITING, cancelled, undoing
 from coord.workers.jobs.finding import find
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.states import Move
 from coord.workers.jobs.states import State as JobState
-from coord.workers.jobs.transitions import ask_to_end
+from coord.workers.jobs.transitions import Move, ask_to_end
 from coord.workers.pipelines.keys import PipelinePlaces, is_pipeline_id
 from coord.workers.pipelines.stops import cancel_steps
 from coord.workers.schedules.checks import decode_schedule

@@ -30,7 +30,7 @@ from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import TRIES_MAX
-from coord.workers.jobs.states import Move
+from coord.workers.jobs.transitions import Move
 from coord.workers.schedules.checks import check_schedule, decode_schedule
 from coord.workers.schedules.firing import Known, read_schedule, run_now, standing_job
 from coord.workers.schedules.keys import SchedulePlaces

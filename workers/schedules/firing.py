@@ -20,8 +20,7 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.states import Move
-from coord.workers.jobs.transitions import enqueue, queue_limit
+from coord.workers.jobs.transitions import Move, enqueue, queue_limit
 from coord.workers.pipelines.keys import PipelinePlaces, is_pipeline_id
 from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.starting import first_run, start_steps

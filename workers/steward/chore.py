@@ -20,7 +20,7 @@ from coord.recipes.parts.waiting import until_told
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.sending import send
-from coord.workers.jobs.states import Move
+from coord.workers.jobs.transitions import Move
 
 MOVES_MAX = 32  # per transaction, whose cost grows faster than their number
 MERGED_MAX = 48  # per merged step

@@ -21,10 +21,11 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.debounce import is_debounced
 from coord.workers.jobs.job import Ending, Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.states import Move, State
+from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     Due,
     DueKind,
+    Move,
     drop_due,
     due_unix_ms,
     end_waiting,

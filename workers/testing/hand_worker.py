@@ -14,8 +14,8 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import Attempt, Ending, Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.states import Move, State
-from coord.workers.jobs.transitions import end_held
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import Move, end_held
 from coord.workers.limits.handover import Freed, Handover
 from coord.workers.worker.job_requests import Requests
 

@@ -16,8 +16,8 @@ from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, settle
 from coord.workers.jobs.job import Attempt, Ending, Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.states import Move, State
-from coord.workers.jobs.transitions import end_held, enqueue, queue_limit, retry
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import Move, end_held, enqueue, queue_limit, retry
 from coord.workers.steward.chore import Chore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.steward_term import new_term

@@ -17,6 +17,7 @@ import structlog
 from attrs import define, evolve
 
 from coord.client import ops
+from coord.client.racing import join
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Compare, Put, RangeReply, Reply, Txn, TxnOp, TxnReply
@@ -32,8 +33,9 @@ from coord.workers.jobs.functions import Wanted
 from coord.workers.jobs.job import Job, decode_ending, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.sending import send
-from coord.workers.jobs.states import Move, State
+from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
+    Move,
     end_held,
     enqueue,
     leave,
@@ -60,7 +62,6 @@ from coord.workers.worker.held_job import (
     cancelled,
     claim_of,
 )
-from coord.workers.worker.joining import join
 from coord.workers.worker.pipeline_stops import stop_by
 
 # The second transaction travels while the first is answered, which hides a round trip. More would

@@ -10,6 +10,7 @@ import structlog
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.racing import join
 from coord.errors import CoordError, MaybeDone, Unavailable
 from coord.protocol.limits import KEY_BYTES_MAX, REPLY_BYTES_MAX
 from coord.protocol.model import EventKind, KeyValue
@@ -23,7 +24,6 @@ from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places, QueuePlaces
 from coord.workers.jobs.transitions import put_back
 from coord.workers.worker.held_job import Claim, claim_of
-from coord.workers.worker.joining import join
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.unrunnable_jobs import LeftJobs
 

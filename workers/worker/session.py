@@ -16,7 +16,7 @@ from itertools import takewhile
 import structlog
 
 from coord.client import ops
-from coord.client.racing import first_of
+from coord.client.racing import first_of, join
 from coord.errors import CoordError
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
@@ -64,7 +64,6 @@ from coord.workers.worker.held_job import (
     judge,
 )
 from coord.workers.worker.job_requests import Cancels, LogFeeds, Requests
-from coord.workers.worker.joining import join
 from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
 from coord.workers.worker.settings import WorkerSettings

@@ -15,6 +15,7 @@ import structlog
 
 from coord.client import ops
 from coord.client.outlasting import outlasting
+from coord.client.racing import join
 from coord.errors import MaybeDone, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply
@@ -27,10 +28,8 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.functions import KnownFunctions, Wanted, decode_wanted, wanted_by
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.states import Move
-from coord.workers.jobs.transitions import LIMITED, line_up, tell_no_more
+from coord.workers.jobs.transitions import LIMITED, Move, line_up, tell_no_more
 from coord.workers.worker.held_job import HeldJob, Leave, Verdict, bury
-from coord.workers.worker.joining import join
 from coord.workers.worker_registry import Knowing, knowing_workers
 
 FRESH_S = 1.0  # maximum age of what is known about other workers, unless a job may be given up

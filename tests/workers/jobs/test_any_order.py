@@ -23,9 +23,9 @@ from coord.workers.jobs import transitions as cancel
 from coord.workers.jobs import transitions as held
 from coord.workers.jobs.job import Attempt, Ending, Job, JobId
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.states import ENDED, Move, State
+from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import end_held, put_back, retry, snooze
+from coord.workers.jobs.transitions import Move, end_held, put_back, retry, snooze
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore

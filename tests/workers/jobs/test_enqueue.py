@@ -9,8 +9,7 @@ from coord.protocol.requests import LeaseRevoke, PutReply
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import Job, encode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.states import Move
-from coord.workers.jobs.transitions import HANDED_BYTES_MAX, Slot, assign, enqueue, slot_of
+from coord.workers.jobs.transitions import HANDED_BYTES_MAX, Move, Slot, assign, enqueue, slot_of
 from coord.workers.worker.fetcher import handed, note_of, slot_key
 
 PLACES = Places()

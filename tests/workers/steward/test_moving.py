@@ -10,7 +10,7 @@ from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.states import Move
+from coord.workers.jobs.transitions import Move
 from coord.workers.steward import chore as moving
 from coord.workers.steward.chore import make_moves
 from coord.workers.steward.reading import KEYS_MAX, read_keys

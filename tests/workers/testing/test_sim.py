@@ -17,8 +17,7 @@ from coord.workers.flows.replay import Replay
 from coord.workers.flows.waker import _Waker
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.states import Move
-from coord.workers.jobs.transitions import end_held
+from coord.workers.jobs.transitions import Move, end_held
 from coord.workers.limits.chore import Attention
 from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
