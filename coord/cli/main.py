@@ -4,10 +4,12 @@ Other packages add subcommands through the entry point group `coord.commands`; b
 precedence.
 """
 
+import gc
 import importlib
 import io
 import sys
 from collections.abc import Sequence
+from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -51,7 +53,7 @@ class CommandLine(click.Group):
         place = COMMANDS.get(cmd_name)
         if place is not None:
             module, _, name = place.partition(":")
-            found = getattr(importlib.import_module(module), name)
+            found = getattr(_imported(module), name)
         elif cmd_name in (extensions := _extensions()):
             found = extensions[cmd_name].load()
         else:
@@ -101,6 +103,18 @@ def show_what_can_be_shown() -> None:
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and stream.errors == "strict":
             stream.reconfigure(errors="backslashreplace")
+
+
+def _imported(name: str) -> ModuleType:
+    """Import a command. Modules stay, so the garbage collector need not scan them, now or later."""
+    if name in sys.modules or not gc.isenabled():
+        return importlib.import_module(name)
+    gc.disable()
+    try:
+        return importlib.import_module(name)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def _extensions() -> "dict[str, EntryPoint]":

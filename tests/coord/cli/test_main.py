@@ -105,3 +105,11 @@ def test_every_listed_command_loads() -> None:
         found = main.get_command(context, name)
         assert found is not None
         assert name not in COMMANDS or found.name == name
+
+
+def test_the_garbage_collector_skips_a_command_s_modules_and_runs_again_afterwards() -> None:
+    program = (
+        "import gc; from coord.cli import main; main(['get', '--help'], standalone_mode=False);"
+        " assert gc.isenabled() and gc.get_freeze_count() > 10 * len(gc.get_objects())"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True, capture_output=True, timeout=60)
