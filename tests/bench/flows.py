@@ -21,7 +21,7 @@ import click
 
 import coord
 from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
-from coord.workers import State
+from coord.workers import Kit, State
 from tests.bench import flows_app as jobs
 from tests.bench.cpu_time import children, cpu_seconds, resident_bytes
 
@@ -51,6 +51,11 @@ class Bench:
 
     def member_bytes(self) -> float:
         return statistics.mean(map(resident_bytes, self.members))
+
+    def kept_bytes(self) -> int:
+        """Return what a member reckons for its keys, without any history."""
+        self.client.compact(self.client.put("bench", "x").revision)
+        return self.client.status().machine.store_bytes
 
     def worker_pids(self) -> list[int]:
         return [*self.workers, *(pid for worker in self.workers for pid in children(worker, ""))]
@@ -95,7 +100,7 @@ class Bench:
     def sleepers(self) -> None:
         jobs.app.jobs.pause("loop")
         before, workers_bytes = self.member_bytes(), sum(map(resident_bytes, self.worker_pids()))
-        due_s = time.time() + 45
+        kept_before, due_s = self.kept_bytes(), time.time() + 45
         handles = jobs.app.enqueue_many([jobs.sleeper.call(due_s)] * MANY)
         jobs.app.jobs.resume("loop")
         took_s = timed(lambda: self.until(lambda: self.keys("queue/loop/later/") == MANY))
@@ -104,6 +109,7 @@ class Bench:
             "  bytes of each in a member, history included",
             round((self.member_bytes() - before) / MANY),
         )
+        say("  of them for its keys, estimated", (self.kept_bytes() - kept_before) // MANY)
         grown = sum(map(resident_bytes, self.worker_pids())) - workers_bytes
         say("  growth of all worker processes: MiB", f"{grown / 2**20:.1f}")
         jobs.app.jobs.pause("loop")
@@ -150,6 +156,16 @@ class Bench:
         figures = f"{late_ms[500]:.0f}, {late_ms[990]:.0f}, {late_ms[-1]:.0f}"
         say("1,000 signals until the next step: median, 99 %, most ms", figures)
 
+    def kit(self) -> None:
+        def test() -> None:
+            with Kit(jobs.kit_app) as kit:
+                handle = jobs.reminder.enqueue(7)
+                kit.advance(days=3)
+                assert handle.result() == 7
+
+        median_s = statistics.median(timed(test) for _ in range(21))
+        say("test kit, a sleep of three days and two steps: median ms", f"{1000 * median_s:.0f}")
+
     def children(self) -> None:
         handle = jobs.parent.enqueue(MANY)
         all_s, (took_s, is_right) = timed(handle.wait), handle.result()
@@ -178,7 +194,7 @@ def _ask(peer: subprocess.Popen[str], functions: int, count: int) -> float:
     return float(peer.stdout.readline())
 
 
-PARTS = ("latency", "throughput", "sleepers", "long", "rounds", "signals", "children")
+PARTS = ("latency", "throughput", "sleepers", "long", "rounds", "signals", "children", "kit")
 
 
 @click.command()

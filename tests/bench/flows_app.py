@@ -87,3 +87,11 @@ loop_app = App()
 """Only the coroutines, so that its worker starts no process per slot."""
 loop_app.job(steps_async.function)
 loop_app.job(sleeper.function)
+
+kit_app = App()
+
+
+@kit_app.job
+def reminder(flow: Flow, user: int) -> int:
+    flow.sleep(days=3)
+    return flow.step(same, flow.step(same, user))

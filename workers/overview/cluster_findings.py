@@ -96,7 +96,8 @@ def tolerance_text(statuses: Sequence[StatusReply], listed: Sequence[MemberState
     if spare == 0 and len(voters) > 2:
         return f"{down}if one more member is lost, nothing can be written"
     if spare == 0:
-        return f"{down}with {len(voters)} voters the cluster survives the loss of none"
+        counted = "1 voter" if len(voters) == 1 else "2 voters"
+        return f"{down}with {counted} the cluster survives the loss of none"
     left = [name for name in voters if name not in silent and name not in cut]
     told = f"{down}the cluster survives the loss of any {spare} of {_and(left)}"
     if len(voters) % 2 == 0 and not silent and not cut:

@@ -92,7 +92,8 @@ def waits(view: FlowView) -> Iterator[str]:
     for name, record in view.records.items():
         step = shlex.quote(short_name(name))
         if record.is_fatal and record.kind is not Kind.ENDING:
-            yield f"stopped at {short_name(name)}, {record.line}; go on: coord job retry {job}"
+            advice = f"after a fix, go on without repeating finished steps: coord job retry {job}"
+            yield f"stopped at {short_name(name)}, {record.line}; {advice}"
             if record.kind in (Kind.STEP, Kind.SIGNAL):
                 yield f"or give its result: coord job answer {job} {step} VALUE"
         elif record.is_unreadable:

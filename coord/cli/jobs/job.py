@@ -213,6 +213,9 @@ async def cancel(
 async def retry(store: JobStore, form: Format, job_ids: Sequence[JobId]) -> None:
     """Run dead jobs again, at their old place in the queue, with the attempts reset to 0.
 
+    A durable function continues at the step that failed; its finished steps are not repeated,
+    unless they were undone. Deploy the fix first.
+
     For all dead jobs of a queue see `coord queue replay`.
 
     \b

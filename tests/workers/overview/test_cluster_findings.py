@@ -248,7 +248,7 @@ def test_versions_in_a_rolling_update_are_a_note_with_what_is_left_to_do() -> No
     [
         (3, 3, []),
         (5, 5, []),
-        (1, 1, ["note cluster: with 1 voters the cluster survives the loss of none"]),
+        (1, 1, ["note cluster: with 1 voter the cluster survives the loss of none"]),
         (2, 2, ["note cluster: with 2 voters the cluster survives the loss of none"]),
         (4, 4, ["note cluster: the cluster survives the loss of any 1 of n1, n2, n3 and n4: no more"
                 " than with 3 voters, so add one or remove one"]),

@@ -2,6 +2,7 @@
 
 import asyncio
 from types import SimpleNamespace
+from typing import Any
 
 from coord.cli.demo.index import director, keys
 from coord.cli.demo.index.director import DemoSettings, Director
@@ -25,6 +26,6 @@ def test_it_looks_at_the_newest_state_and_not_at_each_on_the_way(tmp_path, monke
     )
     monkeypatch.setattr(Director, "_is_over", lambda _, view, number: view.count == 1000)
     settings = DemoSettings(keys.Root(str(tmp_path), "*", "corpus"), tmp_path)
-    follower = Director(settings, SimpleNamespace(show=lambda view: shown.append(view.count)))
+    follower: Any = Director(settings, SimpleNamespace(show=lambda view: shown.append(view.count)))
     asyncio.run(follower._follow(None, Backlog(), 1))
     assert shown == [1000]
