@@ -84,14 +84,17 @@ class Checkout:
 
 
 def one_round(
-    folders: tuple[Path, Path], suite: str, pairs: int, only: str
+    folders: tuple[Path, Path], suite: str, pairs: int, only: str, order: int
 ) -> Iterator[tuple[str, Pair]]:
-    """Start both checkouts anew, and yield the figures of each pair of runs."""
+    """Start both checkouts anew, and yield the figures of each pair of runs.
+
+    With an `order` of -1, the new one starts first. The rounds alternate, so that neither gains.
+    """
     with ExitStack() as stack:
-        old, new = (
+        old, new = [
             stack.enter_context(closing(Checkout(folder, suite, port)))
-            for folder, port in zip(folders, BASE_PORTS, strict=True)
-        )
+            for folder, port in zip(folders[::order], BASE_PORTS, strict=True)
+        ][::order]
         for load in (load for load in new.loads if only in load):
             for pair in range(pairs):
                 found = {each: each.run(load) for each in ((old, new), (new, old))[pair % 2]}
@@ -125,7 +128,7 @@ FOLDER = click.Path(exists=True, resolve_path=True, path_type=Path)
 @click.command(help=__doc__)
 @click.argument("folders", nargs=2, type=FOLDER, metavar="OLD NEW")
 @click.argument("suites", nargs=-1, type=click.Choice(list(checkout_loads.SUITES)))
-@click.option("--rounds", type=click.IntRange(1), default=3, help="Starts of the clusters.")
+@click.option("--rounds", type=click.IntRange(1), default=4, help="Starts of the clusters.")
 @click.option("--pairs", type=click.IntRange(1), default=4, help="Of each load in each round.")
 @click.option("--only", default="", help="Only loads whose name contains this.")
 def main(
@@ -137,8 +140,8 @@ def main(
     worse = 0
     for suite in suites or checkout_loads.SUITES:
         found: defaultdict[str, list[Pair]] = defaultdict(list)
-        for _ in range(rounds):
-            for name, pair in one_round(folders, suite, pairs, only):
+        for number in range(rounds):
+            for name, pair in one_round(folders, suite, pairs, only, (-1) ** number):
                 found[name].append(pair)
         click.echo(f"\n| {suite} | old | new | new / old | |\n|---|---|---|---|---|")
         worse += sum(tell(name, each) for name, each in found.items())

@@ -43,6 +43,7 @@ class Replica:
         self._packing = PackingPace(settings.packing)
         self._compact_mark = LogIndex(0)
         self._look_at_revision = 0
+        self._operations = 0  # reads and writes until the last tick that looked
         self._more_to_tidy = False
         self._changes = 0  # revisions at the last tidying of the store
 
@@ -83,20 +84,23 @@ class Replica:
     def tick(self, now_ms: float, is_slow: bool, reads: int) -> None:
         """Start a snapshot if one is due; checked only at ticks, so that it costs a put nothing.
 
-        While little changes, only slow ticks look, unless they have to pace the packing.
+        While little changes, only slow ticks look, unless they pace packing or a snapshot.
         `reads` counts those of all clients since the start.
         """
         applying = self.applying
         revision = applying.store.revision
-        if not is_slow and revision < self._look_at_revision and not self._packing.has_begun:
+        paces = self._packing.has_begun or self.saving.busy
+        if not is_slow and revision < self._look_at_revision and not paces:
             return
         self._look_at_revision = revision + _LOOK_REVISIONS
-        self.saving.replay.tick(now_ms, reads + applying.operations)
+        before, self._operations = self._operations, reads + applying.operations
+        self.saving.replay.tick(now_ms, self._operations)
         self._packing.tick(applying.store, now_ms)
         if self.saving.maybe_start(
             applying.store, applying.index, applying.term, applying.membership
         ):
             self._report("snapshot started", {"index": applying.index})
+        self.saving.pace(applying.store, has_clients=self._operations > before)
         self._more_to_tidy = True
 
     def go_on(self) -> None:

@@ -2,12 +2,14 @@
 
 The store returns its state at one revision in slices of one to two milliseconds. Each loop
 iteration passes at most one slice to the storage, which writes on its own thread. The speed is
-limited by the storage's backlog.
+limited by the storage's backlog. A snapshot that only shortens the next start is in no hurry: while
+clients are active, it takes a few slices per tick.
 
 Packed keys are copied as they are once all members can read that. If one turns out to be older, the
 snapshot is replaced by a plain one; until then, that member refuses the file.
 """
 
+import math
 from collections.abc import Iterator
 
 from coord.node.settings import NodeSettings
@@ -23,6 +25,7 @@ _WORTHWHILE_BYTES = 8 * 1024 * 1024  # minimum space that a snapshot must free o
 _ALARM_SHARE = 8  # share of the reserve to keep free beside a snapshot while the disk is full
 _RETRY_LOG_BYTES = 8 * 1024 * 1024  # growth of the log before a failed snapshot is tried again
 _ENTRY_AGAIN_MS = 1_000.0
+_PATIENT_SLICES = 2  # per tick, which is about a tenth of the time
 
 
 class Saving:
@@ -47,6 +50,7 @@ class Saving:
         self._meta: SnapshotMeta | None = None
         self._slices: Iterator[bytes] | None = None
         self._held: bytes | None = None
+        self._slices_left = math.inf  # until the next tick
         self._retry_log_bytes = 0
         # Expected sizes of the last snapshot, and of one that did not fit.
         self._begun_bytes = self._refused_bytes = 0
@@ -63,8 +67,9 @@ class Saving:
 
     @property
     def can_go_on(self) -> bool:
-        """Whether the storage has room for another slice."""
-        return self.busy and self._storage.saving_backlog_bytes < _BACKLOG_BYTES_MAX
+        """Whether it is time for another slice, and the storage has room for it."""
+        is_wanted = self.busy and self._slices_left > 0
+        return is_wanted and self._storage.saving_backlog_bytes < _BACKLOG_BYTES_MAX
 
     @property
     def _newest_index(self) -> int:
@@ -120,6 +125,11 @@ class Saving:
         self.replay.restart()
         return True
 
+    def pace(self, store: Store, *, has_clients: bool) -> None:
+        """Allow the slices of one tick; `has_clients` if any were served during the last one."""
+        is_patient = has_clients and self.busy and not self._is_needed(store)
+        self._slices_left = _PATIENT_SLICES if is_patient else math.inf
+
     def _bytes_of(self, store: Store) -> int:
         footprint = store.footprint
         return footprint.packed_snapshot_bytes if self._may_pack else footprint.snapshot_bytes
@@ -127,13 +137,17 @@ class Saving:
     def _is_due(self, store: Store) -> bool:
         if self._wanted_index > self._newest_index:
             return True
-        log_bytes = self._storage.log_bytes
-        is_early = log_bytes < self._retry_log_bytes
+        is_early = self._storage.log_bytes < self._retry_log_bytes
         if is_early and 2 * self._bytes_of(store) > self._refused_bytes:
             return False
-        if log_bytes >= self._settings.snapshot_log_bytes or self._has_wrong_format(store):
+        return self._is_needed(store) or self.replay.is_due(store.footprint, self._may_pack)
+
+    def _is_needed(self, store: Store) -> bool:
+        """Whether a peer, the disk or the format calls for a snapshot."""
+        log_bytes = self._storage.log_bytes
+        if self._wanted_index > self._newest_index or self._has_wrong_format(store):
             return True
-        if self.replay.is_due(store.footprint, self._may_pack):
+        if log_bytes >= self._settings.snapshot_log_bytes:
             return True
         if not self.is_short_of_space:
             return False
@@ -159,6 +173,7 @@ class Saving:
         """Pass one slice from the store to the storage, if that can accept it."""
         if self._slices is None or self._meta is None or not self.can_go_on:
             return
+        self._slices_left -= 1
         # Hold back one slice, so that the last one can be marked.
         following = next(self._slices, None)
         if self._held is not None:

@@ -1,5 +1,7 @@
 """Tests of snapshots written while the store goes on serving."""
 
+import pytest
+
 from coord.node.settings import NodeSettings
 from coord.node.state.saving import Saving
 from coord.protocol.frames import Batch, WriteFrame
@@ -116,3 +118,27 @@ def test_a_snapshot_that_a_peer_needs_is_tried_again_at_its_next_wish() -> None:
         _finish(saving)
         saving.saved(SnapshotSaved(SnapshotMeta(9, _TERM, _MEMBERS), 0))
         assert not _starts(saving, feed)
+
+
+def _slices_of_a_tick(saving: Saving, store: Store, *, has_clients: bool) -> int:
+    saving.pace(store, has_clients=has_clients)
+    count = 0
+    while saving.can_go_on:
+        saving.go_on()
+        count += 1
+    return count
+
+
+@pytest.mark.parametrize("hurry", ["no clients", "a peer waits"])
+def test_a_snapshot_that_only_shortens_the_start_yields_to_clients(hurry: str) -> None:
+    storage, store = InstantStorage(), _store(200)
+    saving = _saving(storage)
+    saving.replay.tick(0.0)
+    saving.replay.spent_ms = 5_000
+    saving.replay.tick(10_000.0)
+    assert saving.maybe_start(store, LogIndex(5), _TERM, _MEMBERS)
+    assert [_slices_of_a_tick(saving, store, has_clients=True) for _ in range(3)] == [2, 2, 2]
+    if hurry == "a peer waits":
+        saving.want(LogIndex(5))
+    assert _slices_of_a_tick(saving, store, has_clients=hurry != "no clients") > 2
+    assert b"".join(storage.saved) == b"".join(store.snapshot(1000))
