@@ -121,11 +121,14 @@ def check_job(job: Job, own_limit: str = "") -> None:
     check_backoff(job.backoff)
     if job.unique:
         check_name("unique key", job.unique)
-    check_group(job.group)
-    check_names("tags", job.tags, TAGS_MAX)
+    if job.group != "":
+        check_group(job.group)
+    if job.tags != ():
+        check_names("tags", job.tags, TAGS_MAX)
     if job.headers != _NO_HEADERS:
         check_headers(job.headers)
-    check_names("limits", job.limits, JOB_LIMITS_MAX)
+    if job.limits != ():
+        check_names("limits", job.limits, JOB_LIMITS_MAX)
     for limit in job.limits:
         if limit != own_limit:
             check_name("limit", limit)

@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import lru_cache
 
 import msgspec
-from attrs import define, field, frozen
+from attrs import define, field
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, error_from
@@ -235,8 +235,7 @@ async def _take_key(site: Site, new: NewJob, taken: KeyValue, freeing: Move) -> 
 #
 # If a taken key or a new limit concerns any of its jobs, the whole transaction fails. Those jobs
 # are then handled separately, and the others are sent again.
-@frozen
-class _Placed:
+class _Placed(msgspec.Struct, frozen=True):
     """A job, the index of its id in the result, and the move that enqueues it."""
 
     at: int

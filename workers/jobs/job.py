@@ -3,6 +3,7 @@
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
+from itertools import repeat
 from typing import Any, Self
 
 import msgspec
@@ -411,12 +412,17 @@ def own_args(args: dict[str, object]) -> dict[str, object]:
     return {name: value for name, value in args.items() if not name.startswith(FLOW)}
 
 
+_ALWAYS_JSON = frozenset({str, int, bool, type(None)})
+
+
 def is_json(found: object) -> bool:
     """Tell whether JSON can represent a value; bytes, nan and infinities need msgpack."""
+    if type(found) in _ALWAYS_JSON:
+        return True
+    if isinstance(found, dict):
+        return all(map(isinstance, found, repeat(str))) and all(map(is_json, found.values()))
     if isinstance(found, float):
         return math.isfinite(found)
-    if isinstance(found, dict):
-        return all(isinstance(key, str) and is_json(value) for key, value in found.items())
     if isinstance(found, list | tuple):
         return all(map(is_json, found))
     return not isinstance(found, bytes | bytearray | memoryview)
