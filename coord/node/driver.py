@@ -267,7 +267,7 @@ class Node:
             self._frontend.tick(before, self._ticks, now_ms)
             self._see_to_alarms(now_ms)
         self._do_chores(now_ms)
-        self._replica.tick(now_ms, is_slow_tick, self._frontend.read_count)
+        self._replica.tick(now_ms, is_slow_tick, self._frontend.served)
 
     def _tick(self, now_ms: float) -> int:
         """Tell the core how much time has passed; return the number of due ticks."""

@@ -6,6 +6,7 @@ Each check has a new cluster of three members, with a gateway beside each.
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 import tempfile
@@ -122,8 +123,7 @@ def _perf(fleet: NodeFleet, load: str) -> int:
     """Print the verdict of `etcdctl check perf`, and return its exit code."""
     command = [*_etcdctl(fleet), "check", "perf", "--load", load]
     ran = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
-    verdict = [line for line in ran.stdout.splitlines() if line.strip() and "%" not in line]
-    click.echo("\n".join(verdict))  # without the progress bar
+    click.echo("\n".join(re.findall(r"(?:PASS|FAIL).*", ran.stdout)))  # without the progress bar
     return ran.returncode
 
 

@@ -82,9 +82,9 @@ class Frontend:
         self.probes = Probes(consensus, applying)
 
     @property
-    def read_count(self) -> int:
-        """How many reads have arrived since the start."""
-        return self._intake.read_count
+    def served(self) -> int:
+        """How many reads and events it has handled since the start."""
+        return self._intake.read_count + self._streams.event_count
 
     def next_wake_ms(self, now_ms: float, tick_at_ms: float) -> float:
         """Return when there is work without new input; at the latest `tick_at_ms`."""

@@ -66,6 +66,8 @@ class Streams:
         self._guard = guard
         self._streams: dict[bytes, _Stream] = {}
         self._index = WatchIndex()
+        self.event_count = 0
+        """How many events live watches have got."""
         self._owners: dict[int, tuple[bytes, int]] = {}
         """Connection and watch number by serial number in the index; only live watches."""
         self._last_serial = 0
@@ -220,6 +222,7 @@ class Streams:
             events_bytes(sighting.events) > self._settings.watch_frame_bytes_max
         )
         encoded = msgspec.Raw() if is_large else encode_events(sighting.events)
+        self.event_count += len(sighting.events) * len(sighting.watchers)
         owners = self._owners
         by_route: dict[bytes, list[int]] = {}
         for serial in sighting.watchers:

@@ -7,7 +7,7 @@ from coord.store.footprint import Footprint
 
 _LOOK_MS = 1_000.0
 _QUIET_SHARE = 0.1  # of the time spent on applying entries, below which a member has time to spare
-_QUIET_OPERATIONS = 5_000  # between two looks; reads and renewals take little or no time to apply
+_QUIET_OPERATIONS = 5_000  # between two looks; not all of them take time to apply
 _QUIET_LOOKS = 5  # in a row: a snapshot in a short lull would slow down the next load
 _PAUSES = 5  # a snapshot follows the last one only after so many times its own duration
 _BUSY_GAIN = 25  # on a busy member, it must also save a restart so many times its processor time
@@ -28,7 +28,7 @@ class ReplayTime:
         self._took_ms = 0.0  # the last snapshot, which a slow disk makes longer than estimated
 
     def tick(self, now_ms: float, operations: int = 0) -> None:
-        """Note the time, and how many reads and writes the member has served since its start."""
+        """Note the time, and how many reads, writes and events the member has served so far."""
         self._now_ms = now_ms
         if self._since_ms is None:
             self._since_ms, self._looked = now_ms, (now_ms, 0.0)

@@ -43,7 +43,7 @@ class Replica:
         self._packing = PackingPace(settings.packing)
         self._compact_mark = LogIndex(0)
         self._look_at_revision = 0
-        self._operations = 0  # reads and writes until the last tick that looked
+        self._operations = 0  # reads, events and writes until the last tick that looked
         self._more_to_tidy = False
         self._changes = 0  # revisions at the last tidying of the store
 
@@ -81,11 +81,11 @@ class Replica:
         is_own = self.applying.term == self._consensus.standing.term
         return is_own and not self._consensus.committed
 
-    def tick(self, now_ms: float, is_slow: bool, reads: int) -> None:
+    def tick(self, now_ms: float, is_slow: bool, served: int) -> None:
         """Start a snapshot if one is due; checked only at ticks, so that it costs a put nothing.
 
         While little changes, only slow ticks look, unless they pace packing or a snapshot.
-        `reads` counts those of all clients since the start.
+        `served` counts the reads and events of all clients since the start.
         """
         applying = self.applying
         revision = applying.store.revision
@@ -93,7 +93,7 @@ class Replica:
         if not is_slow and revision < self._look_at_revision and not paces:
             return
         self._look_at_revision = revision + _LOOK_REVISIONS
-        before, self._operations = self._operations, reads + applying.operations
+        before, self._operations = self._operations, served + applying.operations
         self.saving.replay.tick(now_ms, self._operations)
         self._packing.tick(applying.store, now_ms)
         if self.saving.maybe_start(
