@@ -44,9 +44,9 @@ class ReplayTime:
         self._looked = (self._now_ms, 0.0)
         self._since_ms, self.spent_ms = self._now_ms, 0.0
 
-    def ended(self) -> None:
-        """Note that the snapshot is over."""
-        self._took_ms = self._now_ms - (self._since_ms or self._now_ms)
+    def ended(self, yielded_ms: float = 0.0) -> None:
+        """Note that the snapshot is over; for `yielded_ms`, it has waited for clients."""
+        self._took_ms = self._now_ms - (self._since_ms or self._now_ms) - yielded_ms
 
     def is_due(self, footprint: Footprint, is_packed: bool) -> bool:
         """Whether the replay is too long, and a snapshot of this store can be afforded now."""

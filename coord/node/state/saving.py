@@ -51,6 +51,7 @@ class Saving:
         self._slices: Iterator[bytes] | None = None
         self._held: bytes | None = None
         self._slices_left = math.inf  # until the next tick
+        self._yielded_ms = 0
         self._retry_log_bytes = 0
         # Expected sizes of the last snapshot, and of one that did not fit.
         self._begun_bytes = self._refused_bytes = 0
@@ -122,11 +123,14 @@ class Saving:
         self._begun_packed = self._may_pack and store.packed_count > 0
         chunk_bytes = self._settings.snapshot_chunk_bytes
         self._slices = store.snapshot(chunk_bytes, is_packed=self._begun_packed)
+        self._yielded_ms = 0
         self.replay.restart()
         return True
 
     def pace(self, store: Store, *, has_clients: bool) -> None:
         """Allow the slices of one tick; `has_clients` if any were served during the last one."""
+        if self.busy and self._slices_left <= 0:
+            self._yielded_ms += self._settings.tick_ms
         is_patient = has_clients and self.busy and not self._is_needed(store)
         self._slices_left = _PATIENT_SLICES if is_patient else math.inf
 
@@ -190,7 +194,7 @@ class Saving:
         if saved.meta != self._meta:
             return
         self._meta = None
-        self.replay.ended()
+        self.replay.ended(self._yielded_ms)
         if saved.size_bytes == 0:
             # On a full disk, retry only when the log has grown or the store has shrunk.
             self._refused_bytes = self._begun_bytes

@@ -6,6 +6,7 @@ from coord.node.settings import NodeSettings
 from coord.node.state.saving import Saving
 from coord.protocol.frames import Batch, WriteFrame
 from coord.protocol.ids import ClusterId, LogIndex, NodeId
+from coord.protocol.limits import TICK_MS
 from coord.protocol.requests import Compact, DeleteRange, Put
 from coord.raft.messages import Membership, SnapshotMeta
 from coord.store.machine import Store
@@ -142,3 +143,17 @@ def test_a_snapshot_that_only_shortens_the_start_yields_to_clients(hurry: str) -
         saving.want(LogIndex(5))
     assert _slices_of_a_tick(saving, store, has_clients=hurry != "no clients") > 2
     assert b"".join(storage.saved) == b"".join(store.snapshot(1000))
+
+
+def test_yielding_to_clients_does_not_postpone_the_next_snapshot() -> None:
+    store, saving, now_ms = _store(200), _saving(InstantStorage()), 10_000.0
+    saving.replay.tick(0.0)
+    saving.replay.spent_ms = 5_000
+    saving.replay.tick(now_ms)
+    assert saving.maybe_start(store, LogIndex(5), _TERM, _MEMBERS)
+    while saving.busy:
+        saving.replay.tick(now_ms := now_ms + TICK_MS)
+        _slices_of_a_tick(saving, store, has_clients=True)
+    saving.saved(SnapshotSaved(SnapshotMeta(5, _TERM, _MEMBERS), 100_000))
+    saving.replay.spent_ms = 5_000
+    assert saving.maybe_start(store, LogIndex(6), _TERM, _MEMBERS)
