@@ -5,9 +5,9 @@ The size of the log does not tell: a byte of jobs takes several times as long as
 
 from coord.store.footprint import Footprint
 
+BUSY_OPERATIONS_MS = 5  # reads, writes and events; not all of them take time to apply
 _LOOK_MS = 1_000.0
 _QUIET_SHARE = 0.1  # of the time spent on applying entries, below which a member has time to spare
-_QUIET_OPERATIONS = 5_000  # between two looks; not all of them take time to apply
 _QUIET_LOOKS = 5  # in a row: a snapshot in a short lull would slow down the next load
 _PAUSES = 5  # a snapshot follows the last one only after so many times its own duration
 _BUSY_GAIN = 25  # on a busy member, it must also save a restart so many times its processor time
@@ -35,7 +35,7 @@ class ReplayTime:
         looked_ms, spent_ms = self._looked
         if now_ms - looked_ms >= _LOOK_MS:
             is_quiet = self.spent_ms - spent_ms < _QUIET_SHARE * _LOOK_MS
-            is_quiet &= operations - self._operations < _QUIET_OPERATIONS
+            is_quiet &= operations - self._operations < BUSY_OPERATIONS_MS * _LOOK_MS
             self._quiet_looks = self._quiet_looks + 1 if is_quiet else 0
             self._looked, self._operations = (now_ms, self.spent_ms), operations
 
@@ -46,7 +46,8 @@ class ReplayTime:
 
     def ended(self, yielded_ms: float = 0.0) -> None:
         """Note that the snapshot is over; for `yielded_ms`, it has waited for clients."""
-        self._took_ms = self._now_ms - (self._since_ms or self._now_ms) - yielded_ms
+        self._since_ms = (self._since_ms or self._now_ms) + yielded_ms
+        self._took_ms = self._now_ms - self._since_ms
 
     def is_due(self, footprint: Footprint, is_packed: bool) -> bool:
         """Whether the replay is too long, and a snapshot of this store can be afforded now."""

@@ -100,7 +100,7 @@ class Replica:
             applying.store, applying.index, applying.term, applying.membership
         ):
             self._report("snapshot started", {"index": applying.index})
-        self.saving.pace(applying.store, has_clients=self._operations > before)
+        self.saving.pace(applying.store, self._operations - before)
         self._more_to_tidy = True
 
     def go_on(self) -> None:

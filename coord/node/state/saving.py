@@ -3,7 +3,7 @@
 The store returns its state at one revision in slices of one to two milliseconds. Each loop
 iteration passes at most one slice to the storage, which writes on its own thread. The speed is
 limited by the storage's backlog. A snapshot that only shortens the next start is in no hurry: while
-clients are active, it takes a few slices per tick.
+the member is busy, it takes a few slices per tick.
 
 Packed keys are copied as they are once all members can read that. If one turns out to be older, the
 snapshot is replaced by a plain one; until then, that member refuses the file.
@@ -13,7 +13,7 @@ import math
 from collections.abc import Iterator
 
 from coord.node.settings import NodeSettings
-from coord.node.state.replay_time import ReplayTime
+from coord.node.state.replay_time import BUSY_OPERATIONS_MS, ReplayTime
 from coord.protocol.ids import LogIndex
 from coord.raft.messages import Membership, SnapshotAvailable, SnapshotMeta
 from coord.store.blocks import PACKED_MAGIC
@@ -127,11 +127,12 @@ class Saving:
         self.replay.restart()
         return True
 
-    def pace(self, store: Store, *, has_clients: bool) -> None:
-        """Allow the slices of one tick; `has_clients` if any were served during the last one."""
+    def pace(self, store: Store, operations: int) -> None:
+        """Allow the slices of one tick; `operations` were served during the last one."""
         if self.busy and self._slices_left <= 0:
             self._yielded_ms += self._settings.tick_ms
-        is_patient = has_clients and self.busy and not self._is_needed(store)
+        is_loaded = operations >= BUSY_OPERATIONS_MS * self._settings.tick_ms
+        is_patient = is_loaded and self.busy and not self._is_needed(store)
         self._slices_left = _PATIENT_SLICES if is_patient else math.inf
 
     def _bytes_of(self, store: Store) -> int:

@@ -121,8 +121,8 @@ def test_a_snapshot_that_a_peer_needs_is_tried_again_at_its_next_wish() -> None:
         assert not _starts(saving, feed)
 
 
-def _slices_of_a_tick(saving: Saving, store: Store, *, has_clients: bool) -> int:
-    saving.pace(store, has_clients=has_clients)
+def _slices_of_a_tick(saving: Saving, store: Store, operations: int) -> int:
+    saving.pace(store, operations)
     count = 0
     while saving.can_go_on:
         saving.go_on()
@@ -130,7 +130,7 @@ def _slices_of_a_tick(saving: Saving, store: Store, *, has_clients: bool) -> int
     return count
 
 
-@pytest.mark.parametrize("hurry", ["no clients", "a peer waits"])
+@pytest.mark.parametrize("hurry", ["few clients", "a peer waits"])
 def test_a_snapshot_that_only_shortens_the_start_yields_to_clients(hurry: str) -> None:
     storage, store = InstantStorage(), _store(200)
     saving = _saving(storage)
@@ -138,14 +138,14 @@ def test_a_snapshot_that_only_shortens_the_start_yields_to_clients(hurry: str) -
     saving.replay.spent_ms = 5_000
     saving.replay.tick(10_000.0)
     assert saving.maybe_start(store, LogIndex(5), _TERM, _MEMBERS)
-    assert [_slices_of_a_tick(saving, store, has_clients=True) for _ in range(3)] == [2, 2, 2]
+    assert [_slices_of_a_tick(saving, store, 1_000) for _ in range(3)] == [2, 2, 2]
     if hurry == "a peer waits":
         saving.want(LogIndex(5))
-    assert _slices_of_a_tick(saving, store, has_clients=hurry != "no clients") > 2
+    assert _slices_of_a_tick(saving, store, 10 if hurry == "few clients" else 1_000) > 2
     assert b"".join(storage.saved) == b"".join(store.snapshot(1000))
 
 
-def test_yielding_to_clients_does_not_postpone_the_next_snapshot() -> None:
+def test_the_time_that_a_snapshot_yields_is_not_taken_for_a_slow_disk() -> None:
     store, saving, now_ms = _store(200), _saving(InstantStorage()), 10_000.0
     saving.replay.tick(0.0)
     saving.replay.spent_ms = 5_000
@@ -153,7 +153,9 @@ def test_yielding_to_clients_does_not_postpone_the_next_snapshot() -> None:
     assert saving.maybe_start(store, LogIndex(5), _TERM, _MEMBERS)
     while saving.busy:
         saving.replay.tick(now_ms := now_ms + TICK_MS)
-        _slices_of_a_tick(saving, store, has_clients=True)
+        _slices_of_a_tick(saving, store, 1_000)
     saving.saved(SnapshotSaved(SnapshotMeta(5, _TERM, _MEMBERS), 100_000))
     saving.replay.spent_ms = 5_000
+    assert not saving.maybe_start(store, LogIndex(6), _TERM, _MEMBERS), "there is a pause"
+    saving.replay.tick(now_ms + 10 * TICK_MS)
     assert saving.maybe_start(store, LogIndex(6), _TERM, _MEMBERS)
