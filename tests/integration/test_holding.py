@@ -184,13 +184,15 @@ def test_candidates_lead_one_after_the_other_and_a_listener_is_told(
     listener = run_coord(cluster, "elect", "office", "--listen")
     first = run_coord(cluster, "elect", "office", "one")
     assert read_line(first).startswith("office/")
+    # The listener may start last, and would then miss a leader that has already left.
+    assert [read_line(listener) for _ in range(2)][1] == "one"
     second = run_coord(cluster, "elect", "office", "two", "--", "sh", "-c", "exit 9")
     wait_for_line(client, "office/", 2)
     first.terminate()
     first.communicate(timeout=30)
     second.communicate(timeout=30)
     assert (first.returncode, second.returncode) == (143, 9)
-    assert [read_line(listener) for _ in range(4)][1::2] == ["one", "two"]
+    assert [read_line(listener) for _ in range(2)][1] == "two"
     listener.terminate()
     listener.communicate(timeout=30)
 
