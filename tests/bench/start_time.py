@@ -13,6 +13,7 @@ from pathlib import Path
 import click
 
 from coord.testing.local_cluster import started_cluster
+from tests.bench.compare_checkouts import FOLDER
 
 LIBRARIES = "import gc; gc.disable(); import asyncio, attrs, click, msgspec; gc.freeze()"
 COMMANDS = {
@@ -21,7 +22,6 @@ COMMANDS = {
     "coord get": ("coord", "get", "greeting"),
     "only the libraries of coord get": ("python", "-c", LIBRARIES),
 }
-FOLDER = click.Path(exists=True, resolve_path=True, path_type=Path)
 
 
 def took_ms(checkout: Path, command: tuple[str, ...], folder: str) -> float:

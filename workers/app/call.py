@@ -241,7 +241,7 @@ def new_job(
         result_ttl_ms=options.result_ttl_ms,
         unique=_unique_hash(name, options.queue, unique, args, codecs) if unique else "",
         unique_until_unix_ms=_after(now_unix_ms, unique.window_ms) if unique else 0,
-        limits=limit_names(name, options.limits, args) if options.limits else (),
+        limits=limit_names(name, options.limits, args),
         group=options.group,
         checked=checked,
         headers=options.headers,
