@@ -47,6 +47,8 @@ class ListeningNode:
         """Return a new connection to the clients' port, raw or with only TLS."""
         host, _, port = self.transport.listener.address.partition("://")[2].rpartition(":")
         made = network.create_connection((host, int(port)), timeout=_PATIENCE_S)
+        # Or a small message may wait 40 ms for an acknowledgement, which no turn of the loop ends.
+        made.setsockopt(network.IPPROTO_TCP, network.TCP_NODELAY, 1)
         tls = self.settings.tls
         if tls is None:
             return made
