@@ -1,6 +1,7 @@
-"""What holds for all tests. Hypothesis searches briefly by default, long under `make fuzz`.
+"""What holds for all tests.
 
-No deadline per example: a loaded machine is not a bug.
+Hypothesis searches briefly and always alike by default; under `make fuzz`, long and at random. No
+deadline per example: a loaded machine is not a bug.
 """
 
 import os
@@ -15,7 +16,7 @@ from coord.transport.zmtp import raise_file_limit
 if sys.platform == "darwin":
     raise_file_limit()  # from 256
 
-settings.register_profile("short", deadline=None)
+settings.register_profile("short", deadline=None, derandomize=True)
 settings.register_profile("fuzz", deadline=None, max_examples=3000)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "short"))
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
@@ -330,6 +330,7 @@ async def _step(crowd: Crowd, action: str, place: int) -> None:
         case "wake":
             for session in sessions:
                 session.wake()
+            crowd.cluster.advance(1)  # they renew at once, or learn that it is too late
         case "lose" if name in crowd.members:
             crowd.members[name].client.lose_answers()
         case "drop" if name in crowd.members:
@@ -342,6 +343,16 @@ async def _step(crowd: Crowd, action: str, place: int) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(st.lists(STEP, max_size=30))
+@example(  # a wakes just in time, and has no excuse from then on
+    [
+        ("add", 0, 0),
+        ("join", 0, 0),
+        ("stall", 0, 600),
+        ("wake", 0, 0),
+        ("settle", 0, 300),
+        ("join", 1, 1000),
+    ]
+)
 @in_loop
 async def _schedule(steps: list[tuple[str, int, int]]) -> None:
     crowd = Crowd()

@@ -69,7 +69,7 @@ def _on_all_ways(value, codecs):
     return [result, *seen]
 
 
-@settings(max_examples=15, derandomize=True)
+@settings(max_examples=15)
 @given(VALUES, st.sampled_from([slice(1), slice(1, 2), slice(2)]))
 def test_a_value_is_the_same_with_and_without_codecs(value, which):
     plain = _on_all_ways(value, ())
