@@ -16,7 +16,7 @@ the search alternates between going back and looking forwards from the requested
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 
 import msgspec
@@ -336,12 +336,22 @@ class History:
                 return Change(entry, self.befores[at >> _SHIFT][at & _MASK], plain_cause(entry))
         return None
 
-    def events(self, revision: int) -> list[Event]:
-        """Return a kept revision's changes as events, in order; see `event`."""
+    def events(self, revision: int, starts: tuple[bytes, ...] | None = None) -> list[Event]:
+        """Return a kept revision's changes as events, in order; see `event`.
+
+        With `starts`, those of keys that begin with none of them may be left out.
+        """
         at = revision - self.base
         entry = self.records[at >> _SHIFT][at & _MASK]
         if type(entry) is Record:
-            return [self._event(each, entry, revision) for each in entry.each()]
+            changes: Iterable[Changed] = entry.each()
+            if starts is not None:
+                changes = [
+                    each
+                    for each in changes
+                    if type(each) is not Change or each.kv.key.startswith(starts)
+                ]
+            return [self._event(each, entry, revision) for each in changes]
         assert type(entry) is KeyValue, "revision is not kept"
         return [self._lone_event(entry, self.befores[at >> _SHIFT][at & _MASK], revision)]
 

@@ -373,10 +373,13 @@ class Store:
         parts = begin_long_read(self._state, op)
         return None if parts is None else _refused_in_parts(parts)
 
-    def events(self, first_revision: int, last_revision: int) -> list[list[Event]]:
+    def events(
+        self, first_revision: int, last_revision: int, starts: tuple[bytes, ...] | None = None
+    ) -> list[list[Event]]:
         """Return the events of each revision from first to last, both included.
 
-        `prev_kv` is filled where the key existed before, as etcd's watch would.
+        `prev_kv` is filled where the key existed before, as etcd's watch would. With `starts`,
+        events of keys that begin with none of them may be left out.
 
         Raises:
             Refused: with ErrorCode.COMPACTED, `first_revision` is below the compacted one.
@@ -386,7 +389,7 @@ class Store:
             detail = f"{first_revision}; compacted up to {history.compact_revision}"
             raise error_from(ErrorCode.COMPACTED, detail)
         revisions = range(max(first_revision, 2), min(last_revision, history.revision) + 1)
-        return [history.events(revision) for revision in revisions]
+        return [history.events(revision, starts) for revision in revisions]
 
     def changes(
         self, key: bytes, range_end: bytes, revision: int, place: int = 0

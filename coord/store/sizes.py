@@ -47,15 +47,16 @@ def answer_bytes(reply: Reply) -> int:
         if len(reply.kvs) == 1:  # the usual answer
             return _ONE_KEY_BYTES + len(reply.kvs[0].key) + len(reply.kvs[0].value)
         return _ANSWER_BYTES + kvs_bytes(reply.kvs) + _KEY_VALUE_BYTES * len(reply.kvs)
-    if type(reply) is TxnReply:
-        return _ANSWER_BYTES + sum([answer_bytes(each) for each in reply.replies])
-    if type(reply) is ClaimReply:
-        return _ANSWER_BYTES + kvs_bytes(reply.kvs) + _KEY_VALUE_BYTES * len(reply.kvs)
     if type(reply) is DeleteReply:
-        return _ANSWER_BYTES + kvs_bytes(reply.prev_kvs) + _KEY_VALUE_BYTES * len(reply.prev_kvs)
+        kvs = reply.prev_kvs
+        return _ANSWER_BYTES + (kvs_bytes(kvs) + _KEY_VALUE_BYTES * len(kvs) if kvs else 0)
     if type(reply) is PutReply:
         kv = reply.prev_kv
         return _ANSWER_BYTES if kv is None else 2 * _ANSWER_BYTES + len(kv.value)
+    if type(reply) is TxnReply:
+        return _ANSWER_BYTES + sum(map(answer_bytes, reply.replies))
+    if type(reply) is ClaimReply:
+        return _ANSWER_BYTES + kvs_bytes(reply.kvs) + _KEY_VALUE_BYTES * len(reply.kvs)
     if type(reply) is SnapshotPartReply:
         return _ANSWER_BYTES + len(reply.chunk)
     if type(reply) is LeaseTimeToLiveReply:

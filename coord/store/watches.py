@@ -42,6 +42,7 @@ class Sighting:
 @attrs.define(eq=False)
 class _Group:
     spec: WatchSpec
+    start: bytes  # the common prefix of its keys
     number: int  # order of creation, in which groups are notified
     watchers: dict[int, None]
 
@@ -51,6 +52,7 @@ class _Group:
 
 
 _FOLDERS_MAX = 1024
+_STARTS_MAX = 128
 _ByLength = dict[int, dict[bytes, list[_Group]]]
 """Groups by the common prefix of their keys, and by its length."""
 
@@ -65,6 +67,7 @@ class WatchIndex:
         self._prefixes: _ByLength = {}
         self._others: _ByLength = {}
         self._made = 0
+        self._starts: tuple[bytes, ...] | None = None
         self._sorted: list[bytes] = []  # the prefixes of `_prefixes`
         self._by_folder: dict[bytes, list[_Group] | None] = {}
         """Results of `_groups_of_folder`, until a group with a range is added or removed.
@@ -74,6 +77,15 @@ class WatchIndex:
 
     def __len__(self) -> int:
         return len(self._specs)
+
+    @property
+    def starts(self) -> tuple[bytes, ...] | None:
+        """How all watched keys begin; None if there are too many ways for a quick test."""
+        if len(self._groups) > _STARTS_MAX:
+            return None
+        if self._starts is None:
+            self._starts = tuple({group.start for group in self._groups.values()})
+        return self._starts
 
     def add(self, watcher_id: int, spec: WatchSpec) -> None:
         """Add a watcher.
@@ -87,7 +99,9 @@ class WatchIndex:
         group = self._groups.get(spec)
         if group is None:
             self._made += 1
-            group = self._groups[spec] = _Group(spec, self._made, {})
+            start = self._place(spec)[1] if spec.range_end else spec.key
+            group = self._groups[spec] = _Group(spec, start, self._made, {})
+            self._starts = None
             self._list_for(spec).append(group)
         group.watchers[watcher_id] = None
 
@@ -100,6 +114,7 @@ class WatchIndex:
         del group.watchers[watcher_id]
         if not group.watchers:
             del self._groups[spec]
+            self._starts = None
             self._remove_group(spec, group)
 
     def _list_for(self, spec: WatchSpec) -> list[_Group]:
@@ -151,8 +166,11 @@ class WatchIndex:
         seen: dict[int, tuple[_Group, list[Event]]] = {}
         for event in events:
             for group in self._groups_of(event.kv.key):
-                if group.sees(event.kind):
-                    seen.setdefault(group.number, (group, []))[1].append(event)
+                if (group.spec.no_put or group.spec.no_delete) and not group.sees(event.kind):
+                    continue
+                if group.number not in seen:
+                    seen[group.number] = (group, [])
+                seen[group.number][1].append(event)
         return [_sighting(*seen[number]) for number in sorted(seen)]
 
     def _groups_of(self, key: bytes) -> list[_Group]:

@@ -8,6 +8,7 @@ once for all live watches with the same options.
 """
 
 from collections import Counter, OrderedDict
+from itertools import chain
 
 import attrs
 import msgspec
@@ -208,13 +209,13 @@ class Streams:
             self.all_fall_behind(Revision(first - 1))  # each watch then looks for its own events
             return
         try:
-            events = [event for revision in store.events(first, last) for event in revision]
+            revisions = store.events(first, last, self._index.starts)
         except CoordError:
             # The entry that created these revisions also compacted them: history determines what
             # can still be sent.
             self.all_fall_behind(Revision(first - 1))
             return
-        for sighting in self._index.match(events):
+        for sighting in self._index.match(chain.from_iterable(revisions)):
             self._fan_out(sighting, first, last)
 
     def _fan_out(self, sighting: Sighting, first: int, last: int) -> None:

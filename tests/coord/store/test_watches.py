@@ -5,9 +5,11 @@ from random import Random
 import pytest
 
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.protocol.requests import Put, Txn
 from coord.store.spans import prefix_end
 from coord.store.watches import Sighting, WatchIndex, WatchSpec, select
 from coord.testing.dumb_store import covers
+from coord.testing.feed import Feed
 
 OLD = KeyValue(b"old", b"", 1, 1, 1)
 
@@ -110,6 +112,23 @@ def test_matching_agrees_with_asking_every_watcher() -> None:
         ]
         told = found[watcher].events if watcher in found else ()
         assert [event.kv.mod_revision for event in told] == wanted
+
+
+def test_no_watched_key_is_left_out_by_how_it_begins() -> None:
+    random = Random(3)
+    names = [bytes(random.choices(b"ab\xff", k=random.randrange(1, 5))) for _ in range(40)]
+    feed, index, left_out = Feed(), WatchIndex(), 0
+    feed.do(Txn((), tuple(map(Put, dict.fromkeys(names)))))
+    (events,) = feed.store.events(2, 2)
+    for watcher in range(200):
+        key, end = random.choice(names), random.choice(names)
+        range_end = random.choice([b"", b"\0", prefix_end(key), end if end > key else b""])
+        index.add(watcher, WatchSpec(key, range_end))
+        index.remove(watcher - 2)
+        (some,) = feed.store.events(2, 2, index.starts)
+        assert index.match(some) == index.match(events)
+        left_out += len(events) - len(some)
+    assert left_out > 1000
 
 
 def test_who_comes_and_goes_between_changes_of_one_folder_is_seen_at_once() -> None:
