@@ -76,6 +76,8 @@ class Passing:
     """Steps to be nested in the transaction that frees the slots."""
 
     steps: tuple[Txn, ...] = ()
+    queues: frozenset[str] = frozenset()
+    """Those in which the steps make jobs ready."""
     _lines: tuple[_Line, ...] = ()
 
     def answered(self, replies: Sequence[Reply]) -> bool:
@@ -127,6 +129,7 @@ class Handover:
         for each in freed:
             alike.setdefault((each.id.queue, each.job.limits), []).append(each)
         steps: dict[_Line, Txn] = {}
+        queues: set[str] = set()
         room = STEPS_BYTES_MAX
         for (queue, limits), jobs in alike.items():
             line = self._line(limits)
@@ -142,7 +145,8 @@ class Handover:
                 successors.append(successor)
             if successors:
                 steps[line] = self._step(line, jobs[: len(successors)], successors)
-        return Passing(tuple(steps.values()), tuple(steps))
+                queues.add(queue)
+        return Passing(tuple(steps.values()), frozenset(queues), tuple(steps))
 
     def _line(self, limits: tuple[str, ...]) -> _Line | None:
         """Return the line of the lane with these limits, if it has a permit."""

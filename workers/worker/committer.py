@@ -8,7 +8,7 @@ is sent again until the session ends.
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Coroutine, Iterable, Iterator
+from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator
 from functools import partial
 from typing import Any, Protocol
 
@@ -67,6 +67,7 @@ from coord.workers.worker.pipeline_stops import stop_by
 # The second transaction travels while the first is answered, which hides a round trip. More would
 # only split the same verdicts into smaller transactions.
 UNDER_WAY_MAX = 2
+FULL_UNDER_WAY_MAX = 4  # of full ones: so many keep the node busy while the worker reads replies
 SETTLEMENTS_MAX = 128  # in one transaction
 BATCH_BYTES_MAX = 512 * 1024
 RETRY_S = 0.2
@@ -82,6 +83,10 @@ class CommitterOwner(Protocol):
 
     def wanted(self) -> list[tuple[QueueFetcher, int]]:
         """Return how many jobs to claim from each queue; called before each transaction."""
+        ...
+
+    def wanted_although_empty(self, queues: Collection[str]) -> list[tuple[QueueFetcher, int]]:
+        """Do the same for queues that were found empty, but are about to get jobs."""
         ...
 
     def fetched(self, source: QueueFetcher, fetched: Fetched) -> None:
@@ -136,6 +141,8 @@ class Committer:
         self._leases = ExpiryLeases(client, timer)
         self._entries: list[_Entry] = []
         self._under_way = 0
+        self._behind = 0
+        """How many of those under way are only the claims of the one before."""
         self._doubtful: list[QueueFetcher] = []
         self._paused = False
         self._scheduled = False
@@ -190,7 +197,8 @@ class Committer:
             self._quiet.set()
 
     def _can_send_more(self) -> bool:
-        is_free = self._group is not None and self._under_way < UNDER_WAY_MAX
+        most = FULL_UNDER_WAY_MAX if len(self._entries) >= SETTLEMENTS_MAX else UNDER_WAY_MAX
+        is_free = self._group is not None and self._under_way - self._behind < most
         return is_free and not (self._doubtful or self._paused)
 
     def _spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
@@ -257,6 +265,8 @@ class Committer:
                     await self._client.txn(step.compare, ahead)
             steps.append(step)
         passing = await self._passing(batch.entries, steps, size)
+        if passing.steps:
+            self._claim_behind(batch, passing.queues)
         # The order matters: the replies are read below in this order. Those to the later operations
         # are not needed.
         steps += [source.claiming(limit) for source, limit in batch.claims]
@@ -265,7 +275,7 @@ class Committer:
         steps += tell(self._places, _left(batch.entries))
         reply = await send(self._client, self._places, (), [*steps, *passing.steps])
         self._refusals = 0
-        has_admitted = passing.answered(reply.replies)
+        passing.answered(reply.replies)
         replies = iter(reply.replies)
         for entry in batch.entries:
             how = settled(answer := next(replies), entry.held)
@@ -274,9 +284,30 @@ class Committer:
                 self._entries.append(_Entry(entry.held, PutBack()))
             else:
                 self._owner.settled(entry.held, entry.verdict, how)
-        hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in batch.entries)
+        hides = any(_puts_into_line(entry.verdict) for entry in batch.entries)
         for source, limit in batch.claims:
             self._owner.fetched(source, source.claimed(next(replies), limit, hides=hides))
+
+    def _claim_behind(self, batch: _Batch, queues: Collection[str]) -> None:
+        """Send the claims of a batch that admits jobs right behind it, without awaiting its reply.
+
+        A transaction cannot claim what it has written itself.
+        """
+        if self._group is None:
+            return
+        more = self._owner.wanted_although_empty(queues)
+        for source, limit in more:
+            source.under_way += limit
+        if claims := [*batch.claims, *more]:
+            batch.claims = []
+            self._behind += 1
+            self._spawn(partial(self._send_behind, _Batch([], claims, self._refusals)))
+
+    async def _send_behind(self, batch: _Batch) -> None:
+        try:
+            await self._send(batch)
+        finally:
+            self._behind -= 1
 
     async def _passing(self, entries: list[_Entry], steps: list[TxnOp], size: int) -> Passing:
         """Return the steps that pass on the slots of limits which these verdicts free."""

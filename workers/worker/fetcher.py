@@ -528,16 +528,21 @@ class Fetcher:
         """Whether any queue may have jobs and is not being waited for."""
         return any(map(self._may_have_jobs, self._sources.values()))
 
-    def wanted(self, room: int) -> list[tuple[QueueFetcher, int]]:
+    def wanted(self, room: int, also: Container[str] = ()) -> list[tuple[QueueFetcher, int]]:
         """Divide free slots among the queues that may have jobs.
 
         Args:
             room: number of free slots; claims under way are not yet subtracted.
+            also: queues that may have jobs although they were found empty.
         """
         room -= sum(source.under_way for source in self._sources.values())
         if room <= 0 or self._group is None:
             return []
-        active = [source for source in self._sources.values() if self._may_have_jobs(source)]
+        active = [
+            source
+            for queue, source in self._sources.items()
+            if self._may_have_jobs(source) or queue in also
+        ]
         self._turn += 1
         divided = shares(min(room, CLAIM_MAX), len(active), self._turn, fair=self._settings.fair)
         return [(source, share) for source, share in zip(active, divided, strict=True) if share]

@@ -239,12 +239,18 @@ class WorkerSession:
 
     def wanted(self) -> list[tuple[QueueFetcher, int]]:
         """See CommitterOwner: divide the free slots among the queues that may have jobs."""
-        if not self._claiming or not self._fetcher.is_active or not self._pool.is_ready:
-            return []
+        return self._fetcher.wanted(self._room()) if self._fetcher.is_active else []
+
+    def wanted_although_empty(self, queues: Collection[str]) -> list[tuple[QueueFetcher, int]]:
+        """See CommitterOwner."""
+        return self._fetcher.wanted(self._room(), also=queues)
+
+    def _room(self) -> int:
+        """Return how many jobs may be claimed; claims under way are not yet subtracted."""
+        if not self._claiming or not self._pool.is_ready:
+            return 0
         ahead = 0 if self._pool.is_stalled else self._pace.ahead(self._settings.crew.slots)
-        if self._backlog and not ahead:
-            return []
-        return self._fetcher.wanted(self._free + ahead)
+        return 0 if self._backlog and not ahead else self._free + ahead
 
     def fetched(self, source: QueueFetcher, fetched: Fetched) -> None:
         """See CommitterOwner: add the claimed jobs."""

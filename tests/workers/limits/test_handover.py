@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from coord.recipes.parts.timer import WallTimer
-from coord.testing.local import in_loop, settle
+from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, CrewSettings, Worker, WorkerSettings
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.new_job import NewJob
@@ -25,6 +25,7 @@ from coord.workers.testing.job_rules import JobRules
 from coord.workers.testing.job_world import JobWorld, at_work
 from coord.workers.testing.slow_client import SlowClient
 from coord.workers.worker.shutdown import Urgency
+from tests.recipes.partitioned import LaggingClient
 
 JOB = Job("f", limits=("disk",))
 
@@ -172,8 +173,22 @@ async def test_a_permit_ends_with_its_steward() -> None:
         assert not await scene.end()
 
 
+class _Distant(LaggingClient):
+    """Its requests take effect at once, but replies and events come much later."""
+
+    def __init__(self, cluster: LocalCluster) -> None:
+        super().__init__(cluster, lag_turns=10)
+        self.revision_at_reply: dict[int, int] = {}
+
+    async def txn(self, *args, **options):
+        reply = await super().txn(*args, **options)
+        await settle(10)
+        self.revision_at_reply.setdefault(reply.revision, self.cluster.store.revision)
+        return reply
+
+
 @in_loop
-async def test_a_worker_ends_a_job_and_admits_the_next_in_one_revision() -> None:
+async def test_a_worker_ends_a_job_and_gets_the_next_in_one_round_trip() -> None:
     world, app = JobWorld(), App()
     jobs, crew = JobStore(world.client), CrewSettings("app", 2)
 
@@ -183,7 +198,8 @@ async def test_a_worker_ends_a_job_and_admits_the_next_in_one_revision() -> None
     await LimitStore(world.client).set("disk", Limit(1))
     ids = await jobs.enqueue_many([NewJob("q", JOB)] * 30)
     pool = InlineChildPool(crew, WallTimer(), app, None)
-    worker = Worker(world.cluster.client(), WorkerSettings("w", crew, queues=("q",)), crew=pool)
+    client = _Distant(world.cluster)
+    worker = Worker(client, WorkerSettings("w", crew, queues=("q",)), crew=pool)
     working = asyncio.create_task(worker.run())
     await jobs.wait(ids[-1])
     worker.shutdown.request(Urgency.NOW)
@@ -191,7 +207,11 @@ async def test_a_worker_ends_a_job_and_admits_the_next_in_one_revision() -> None
     endings = [kv.mod_revision for kv in (await world.client.get(world.q.done, prefix=True)).kvs]
     assert endings == sorted(endings)
     ready = [await world.client.get(world.q.ready, prefix=True, revision=at) for at in endings]
-    assert sum(reply.count for reply in ready) > len(ids) // 2
+    passed = [at for at, reply in zip(endings, ready, strict=True) if reply.count]
+    assert len(passed) > len(ids) // 2
+    for at in passed:
+        answered = client.revision_at_reply[at]
+        assert (await world.client.get(world.q.held, prefix=True, revision=answered)).count == 1
 
 
 class _Race:

@@ -11,7 +11,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnReply
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.timer import WallTimer
-from coord.testing.local import LocalCluster, in_loop
+from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.child_protocol import Failed, Finished, Spawned
 from coord.workers.jobs.job import (
     Attempt,
@@ -26,7 +26,14 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import ask_to_end
-from coord.workers.worker.committer import Committer, settled, settling
+from coord.workers.worker import committer as committer_module
+from coord.workers.worker.committer import (
+    FULL_UNDER_WAY_MAX,
+    UNDER_WAY_MAX,
+    Committer,
+    settled,
+    settling,
+)
 from coord.workers.worker.held_job import HeldJob, PutBack, Settled, Snooze, Verdict, judge
 
 NOW = 1_700_000_000_000
@@ -179,6 +186,9 @@ class Owner:
     def wanted(self):
         return []
 
+    def wanted_although_empty(self, queues):
+        return []
+
     def fetched(self, source, fetched):
         raise AssertionError("nothing was claimed")
 
@@ -226,3 +236,31 @@ async def test_two_refusals_for_one_ended_lease_of_results_do_not_end_the_sessio
                 await asyncio.sleep(0)  # until it is sent, by itself
         await committer.quiet()
     assert owner.settlements == [Settled.DONE, Settled.DONE]
+
+
+@pytest.mark.parametrize(("full", "sent"), [(100, UNDER_WAY_MAX), (2, FULL_UNDER_WAY_MAX)])
+@in_loop
+async def test_only_full_transactions_are_sent_far_ahead(
+    store: JobStore, monkeypatch: pytest.MonkeyPatch, full: int, sent: int
+) -> None:
+    monkeypatch.setattr(committer_module, "SETTLEMENTS_MAX", full)
+    jobs = [await claimed(store, Job("f")) for _ in range(12)]
+    owner, calls, answering, txn = Owner(), [], asyncio.Event(), store.client.txn
+
+    async def slow(*args):
+        calls.append(args)
+        await answering.wait()
+        return await txn(*args)
+
+    monkeypatch.setattr(store.client, "txn", slow)
+    async with store.client.session() as session, asyncio.TaskGroup() as group:
+        committer = Committer(store.client, session, PLACES, "w", WallTimer(), owner)
+        committer.open(group)
+        for held in jobs:
+            committer.settle(held, done(held))
+            await settle()
+        under_way = len(calls)
+        answering.set()
+        await committer.quiet()
+    assert under_way == sent
+    assert owner.settlements == [Settled.DONE] * len(jobs)
