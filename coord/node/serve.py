@@ -11,8 +11,8 @@ import random
 import signal
 import sys
 from collections import deque
-from collections.abc import Callable, Mapping
-from contextlib import closing
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager
 from types import FrameType
 from typing import TYPE_CHECKING, NoReturn
 
@@ -160,8 +160,6 @@ class _Process:
         if config.unsafe_no_fsync:
             self._log.warning(f"--unsafe-no-fsync: {NO_SYNC_WARNING}")
         self._affinity = Affinity(lambda why: report("runs on any processor", {"reason": str(why)}))
-        if config.affinity == "auto":
-            self._affinity.start(self._clock.now_ms())  # before the threads that inherit it
         self._refusals: deque[Refusal] = deque(maxlen=_REFUSALS_MAX)
         self._round_trips = RoundTrips()
         self._failure: BaseException | None = None  # the first one of the storage
@@ -251,12 +249,16 @@ class _Process:
     def _open(self) -> tuple[Node, ThreadedStorage]:
         """Read the data, and connect the node to its machine."""
         config, transport, report = self._config, self._transport, self._report
-        storage = self._folder.open(
-            lambda identity: open_storage(self._disk, identity, transport.poller.wake, self._fail)
-        )
-        settings = self._folder.identify(settings_from(config))
-        peers, clients = transport.peers, transport.listener
-        node = Node(settings, storage, peers, clients, self._clock, self._draw, report)
+        peers, clients, wake = transport.peers, transport.listener, transport.poller.wake
+        with _uncollected():
+            storage = self._folder.open(
+                lambda identity: open_storage(self._disk, identity, wake, self._fail)
+            )
+            settings = self._folder.identify(settings_from(config))
+            node = Node(settings, storage, peers, clients, self._clock, self._draw, report)
+        if config.affinity == "auto":
+            # Not before: while it loads, it would not notice that its processor is busy.
+            self._affinity.start(self._clock.now_ms())
         node.listen = lambda: transport.poller.wait(0.0)
         node.accepts = lambda: clients.accepts
         vitals = node.parts.vitals
@@ -270,7 +272,6 @@ class _Process:
             self._http.answer_for(node, storage, transport, self._round_trips, config.data_dir)
         addresses = {"clients": config.listen_client, "peers": config.listen_peer}
         report("serving", {**addresses, "cpu": self._affinity.cpu})
-        _quiet_collector()
         sys.setswitchinterval(_SWITCH_S)
         return node, storage
 
@@ -374,12 +375,18 @@ def _take_folder(config: NodeConfig, disk: RealDisk) -> Folder:
     return folder
 
 
-def _quiet_collector() -> None:
-    """Prevent the garbage collector from scanning millions of keys.
+@contextmanager
+def _uncollected() -> Iterator[None]:
+    """Prevent the garbage collector from scanning millions of keys, in this block and after it.
 
     Long-lived objects (keys, entries, frames) have no reference cycles, and are freed by reference
     counting. The youngest generation is still collected, because exceptions create cycles.
     """
     gc.collect()
-    gc.freeze()
-    gc.set_threshold(50_000, 1_000, 1_000_000)
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.set_threshold(50_000, 1_000, 1_000_000)
+        gc.enable()

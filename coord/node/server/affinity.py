@@ -64,7 +64,7 @@ class Affinity:
         return self._is_calm
 
     def start(self, now_ms: float) -> None:
-        """Claim a processor and pin this thread; threads started later inherit it.
+        """Claim a processor and pin all threads; those started later inherit it.
 
         No effect if the system cannot pin, has only one processor, or all are claimed.
         """
