@@ -257,8 +257,8 @@ class _Process:
             settings = self._folder.identify(settings_from(config))
             node = Node(settings, storage, peers, clients, self._clock, self._draw, report)
         if config.affinity == "auto":
-            # Not before: while it loads, it would not notice that its processor is busy.
-            self._affinity.start(self._clock.now_ms())
+            # Loading and replaying are slow on a busy processor, and gain nothing from pinning.
+            self._affinity.start(self._clock.now_ms(), looks_first=bool(storage.recovered.snapshot))
         node.listen = lambda: transport.poller.wait(0.0)
         node.accepts = lambda: clients.accepts
         vitals = node.parts.vitals

@@ -1,4 +1,4 @@
-"""Ten million ended jobs on three members: memory, snapshots, a restart, pauses and queries.
+"""Ten million ended jobs on three members: memory, snapshots, restarts, pauses and queries.
 
 The members start from a store built by ended_store.py. A worker then runs 100 jobs a second.
 """
@@ -48,6 +48,7 @@ from tests.bench.varied_app import app, calls
 MIB = 2**20
 NAMES = ("n1", "n2", "n3")
 SAMPLES = 20_000
+RESTARTS = 4
 OPTIONS = ("--log-level", "info", "--election-ticks", "250")  # no elections on a busy machine
 
 
@@ -142,10 +143,10 @@ def pid_of(fleet: NodeFleet, name: str) -> int:
     return process.pid
 
 
-def restart(fleet: NodeFleet, client: coord.Client) -> None:
+def restart(fleet: NodeFleet, client: coord.Client, number: int) -> None:
     """Kill a follower; tell how long it takes until it has applied all that was committed."""
     leader = fleet.leader()
-    name = next(name for name in NAMES if name != leader)
+    name = [name for name in NAMES if name != leader][number % 2]
     fleet.kill(name)
     began_s = time.monotonic()
     fleet.start_again(name)
@@ -207,7 +208,7 @@ def random_keys(count: int) -> None:
 
 @click.command()
 @click.option("--jobs", default=10_000_000, show_default=True)
-@click.option("--seconds", default=120, show_default=True, help="Of jobs before the kill.")
+@click.option("--seconds", default=120, show_default=True, help="Of jobs before the first kill.")
 @click.option("--log", type=click.Path(path_type=Path), help="A folder kept by apply_jobs.")
 @click.option("--random", "keys", default=0, help="Instead, pack so many keys of random bytes.")
 @click.option("--base-port", default=26830)
@@ -245,7 +246,9 @@ def _measure(fleet: NodeFleet, folder: Path, jobs: int, seconds: int) -> None:
         pause(seconds)
         for name in NAMES:
             describe(fleet, client, name)
-        restart(fleet, client)
+        for number in range(RESTARTS):
+            restart(fleet, client, number)
+            pause(seconds / 8)
         asyncio.run(queries(endpoints, jobs))
     click.echo(f"  load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
 

@@ -63,10 +63,11 @@ class Affinity:
         """
         return self._is_calm
 
-    def start(self, now_ms: float) -> None:
+    def start(self, now_ms: float, *, looks_first: bool = False) -> None:
         """Claim a processor and pin all threads; those started later inherit it.
 
-        No effect if the system cannot pin, has only one processor, or all are claimed.
+        No effect if the system cannot pin, has only one processor, or all are claimed. With
+        `looks_first`, it is left to `check` to claim one that is idle.
         """
         if not _CAN_PIN:
             return
@@ -76,7 +77,7 @@ class Affinity:
         except OSError as error:
             self._note_refusal(error)
             return
-        if len(self._allowed) > 1:
+        if len(self._allowed) > 1 and not looks_first:
             # The load is not known yet, so just spread over the processors. The first one comes
             # last, because it often handles interrupts.
             self._is_calm = self._claim_one_of(sorted(self._allowed, reverse=True))

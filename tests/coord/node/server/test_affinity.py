@@ -69,6 +69,16 @@ def test_threads_started_later_share_the_processor(machine: _Machine) -> None:
     assert found == [{here.cpu}]
 
 
+def test_a_process_that_looks_first_takes_an_idle_processor(machine: _Machine) -> None:
+    here = Affinity()
+    here.start(0.0, looks_first=True)
+    assert (here.cpu, os.sched_getaffinity(0)) == (None, set(machine.idle_ms))
+    idle = min(machine.idle_ms)
+    machine.pass_time({idle: 0.9})
+    here.check(_LATER_MS)
+    assert here.cpu == idle
+
+
 def test_a_crowded_process_moves_to_an_idle_processor(machine: _Machine) -> None:
     here = Affinity()
     here.start(0.0)
