@@ -22,7 +22,7 @@ from coord.store.spans import high_of
 
 WALK_CHANGES = 2048  # changes to search for the newest keys: half a millisecond
 _PENDING_MAX = 256  # pending changes to search for each request
-_TIDY_KEYS = 4096  # keys added to an index by one call of tidy()
+_TIDY_KEYS = 1024  # keys added to an index by one call of tidy(): a few milliseconds
 _ORDERS_MAX = 32  # maximum number of indexes; the least recently used one is dropped
 # An index that is behind by more than this and by more than its keys is dropped.
 _IDLE_CHANGES = 100_000

@@ -45,7 +45,7 @@ class Replica:
         self._look_at_revision = 0
         self._operations = 0  # reads, events and writes until the last tick that looked
         self._more_to_tidy = False
-        self._changes = 0  # revisions at the last tidying of the store
+        self._changes = applying.store.footprint.changes  # at the last tidying of the store
 
     @property
     def is_busy(self) -> bool:
