@@ -9,9 +9,11 @@ import msgspec
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
+from coord.workers.jobs.error_kinds import without_entry
 from coord.workers.jobs.job import Job, JobId, encode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     DueKind,
     Move,
@@ -86,7 +88,9 @@ def join(
         ops.exists(_key(places, job_id, job)),
     ]
     steps = moved(DueKind.EXPIRE, waiting.expires_unix_ms, job.expires_unix_ms)
-    if not kv.key.startswith(places.queue(job_id.queue).later):
+    is_later = kv.key.startswith(places.queue(job_id.queue).later)
+    steps += without_entry(places, job_id, waiting, State.LATER) if is_later else []
+    if not is_later:
         job = msgspec.structs.replace(job, limits=waiting.limits, due_unix_ms=waiting.due_unix_ms)
         steps.append(ops.put(kv.key, encode_job(job)))
     elif job.due_unix_ms > now_unix_ms:

@@ -191,7 +191,7 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: Found) -> J
         job = msgspec.structs.replace(job, limits=new.job.limits)  # those that are checked
         return await _replace(site, msgspec.structs.replace(new, job=job), taken, found)
     move = join(site.places, found.id, found.kv, found.job, job, site.timer.now_unix_ms())
-    reply = await site.client.txn(move.compare, move.ops, [ops.get(found.kv.key)])
+    reply = await send(site.client, site.places, move.compare, move.ops, [ops.get(found.kv.key)])
     if reply.succeeded:
         return found.id
     # If another call has joined in between, this one counts as made just before it. So any number

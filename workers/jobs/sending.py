@@ -13,18 +13,22 @@ from coord.workers.jobs.keys import Places
 
 
 async def send(
-    client: KeyStore, places: Places, compare: Sequence[Compare], steps: Sequence[TxnOp]
+    client: KeyStore,
+    places: Places,
+    compare: Sequence[Compare],
+    steps: Sequence[TxnOp],
+    otherwise: Sequence[TxnOp] = (),
 ) -> TxnReply:
     """Send steps under conditions; the replies keep the positions of the steps."""
     try:
-        return await client.txn(compare, steps)
+        return await client.txn(compare, steps, otherwise)
     except Refused as error:
         if error.code is not ErrorCode.PERMISSION_DENIED:
             raise
         unindexed = _without(places.errors, steps)
         if unindexed == tuple(steps):
             raise
-    return await client.txn(compare, unindexed)
+    return await client.txn(compare, unindexed, otherwise)
 
 
 def _without(prefix: bytes, steps: Sequence[TxnOp]) -> tuple[TxnOp, ...]:

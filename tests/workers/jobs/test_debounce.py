@@ -6,10 +6,11 @@ from typing import Any
 
 import pytest
 
-from coord.errors import Misuse
+from coord.errors import ErrorCode, Misuse, error_from
 from coord.testing.local import in_loop, settle
 from coord.workers import Job, JobId, JobStore, Limit, LimitStore, NewJob, State, WhenTaken
 from coord.workers.errors import DuplicateJob
+from coord.workers.jobs.keys import Places
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.steward.due import DueChore
 from coord.workers.testing.faulty_client import FaultyClient
@@ -87,6 +88,34 @@ async def test_a_call_joins_a_job_that_waits_for_a_retry_and_renews_its_attempts
         found = await world.store.find(first)
         assert found is not None
         assert (found.attempt, await world.run()) == (0, [1])
+
+
+class _WithoutIndex(FaultyClient):
+    """Has a role that does not cover the index of errors."""
+
+    async def txn(self, compare=(), success=(), failure=()):
+        if any(getattr(op, "key", b"").startswith(Places().errors) for op in success):
+            raise error_from(ErrorCode.PERMISSION_DENIED)
+        return await super().txn(compare, success, failure)
+
+
+@pytest.mark.parametrize(("client", "left"), [(FaultyClient, 0), (_WithoutIndex, 1)])
+@pytest.mark.parametrize("delay_ms", [0, 100])
+@in_loop
+async def test_a_joined_job_leaves_the_index_of_errors_if_the_caller_may_write_it(
+    client: type[FaultyClient], left: int, delay_ms: int
+) -> None:
+    world = _World()
+    async with at_work(world, AdmissionChore):
+        first = await world.call(0)
+        await settle()
+        held = await world.claim()
+        assert held is not None
+        await world.retry(held, 60_000)
+        assert len(await world.items(world.places.errors)) == 1
+        world.store = JobStore(client(world.cluster), timer=world.timer)
+        assert await world.call(1, delay_ms) == first
+        assert len(await world.items(world.places.errors)) == left
 
 
 @in_loop

@@ -383,7 +383,7 @@ async def test_an_admission_in_doubt_cannot_take_effect_after_the_chore_has_rest
     term, chore = await new_term(world.cluster.client(), world.places), AdmissionChore(world.timer)
     delayed = []
 
-    async def delay(compare: Any = (), success: Any = ()) -> Any:
+    async def delay(compare: Any = (), success: Any = (), failure: Any = ()) -> Any:
         if not compare:
             return await world.client.txn(compare, success)
         delayed.append((compare, success))
