@@ -7,7 +7,6 @@ from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.requests import TxnOp, TxnReply
 from coord.recipes.errors import Contended
 from coord.workers.jobs.durable import AT_ONCE, FlowKeys
-from coord.workers.jobs.error_kinds import without_entry
 from coord.workers.jobs.finding import Found, find_surely
 from coord.workers.jobs.functions import wanted_by
 from coord.workers.jobs.job import Ending, JobId
@@ -15,7 +14,7 @@ from coord.workers.jobs.listing import every_job
 from coord.workers.jobs.sending import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, State
-from coord.workers.jobs.transitions import Move, ask_to_end, end_waiting, tell_no_more
+from coord.workers.jobs.transitions import Move, ask_to_end, end_waiting, purge_dead, tell_no_more
 from coord.workers.jobs.waking import act, resuming
 
 WAITING = (State.READY, State.LATER, State.PARKED)
@@ -162,15 +161,9 @@ async def _drop_at_once(site: Site, chunk: Sequence[Found]) -> int:
 async def _dropping(site: Site, found: Found) -> Move:
     if found.state in WAITING and found.job is not None:
         return await cancelled(site, found, REASON)
-    at, item = site.places.queue(found.id.queue), found.id.item.encode()
-    unchanged = ops.modified(found.kv.key, "==", found.kv.mod_revision)
-    keys = [found.kv.key]
     if found.state is State.DEAD:
-        keys.append(at.done + item)
-        if found.job is not None and found.job.group and not found.job.is_staged:
-            keys.append(site.places.group_ended(found.job.group) + str(found.id).encode())
+        return purge_dead(site.places, found.id, found.kv, found.job)
+    unchanged = ops.modified(found.kv.key, "==", found.kv.mod_revision)
     is_durable = found.job is not None and found.job.is_durable
     journal = FlowKeys(site.places, found.id).forgetting() if is_durable else ()
-    dead = found.job if found.state is State.DEAD else None
-    entry = without_entry(site.places, found.id, dead, State.DEAD) if dead else []
-    return Move((unchanged,), (*map(ops.delete, keys), *journal, *entry))
+    return Move((unchanged,), (ops.delete(found.kv.key), *journal))

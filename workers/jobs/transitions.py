@@ -471,6 +471,19 @@ def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limit
     )
 
 
+def purge_dead(places: Places, job_id: JobId, kv: KeyValue, job: Job | None) -> Move:
+    """Return the step that deletes a dead job (`kv`); `job` is None if it cannot be read."""
+    done = places.queue(job_id.queue).done + job_id.item.encode()
+    steps: list[TxnOp] = [ops.delete(kv.key), ops.delete(done)]
+    if job is not None:
+        if job.group and not job.is_staged:
+            steps.append(ops.delete(places.group_ended(job.group) + job_id.encode()))
+        if job.is_durable:
+            steps += FlowKeys(places, job_id).forgetting()
+        steps += without_entry(places, job_id, job, State.DEAD)
+    return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))
+
+
 def still_unlimited(places: Places, queue: str, *, queue_limited: bool) -> tuple[Compare, ...]:
     """Return the condition that a queue without a limit has not come under one."""
     return () if queue_limited else (ops.missing(places.queue(queue).limit),)

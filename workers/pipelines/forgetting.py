@@ -17,11 +17,15 @@ from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.finding import range_replies
-from coord.workers.jobs.job import JobId
+from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.sending import send
+from coord.workers.jobs.transitions import Move, purge_dead
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.run import decode_run
 from coord.workers.pipelines.spec import Stage
 from coord.workers.steward.chore import SoonerNews, Tenure
+from coord.workers.steward.reading import read_keys
 
 PAGE_ENTRIES = 64
 SLICE_KEYS = 2_000  # deleted at once, in a few milliseconds
@@ -94,7 +98,7 @@ async def clear_stage(
     """Delete a slice of a stage's endings, failed jobs, and the jobs it added to other stages.
 
     Returns:
-        Whether something was deleted; False if nothing is left, or one of `guards` failed.
+        Whether to call again; False if nothing is left, or one of `guards` failed.
     """
     space, group = places.space, group_of(pipeline, stage.name)
     added = (places.pages(pipeline, fed) + b"s" for fed in stage.feeds)
@@ -103,19 +107,21 @@ async def clear_stage(
     for prefix in (*added, space.group_kept(group), ended):
         some = ops.get(prefix, prefix=True, limit=SLICE_JOBS, keys_only=True)
         if kvs := range_replies(await client.txn(success=[some]))[0].kvs:
-            steps: list[TxnOp] = [ops.delete(prefix, range_end=ops.key_after(kvs[-1].key))]
-            if prefix == ended:
-                jobs = (JobId.parse(kv.key.removeprefix(ended).decode()) for kv in kvs)
-                steps += (_purge_if_dead(places, job) for job in jobs)
-            return (await client.txn(guards, steps)).succeeded
+            names = [kv.key.removeprefix(ended).decode() for kv in kvs] if prefix == ended else []
+            purges = await _purges(client, space, list(map(JobId.parse, names)))
+            gone = ops.delete(prefix, range_end=ops.key_after(kvs[-1].key))
+            # If a dead job has changed meanwhile, the next call finds the same slice.
+            unchanged = [each for move in purges for each in move.compare]
+            step = ops.txn(unchanged, [gone, *(ops.txn((), move.ops) for move in purges)])
+            return (await send(client, space, guards, [step])).succeeded
     return False
 
 
-def _purge_if_dead(places: PipelinePlaces, job: JobId) -> TxnOp:
-    """Return the operation that deletes a dead job, whose replay would join the stage again."""
-    at, item = places.space.queue(job.queue), job.item.encode()
-    keys = (at.dead + item, at.done + item)
-    return ops.txn([ops.exists(at.dead + item)], [ops.delete(key) for key in keys])
+async def _purges(client: KeyStore, space: Places, jobs: list[JobId]) -> list[Move]:
+    """Return steps that delete those jobs that are dead: a replay would join the stage again."""
+    kvs = await read_keys(client, [space.queue(job.queue).dead + job.item.encode() for job in jobs])
+    found = zip(jobs, kvs, strict=True)
+    return [purge_dead(space, job, kv, decode_job(kv.value)) for job, kv in found if kv]
 
 
 def removal(places: PipelinePlaces, pipeline: str, once: str) -> list[TxnOp]:

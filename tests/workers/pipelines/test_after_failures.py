@@ -24,10 +24,15 @@ from tests.workers.pipelines.shop import Shop
 
 
 @pytest.fixture
-def shop() -> Iterator[Shop]:
+def shop_and_kit() -> Iterator[tuple[Shop, Kit]]:
     shop = Shop()
-    with Kit(shop.app):
-        yield shop
+    with Kit(shop.app) as kit:
+        yield shop, kit
+
+
+@pytest.fixture
+def shop(shop_and_kit: tuple[Shop, Kit]) -> Shop:
+    return shop_and_kit[0]
 
 
 def _nightly(shop: Shop) -> str:
@@ -116,8 +121,9 @@ def test_stages_that_could_never_run_are_refused(shop: Shop) -> None:
 
 
 def test_a_successful_stage_runs_anew_with_what_follows_but_only_on_request(
-    shop: Shop, monkeypatch: pytest.MonkeyPatch
+    shop_and_kit: tuple[Shop, Kit], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    shop, kit = shop_and_kit
     monkeypatch.setattr(forgetting, "SLICE_JOBS", 1)
     shop.broken = {"LOAD"}
     made = shop.start(
@@ -135,6 +141,7 @@ def test_a_successful_stage_runs_anew_with_what_follows_but_only_on_request(
     assert shop.ran == ["load", "LOAD", "load adds", "last"]
     assert list(shop.app.pipelines.results(made, "each")) == ["LOAD", "LOAD ADDS"]
     assert list(shop.app.jobs.every("default", State.DEAD)) == []
+    assert kit.client.get(shop.app.places.errors, prefix=True).count == 0
 
 
 def test_added_jobs_are_not_lost_when_a_stage_runs_anew(shop: Shop) -> None:
