@@ -12,6 +12,7 @@ from coord.workers.app.context import Retry, Snooze
 from coord.workers.child.attempt import JobContext
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import Job
+from coord.workers.testing.scheduling import LoopTimer
 from coord.workers.testing.sim.play import FUNCTION, NAMES, QUEUES, Play
 
 CHILD = ">"  # in the body of a job that was enqueued by another one
@@ -68,6 +69,8 @@ class SimFunctions:
             await asyncio.sleep(_LONG_S)
 
     def _enqueue_child(self, context: JobContext, body: str) -> None:
-        queue = self.actor.luck.choice(QUEUES)
-        child = Job(FUNCTION, {"body": body + CHILD}, result_ttl_ms=300)
+        queue, now_unix_ms = self.actor.luck.choice(QUEUES), LoopTimer().now_unix_ms()
+        child = Job(
+            FUNCTION, {"body": body + CHILD}, created_unix_ms=now_unix_ms, result_ttl_ms=300
+        )
         context.enqueue_when_done(queue, 4, child)
