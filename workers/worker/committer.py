@@ -275,7 +275,7 @@ class Committer:
         steps += tell(self._places, _left(batch.entries))
         reply = await send(self._client, self._places, (), [*steps, *passing.steps])
         self._refusals = 0
-        passing.answered(reply.replies)
+        has_admitted = passing.answered(reply.replies)
         replies = iter(reply.replies)
         for entry in batch.entries:
             how = settled(answer := next(replies), entry.held)
@@ -284,7 +284,7 @@ class Committer:
                 self._entries.append(_Entry(entry.held, PutBack()))
             else:
                 self._owner.settled(entry.held, entry.verdict, how)
-        hides = any(_puts_into_line(entry.verdict) for entry in batch.entries)
+        hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in batch.entries)
         for source, limit in batch.claims:
             self._owner.fetched(source, source.claimed(next(replies), limit, hides=hides))
 
@@ -293,7 +293,7 @@ class Committer:
 
         A transaction cannot claim what it has written itself.
         """
-        if self._group is None:
+        if self._group is None or self._narrow:
             return
         more = self._owner.wanted_although_empty(queues)
         for source, limit in more:
@@ -345,7 +345,8 @@ class Committer:
             return
         if not isinstance(error, Misuse | Refused):
             raise error
-        if error.code is ErrorCode.REPLY_TOO_LARGE and not self._narrow:
+        is_divisible = len(batch.claims) + bool(batch.entries) > 1  # sent before the first refusal
+        if error.code is ErrorCode.REPLY_TOO_LARGE and (is_divisible or not self._narrow):
             self._narrow = True
             return
         # A durable function and one of its children cannot end in the same transaction.

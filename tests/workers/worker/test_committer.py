@@ -34,6 +34,7 @@ from coord.workers.worker.committer import (
     settled,
     settling,
 )
+from coord.workers.worker.fetcher import QueueFetcher
 from coord.workers.worker.held_job import HeldJob, PutBack, Settled, Snooze, Verdict, judge
 
 NOW = 1_700_000_000_000
@@ -200,9 +201,10 @@ class Owner:
 
 
 class TwiceRefusing:
-    """A client whose first two transactions are under way together and find a lease ended."""
+    """A client whose first two transactions are under way together, and are refused."""
 
-    def __init__(self, client):
+    def __init__(self, client, code=ErrorCode.LEASE_NOT_FOUND):
+        self._code = code
         self._client = client
         self._calls = 0
         self._both = asyncio.Event()
@@ -217,7 +219,7 @@ class TwiceRefusing:
         if self._calls == 2:
             self._both.set()
         await self._both.wait()
-        raise error_from(ErrorCode.LEASE_NOT_FOUND, "lease 5")
+        raise error_from(self._code)
 
 
 @in_loop
@@ -264,3 +266,24 @@ async def test_only_full_transactions_are_sent_far_ahead(
         await committer.quiet()
     assert under_way == sent
     assert owner.settlements == [Settled.DONE] * len(jobs)
+
+
+@in_loop
+async def test_claims_under_way_together_may_both_be_too_large(store: JobStore) -> None:
+    queues, fetched = ("a", "b"), []
+    async with store.client.session() as session, asyncio.TaskGroup() as group:
+        sources = [QueueFetcher(store.client, session, PLACES, q, "w", int, int) for q in queues]
+        wishes = [[(source, 1) for source in sources] for _ in range(3)]
+
+        class Claiming(Owner):
+            def wanted(self):
+                return wishes.pop() if wishes else []
+
+            def fetched(self, source, _):
+                fetched.append(source.queue)
+
+        client = TwiceRefusing(store.client, ErrorCode.REPLY_TOO_LARGE)
+        committer = Committer(client, session, PLACES, "w", WallTimer(), Claiming())
+        committer.open(group)
+        await settle()
+    assert fetched == ["a"]
