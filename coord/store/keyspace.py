@@ -217,6 +217,7 @@ class Keyspace:
         if key not in self.latest:
             self.changing(key)
         before = self.latest.pop(key)
+        key = before.key  # history keeps this copy anyway
         self.live.remove(key)
         made = self.tombstones[key] = KeyValue(key, b"", 0, self.history.revision + 1, 0)
         self.deleted.fresh.add(key)

@@ -468,18 +468,18 @@ class Store:
         self._by_key.forget()
         return self._space.tidy(items_max)
 
-    def pack(self, packing: Packing, below_revision: int, time_ms: int) -> bool:
+    def pack(self, packing: Packing, idle_below: int, time_ms: int) -> bool:
         """Pack or unpack some keys, for about two milliseconds. This has no visible effect.
 
         Args:
             packing: which keys to pack.
-            below_revision: only keys that were last written before it are packed.
+            idle_below: keys that were last written before this revision count as idle.
             time_ms: the present cluster time, which may be later than that of the last entry.
 
         Returns:
             Whether there may be more to do now.
         """
-        return self._packer.step(packing, below_revision, time_ms)
+        return self._packer.step(packing, idle_below, time_ms)
 
 
 def _refused_in_parts(parts: Iterator[Reply | None]) -> Iterator[Reply | None]:

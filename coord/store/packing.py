@@ -7,6 +7,8 @@ all have to be opened within one entry.
 
 from collections.abc import Callable, Container
 from heapq import heapify, heappop, heappush, heapreplace
+from itertools import takewhile
+from operator import gt
 
 import attrs
 
@@ -19,6 +21,8 @@ from coord.store.scan import next_bytes
 
 VALUE_BYTES_MAX = 16 * 1024  # larger values take too long to compress, and save few objects
 _LOOKED_AT_KEYS = 256  # in one step, which then takes about two milliseconds
+_PASSED_KEYS = 4096  # in one step that finds nothing to pack
+_PROBE_KEYS = 32  # of those, one in so many is looked at
 _WRITES = 4  # of blocks or of rows of new blocks, in one step
 _UNPACKED_BLOCKS = 8  # in one step
 _LEADS = 6  # so many times `lease_lead_ms` a lease must have left for its keys to be packed
@@ -31,7 +35,7 @@ class Packing:
     unpacked_keys: int = limits.UNPACKED_KEYS
     """Keys are packed while more than this many are not; 0: never."""
     idle_ms: int = limits.PACK_IDLE_MS
-    """How long a key must have been unchanged."""
+    """How long a key must have been unchanged, unless it was written once under a lease."""
     lease_lead_ms: int = 10_000
     """How long before the end of a lease its keys are unpacked."""
     block_keys: int = KEYS_MAX
@@ -41,12 +45,29 @@ class Packing:
         return 0 < self.unpacked_keys < unpacked_keys
 
     def test(
-        self, leases: Leases, claimed: Container[bytes], below_revision: int, time_ms: int
+        self,
+        leases: Leases,
+        claimed: Container[bytes],
+        kept_from: int,
+        idle_below: int,
+        time_ms: int,
     ) -> Callable[[KeyValue], bool]:
-        """Return a test whether a current key should be packed, if it is older than a revision."""
+        """Return a test whether a current key should be packed.
+
+        A key written once under a long lease, such as an ended job, is hardly ever written again.
+        It need not be idle: a burst makes hundreds of thousands in that time.
+
+        Args:
+            leases: all leases.
+            claimed: the claimed keys.
+            kept_from: the oldest revision of the history.
+            idle_below: keys last written before this revision are idle.
+            time_ms: the cluster time.
+        """
         table, until_ms = leases.table, time_ms + _LEADS * self.lease_lead_ms
         return lambda kv: (
-            kv.mod_revision < below_revision
+            kv.mod_revision < kept_from
+            and (kv.mod_revision < idle_below or (kv.version == 1 and kv.lease != 0))
             and len(kv.value) <= VALUE_BYTES_MAX
             and (not kv.lease or (table[kv.lease].deadline_ms > until_ms and kv.key not in claimed))
         )
@@ -58,24 +79,26 @@ class Packer:
     def __init__(self, space: Keyspace) -> None:
         self._space = space
         self._next: bytes | None = None  # where the round continues; None: it is over
-        self._round_revision = 2  # the last round took keys older than this; none is at first
+        self._round = (2, 2)  # the last one took keys below these revisions; none is at first
         self._deadlines = [(0, lease) for lease in space.packed.lease_counts]
         """A heap of the leases with packed keys; a deadline is corrected when it is at the top."""
         heapify(self._deadlines)
         self._listed = set(space.packed.lease_counts)
         self._ending = (0, b"")  # the lease being unpacked, and from which key on
 
-    def step(self, packing: Packing, below_revision: int, time_ms: int) -> bool:
+    def step(self, packing: Packing, idle_below: int, time_ms: int) -> bool:
         """See `Store.pack`."""
         space = self._space
         if self._unpack_ending(time_ms + packing.lease_lead_ms):
             return True
         if space.can_pack and packing.is_crowded(len(space.latest)):
-            below_revision = min(below_revision, space.history.kept_from)
-            if self._next is None and below_revision > self._round_revision:
-                self._next, self._round_revision = b"", below_revision
+            kept_from = space.history.kept_from
+            idle_below = min(idle_below, kept_from)
+            below = (kept_from if space.leases.table else idle_below, idle_below)
+            if self._next is None and any(map(gt, below, self._round)):
+                self._next, self._round = b"", below
             if self._next is not None:
-                test = packing.test(space.leases, space.origins, below_revision, time_ms)
+                test = packing.test(space.leases, space.origins, kept_from, idle_below, time_ms)
                 self._pack_next(self._next, test, packing.block_keys)
                 return True
         for _ in range(_WRITES):
@@ -97,8 +120,19 @@ class Packer:
                 heappush(self._deadlines, (0, lease))
         if done < len(rows):
             self._next = rows[done].key
+        elif len(keys) < _LOOKED_AT_KEYS:
+            self._next = None
         else:
-            self._next = next_bytes(keys[-1]) if len(keys) == _LOOKED_AT_KEYS else None
+            self._next = next_bytes(keys[-1] if rows else self._passed(keys[-1], test))
+
+    def _passed(self, first: bytes, test: Callable[[KeyValue], bool]) -> bytes:
+        """Return how far the keys are in use from one on, judging by samples.
+
+        In a burst most keys are new, and a round over all of them would come back too late.
+        """
+        space = self._space
+        probes = space.live.slice(first, None, _PASSED_KEYS)[::_PROBE_KEYS]
+        return [*takewhile(lambda key: not test(space.latest[key]), probes)][-1]
 
     def _unpack_ending(self, until_ms: int) -> bool:
         """Unpack some keys of a lease that ends by then; return whether there was work."""

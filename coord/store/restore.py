@@ -103,7 +103,8 @@ class SnapshotLoader:
         head = self._head
         assert head is not None
         leases, claimed = _restored_leases(self._leases), dict(self._origins)
-        self._should_pack = self._packing.test(leases, claimed, head.compact_revision, head.time_ms)
+        below = head.compact_revision
+        self._should_pack = self._packing.test(leases, claimed, below, below, head.time_ms)
         return self._should_pack
 
     def _packed_keys(self, head: Head, leases: Leases) -> PackedKeys:

@@ -59,8 +59,8 @@ def test_a_snapshot_that_forgets_packed_keys_is_noticed(monkeypatch: pytest.Monk
 def test_packing_keys_of_the_history_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     test = Packing.test
 
-    def hasty(self: Packing, leases: Any, claimed: Any, _below: int, time_ms: int) -> Any:
-        return test(self, leases, claimed, 1 << 60, time_ms)
+    def hasty(self: Packing, leases: Any, claimed: Any, *numbers: int) -> Any:
+        return test(self, leases, claimed, 1 << 60, 1 << 60, numbers[-1])
 
     monkeypatch.setattr(Packing, "test", hasty)
     with pytest.raises(Exception, match=r"store|snapshot|read"):

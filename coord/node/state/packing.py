@@ -6,11 +6,12 @@ from coord.store.machine import Store
 from coord.store.packing import Packing
 
 _SAMPLES = 30  # of the revision, during the time that a key must be idle
+_EXCESS_PARTS = 8  # one more step for each such part of the limit beyond it
 _STEPS_MAX = 4  # per tick, of two milliseconds each
 
 
 class PackingPace:
-    """One step per tick, and more the further the unpacked keys exceed their limit."""
+    """One step per tick, and more while they find keys to pack and there are far too many."""
 
     def __init__(self, packing: Packing) -> None:
         self.steps = 0
@@ -29,11 +30,13 @@ class PackingPace:
         while revisions and now_ms - revisions[0][0] >= packing.idle_ms:
             self._idle_revision = revisions.popleft()[1]
         most, packed = packing.unpacked_keys, store.packed_count
-        excess = (store.key_count - packed) // most if most else 0
+        excess = max(store.key_count - packed - most, 0) if most else 0
         self.has_begun |= bool(excess or packed)
-        self.steps = min(max(excess, 1), _STEPS_MAX) if self.has_begun else 0
+        more = excess and _EXCESS_PARTS * excess // most
+        self.steps = min(1 + more, _STEPS_MAX) if self.has_begun else 0
 
     def go_on(self, store: Store, time_ms: int) -> None:
         """Do one of the steps; `time_ms` is the cluster time."""
+        packed = store.packed_count
         has_more = store.pack(self._packing, self._idle_revision + 1, time_ms)
-        self.steps = self.steps - 1 if has_more else 0
+        self.steps = self.steps - 1 if has_more and store.packed_count != packed else 0

@@ -75,6 +75,31 @@ def test_only_old_unclaimed_small_keys_that_will_stay_are_packed() -> None:
     assert feed.store.packed_count == 2
 
 
+def test_only_a_key_written_once_under_a_lease_need_not_be_idle() -> None:
+    feed = Feed()
+    feed.many(
+        LeaseGrant(HOUR_MS, 1), Put(b"ended", lease=1), Put(b"waiting"),
+        Put(b"progress", lease=1), Put(b"progress", lease=1),
+    )  # fmt: skip
+    forget_history(feed)
+    while feed.store.pack(ALL, 0, 0):
+        pass
+    assert feed.store._space.packed.keys_of(1) == [b"ended"]
+    assert feed.store.packed_count == 1
+
+
+def test_a_round_passes_keys_in_use_quickly_and_finds_the_idle_ones_behind_them() -> None:
+    feed = Feed()
+    feed.many(*[Put(b"old/%05d" % number) for number in range(200)])
+    forget_history(feed)
+    feed.many(*[Put(b"new/%05d" % number) for number in range(20_000)])
+    steps = 0
+    while feed.store.pack(ALL, feed.store.revision, 0):
+        steps += 1
+    assert feed.store.packed_count == 200
+    assert steps < 10
+
+
 @pytest.mark.parametrize("most", [0, 1_000])
 def test_nothing_is_packed_within_the_limit_or_without_one(most: int) -> None:
     assert ended(900, Packing(unpacked_keys=most)).store.packed_count == 0

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 import attrs
+import pytest
 
 from coord.node.peers import PACKED_LEVEL
 from coord.node.settings import NodeSettings
@@ -23,8 +24,14 @@ _PUTS = tuple(Put(b"k%04d" % number, b"v") for number in range(2_000))
 _MEMBERS = Membership((1, 2, 3))
 
 
-def test_keys_are_packed_only_after_they_have_been_idle_and_a_few_per_tick() -> None:
-    feed, pace = Feed(), PackingPace(Packing(unpacked_keys=1_500, idle_ms=30_000))
+@pytest.mark.parametrize(
+    ("most", "packed"),
+    [(1_800, [256, 256, 256]), (1_600, [512, 512, 512]), (100, [1_024, 1_998, 1_998])],
+)
+def test_keys_are_packed_only_after_they_have_been_idle_and_a_few_per_tick(
+    most: int, packed: list[int]
+) -> None:
+    feed, pace = Feed(), PackingPace(Packing(unpacked_keys=most, idle_ms=30_000))
     feed.many(*_PUTS, Compact(len(_PUTS)))
 
     def tick(now_ms: float) -> int:
@@ -33,7 +40,16 @@ def test_keys_are_packed_only_after_they_have_been_idle_and_a_few_per_tick() -> 
             pace.go_on(feed.store, 0)
         return feed.store.packed_count
 
-    assert [tick(ms) for ms in (0, 29_999, 30_000, 30_020, 30_040)] == [0, 0, 256, 512, 512]
+    assert [tick(ms) for ms in (0, 29_999, 30_000, 30_020, 30_040)] == [0, 0, *packed]
+
+
+def test_a_step_that_finds_nothing_to_pack_is_the_last_of_its_tick() -> None:
+    feed, pace = Feed(), PackingPace(Packing(unpacked_keys=1, idle_ms=0))
+    feed.many(Put(b"z"), *_PUTS, Compact(3))
+    pace.tick(feed.store, 0)
+    assert pace.steps > 1
+    pace.go_on(feed.store, 0)
+    assert pace.steps == 0
 
 
 def _packing_leader(level: int) -> Leader:
