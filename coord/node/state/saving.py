@@ -1,9 +1,10 @@
 """Writes snapshots while the store continues to serve requests.
 
 The store returns its state at one revision in slices of one to two milliseconds. Each loop
-iteration passes at most one slice to the storage, which writes on its own thread. The speed is
-limited by the storage's backlog. A snapshot that only shortens the next start is in no hurry: while
-the member is busy, it takes a few slices per tick.
+iteration passes one slice to the storage, which writes on its own thread. The speed is limited by
+the storage's backlog. A snapshot that only shortens the next start is in no hurry: while the member
+is busy, it takes a few slices per tick. One that keeps compacted history in memory takes a few in
+each iteration.
 
 Packed keys are copied as they are once all members can read that. If one turns out to be older, the
 snapshot is replaced by a plain one; until then, that member refuses the file.
@@ -25,6 +26,7 @@ _WORTHWHILE_BYTES = 8 * 1024 * 1024  # minimum space that a snapshot must free o
 _ALARM_SHARE = 8  # share of the reserve to keep free beside a snapshot while the disk is full
 _RETRY_LOG_BYTES = 8 * 1024 * 1024  # growth of the log before a failed snapshot is tried again
 _ENTRY_AGAIN_MS = 1_000.0
+_HURRIED_SLICES = 4  # per iteration
 _PATIENT_SLICES = 2  # per tick, which is about a tenth of the time
 
 
@@ -51,6 +53,8 @@ class Saving:
         self._slices: Iterator[bytes] | None = None
         self._held: bytes | None = None
         self._slices_left = math.inf  # until the next tick
+        self._slices_at_once = 1
+        self._compact_revision = 0  # when the snapshot began
         self._yielded_ms = 0
         self._retry_log_bytes = 0
         # Expected sizes of the last snapshot, and of one that did not fit.
@@ -123,7 +127,7 @@ class Saving:
         self._begun_packed = self._may_pack and store.packed_count > 0
         chunk_bytes = self._settings.snapshot_chunk_bytes
         self._slices = store.snapshot(chunk_bytes, is_packed=self._begun_packed)
-        self._yielded_ms = 0
+        self._yielded_ms, self._compact_revision = 0, store.compact_revision
         self.replay.restart()
         return True
 
@@ -134,6 +138,8 @@ class Saving:
         is_loaded = operations >= BUSY_OPERATIONS_MS * self._settings.tick_ms
         is_patient = is_loaded and self.busy and not self._is_needed(store)
         self._slices_left = _PATIENT_SLICES if is_patient else math.inf
+        holds_history = store.compact_revision > self._compact_revision
+        self._slices_at_once = _HURRIED_SLICES if holds_history and not is_patient else 1
 
     def _bytes_of(self, store: Store) -> int:
         footprint = store.footprint
@@ -175,17 +181,18 @@ class Saving:
         return size_bytes <= max(free_bytes, self._settings.disk_reserve_bytes // _ALARM_SHARE)
 
     def go_on(self) -> None:
-        """Pass one slice from the store to the storage, if that can accept it."""
-        if self._slices is None or self._meta is None or not self.can_go_on:
-            return
-        self._slices_left -= 1
-        # Hold back one slice, so that the last one can be marked.
-        following = next(self._slices, None)
-        if self._held is not None:
-            self._storage.save_chunk(self._meta, self._held, following is None)
-        self._held = following
-        if following is None:
-            self._slices = None
+        """Pass the slices of one iteration from the store to the storage, if that has room."""
+        left = self._slices_at_once
+        while self._slices is not None and self._meta is not None and left and self.can_go_on:
+            left -= 1
+            self._slices_left -= 1
+            # Hold back one slice, so that the last one can be marked.
+            following = next(self._slices, None)
+            if self._held is not None:
+                self._storage.save_chunk(self._meta, self._held, following is None)
+            self._held = following
+            if following is None:
+                self._slices = None
 
     def saved(self, saved: SnapshotSaved) -> None:
         """Note that a snapshot is durable, or with size 0 that there was no space for it.

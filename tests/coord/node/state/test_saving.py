@@ -145,6 +145,26 @@ def test_a_snapshot_that_only_shortens_the_start_yields_to_clients(hurry: str) -
     assert b"".join(storage.saved) == b"".join(store.snapshot(1000))
 
 
+def test_a_snapshot_hurries_while_it_keeps_compacted_history_in_memory() -> None:
+    storage, feed = InstantStorage(), Feed(_store(200))
+    saving, whole = _saving(storage), b"".join(feed.store.snapshot(1000))
+    saving.want(LogIndex(9))
+    assert _starts(saving, feed)
+    saving.go_on()
+
+    def slices_of_an_iteration() -> int:
+        before = len(storage.saved)
+        saving.pace(feed.store, 1_000)
+        saving.go_on()
+        return len(storage.saved) - before
+
+    assert slices_of_an_iteration() == 1
+    feed.do(Compact(100))
+    assert slices_of_an_iteration() == 4
+    _finish(saving)
+    assert b"".join(storage.saved) == whole
+
+
 def test_the_time_that_a_snapshot_yields_is_not_taken_for_a_slow_disk() -> None:
     store, saving, now_ms = _store(200), _saving(InstantStorage()), 10_000.0
     saving.replay.tick(0.0)
