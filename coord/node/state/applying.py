@@ -19,7 +19,7 @@ from coord.store.machine import Store
 from coord.store.packing import Packing
 from coord.store.restore import SnapshotLoader
 
-_LOAD_SLICE_MS = 10.0  # time per loop iteration for loading a snapshot
+_SLICE_MS = 10.0  # time per loop iteration for applying entries, or for loading a snapshot
 
 
 class Writers(Protocol):
@@ -96,8 +96,12 @@ class Applying:
         """Whether a snapshot is about to replace the store."""
         return self._loading is not None
 
-    def apply_slice(self, entries_max: int, ops_max: int, time: ClusterTime, now_ms: float) -> None:
-        """Apply committed entries, and notify watches and writers.
+    def apply_slice(
+        self, entries_max: int, ops_max: int, time: ClusterTime, now_ms: Callable[[], float]
+    ) -> float:
+        """Apply committed entries, notify watches and writers, and return the milliseconds taken.
+
+        It also stops by time, because one operation can be a transaction of hundreds of changes.
 
         Args:
             entries_max: maximum number of entries to apply now.
@@ -106,14 +110,14 @@ class Applying:
             now_ms: the node's clock.
         """
         if self._loading is not None:
-            return
+            return 0.0
         committed = self._consensus.committed
-        ops = 0
+        ops, began_ms, took_ms = 0, now_ms(), 0.0
         for _ in range(min(entries_max, len(committed))):
             entry = committed.popleft()
             assert entry.index == self.index + 1, (entry.index, self.index)
             if entry.kind is EntryKind.NORMAL:
-                ops += self._apply_batch(entry, time, now_ms)
+                ops += self._apply_batch(entry, time, began_ms)
             elif entry.kind is EntryKind.CONFIG:
                 # The core also ignored an unreadable list when the entry was appended.
                 self.membership = decode_membership(entry.payload) or self.membership
@@ -121,9 +125,11 @@ class Applying:
             self.index = LogIndex(entry.index)
             self.term = entry.term
             self.applied_bytes += len(entry.payload)
-            if ops >= ops_max:
+            took_ms = now_ms() - began_ms
+            if ops >= ops_max or took_ms >= _SLICE_MS:
                 break
         self.operations += ops
+        return took_ms
 
     def _apply_batch(self, entry: Entry, time: ClusterTime, now_ms: float) -> int:
         """Apply one entry's batch; return its number of operations."""
@@ -154,7 +160,7 @@ class Applying:
         if self._loading is None:
             return None
         meta, loader, chunks = self._loading
-        until_ms = now_ms() + _LOAD_SLICE_MS
+        until_ms = now_ms() + _SLICE_MS
         for chunk in chunks:
             loader.feed(chunk)
             if now_ms() >= until_ms:

@@ -41,6 +41,7 @@ class Replica:
         self._clock = clock
         self._report = report
         self._packing = PackingPace(settings.packing)
+        self._replayed_index = max([entry.index for entry in storage.recovered.entries], default=0)
         self._compact_mark = LogIndex(0)
         self._look_at_revision = 0
         self._operations = 0  # reads, events and writes until the last tick that looked
@@ -59,11 +60,9 @@ class Replica:
         if applying.is_loading and (replaced := applying.load_slice(self._clock.now_ms)):
             self._report("store replaced", {"index": replaced.index})
         if consensus.committed:
-            began_ms = self._clock.now_ms()
-            applying.apply_slice(
-                settings.apply_slice_entries, settings.apply_slice_ops, self.time, now_ms
-            )
-            self.saving.replay.spent_ms += self._clock.now_ms() - began_ms
+            entries_max, ops_max = settings.apply_slice_entries, settings.apply_slice_ops
+            took_ms = applying.apply_slice(entries_max, ops_max, self.time, self._clock.now_ms)
+            self.saving.replay.spent_ms += took_ms
         if applying.applied_bytes > settings.log_bytes_in_memory // 2:
             # Compact only entries applied before the previous mark, and keep the others for
             # followers that are slightly behind.
@@ -96,7 +95,9 @@ class Replica:
         before, self._operations = self._operations, served + applying.operations
         self.saving.replay.tick(now_ms, self._operations)
         self._packing.tick(applying.store, now_ms)
-        if self.saving.maybe_start(
+        # A snapshot would keep all that the replay of the log adds in memory, and be old at once.
+        is_replaying = self._consensus.committed and applying.index < self._replayed_index
+        if not is_replaying and self.saving.maybe_start(
             applying.store, applying.index, applying.term, applying.membership
         ):
             self._report("snapshot started", {"index": applying.index})

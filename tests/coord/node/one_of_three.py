@@ -62,7 +62,9 @@ class RecordingPeers:
 class OneOfThree:
     """Node 1 of three."""
 
-    def __init__(self, packing: Packing | None = None) -> None:
+    def __init__(
+        self, packing: Packing | None = None, storage: InstantStorage | None = None
+    ) -> None:
         members = {number: (f"n{number}", f"tcp://h:{number}") for number in (1, 2, 3)}
         self.settings = NodeSettings(
             cluster=ClusterId(7),
@@ -73,7 +75,7 @@ class OneOfThree:
             packing=packing or Packing(),
         )
         self.peers, self.clients, self.clock = RecordingPeers(), RecordingListener(), ManualClock()
-        self.storage = InstantStorage()
+        self.storage = storage or InstantStorage()
         self.reports: list[str] = []
         self.node = Node(
             self.settings,
