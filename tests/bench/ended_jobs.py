@@ -1,6 +1,7 @@
 """Ten million ended jobs on three members: memory, snapshots, restarts, pauses and queries.
 
-The members start from a store built by ended_store.py. A worker then runs 100 jobs a second.
+The members start from a store built by ended_store.py. A worker then runs 100 jobs a second. With
+`--burst`, one member really runs all the jobs instead, as fast as it can.
 """
 
 import asyncio
@@ -42,12 +43,13 @@ from coord.workers.jobs.store import JobStore
 from tests.bench.coord_cluster import pause
 from tests.bench.cpu_time import cpu_seconds, resident_bytes
 from tests.bench.ended_store import FIRST_END_MS, ended_store, item_of
-from tests.bench.real_jobs import DONE, PATIENCE_S, run_jobs, worker
+from tests.bench.real_jobs import DONE, PATIENCE_S, await_ended, run_jobs, worker
 from tests.bench.varied_app import app, calls
 
 MIB = 2**20
 NAMES = ("n1", "n2", "n3")
 SAMPLES = 20_000
+PORTION = 200_000  # enqueued at once in a burst
 RESTARTS = 4
 OPTIONS = ("--log-level", "info", "--election-ticks", "250")  # no elections on a busy machine
 
@@ -176,7 +178,7 @@ def describe(fleet: NodeFleet, client: coord.Client, name: str) -> None:
     click.echo(
         f"  {name}: {status.keys:,} keys, {resident_bytes(pid_of(fleet, name)) / MIB:,.0f} MiB,"
         f" longest pause {status.longest_turn_ms:.0f} ms,"
-        f" snapshots of {max(sizes) / MIB:,.0f} MiB in {took_s} s"
+        f" snapshots of {max(sizes, default=0) / MIB:,.0f} MiB in {took_s[-6:]} s"
     )
 
 
@@ -190,6 +192,36 @@ def found(fleet: NodeFleet, folder: Path, store: Store) -> None:
             listen_client=fleet.client(name), initial_cluster=peers,
         )  # fmt: skip
         restore_member(config, chunks, store.applied_index)
+
+
+def burst(folder: Path, jobs: int) -> None:
+    """Run jobs in bulk on one member and kill it; tell its memory, and how soon it is back."""
+    fleet, name, began_s = NodeFleet(folder, OPTIONS), NAMES[0], time.monotonic()
+    click.echo("a burst on one member")
+    try:
+        fleet.found(name)
+        fleet.await_voters(name)
+        endpoints = fleet.endpoints()
+        with worker(folder, endpoints), coord.connect(endpoints, timeout_ms=60_000) as client:
+            for first in range(0, jobs, PORTION):
+                ended = min(first + PORTION, jobs)
+                app.enqueue_many(calls(ended - first, seed=first))
+                await_ended(client, ended)
+                if ended % (5 * PORTION) in (0, jobs):
+                    used_mib = resident_bytes(pid_of(fleet, name)) / MIB
+                    rate = ended / (time.monotonic() - began_s)
+                    click.echo(f"  {ended:10,} ended, {rate:,.0f} a second: {used_mib:,.0f} MiB")
+            describe(fleet, client, name)
+        fleet.kill(name)
+        began_s = time.monotonic()
+        fleet.start_again(name)
+        fleet.await_voters(name, timeout_s=PATIENCE_S)
+        with coord.connect(endpoints, timeout_ms=60_000) as client:
+            assert client.get(DONE, prefix=True, count_only=True).count == jobs
+        took_s, used_mib = time.monotonic() - began_s, resident_bytes(pid_of(fleet, name)) / MIB
+        click.echo(f"  back after kill -9 in {took_s:.1f} s, with {used_mib:,.0f} MiB")
+    finally:
+        fleet.end()
 
 
 def random_keys(count: int) -> None:
@@ -211,8 +243,11 @@ def random_keys(count: int) -> None:
 @click.option("--seconds", default=120, show_default=True, help="Of jobs before the first kill.")
 @click.option("--log", type=click.Path(path_type=Path), help="A folder kept by apply_jobs.")
 @click.option("--random", "keys", default=0, help="Instead, pack so many keys of random bytes.")
+@click.option("--burst", "is_burst", is_flag=True, help="Instead, run the jobs on one member.")
 @click.option("--base-port", default=26830)
-def main(jobs: int, seconds: int, log: Path | None, keys: int, base_port: int) -> None:
+def main(
+    jobs: int, seconds: int, log: Path | None, keys: int, is_burst: bool, base_port: int
+) -> None:
     """Measure a cluster with very many ended jobs."""
     gc.disable()  # a member hardly runs it
     if keys:
@@ -220,6 +255,9 @@ def main(jobs: int, seconds: int, log: Path | None, keys: int, base_port: int) -
         return
     with tempfile.TemporaryDirectory(prefix="coord-bench-") as name:
         folder = Path(name)
+        if is_burst:
+            burst(folder, jobs)
+            return
         samples = samples_of(log or run_jobs(folder, base_port, SAMPLES))
         size_bytes = statistics.mean(len(kv.key) + len(kv.value) for kv in samples)
         click.echo(f"{jobs:,} ended jobs of {size_bytes:.0f} bytes")

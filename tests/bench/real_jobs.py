@@ -34,6 +34,14 @@ def worker(folder: Path, endpoints: str) -> Iterator[None]:
         process.wait()
 
 
+def await_ended(client: coord.Client, count: int) -> None:
+    """Wait until so many jobs have ended in all."""
+    until_s = time.monotonic() + PATIENCE_S
+    while client.get(DONE, prefix=True, count_only=True).count < count:
+        assert time.monotonic() < until_s, "the jobs do not end"
+        pause(0.5)
+
+
 def run_jobs(folder: Path, base_port: int, count: int) -> Path:
     """Enqueue jobs in bulk, and let them end; return the folder of the stopped member.
 
@@ -45,10 +53,7 @@ def run_jobs(folder: Path, base_port: int, count: int) -> Path:
     try:
         with worker(folder, cluster.endpoints), coord.connect(timeout_ms=60_000) as client:
             app.enqueue_many(calls(count))
-            until_s = time.monotonic() + PATIENCE_S
-            while client.get(DONE, prefix=True, count_only=True).count < count:
-                assert time.monotonic() < until_s, "the jobs do not end"
-                pause(0.5)
+            await_ended(client, count)
     finally:
         cluster.stop()
     return folder / "coord" / "n1"
