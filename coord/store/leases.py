@@ -155,9 +155,14 @@ class Leases:
 
     def detach_all(self, lease_id: int, keys: list[bytes]) -> None:
         """Detach keys of a lease, given in ascending order."""
-        attached = self.table[lease_id].keys
+        lease = self.table[lease_id]
+        attached = lease.keys
         assert attached is not None, "an attached key is known to its lease"
-        attached.difference_update(keys)  # unlike `remove`, this lets a set shrink
+        bits = len(attached).bit_length()
+        attached.difference_update(keys)
+        # Even an empty set keeps its table, which is half as large as the packed keys.
+        if type(attached) is set and len(attached).bit_length() < bits:
+            lease.keys = set(attached)
 
     def detach_range(self, low: bytes, high: bytes | None) -> None:
         """Detach the keys of [low, high) from the leases that keep theirs in order."""

@@ -1,5 +1,6 @@
 """What is packed and when, what that saves, and the snapshots that contain it."""
 
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -116,6 +117,17 @@ def test_packed_keys_take_a_fraction_of_memory_and_of_a_snapshot() -> None:
     size_bytes = len(b"".join(packed.snapshot(is_packed=True)))
     assert size_bytes <= packed.footprint.packed_snapshot_bytes
     assert size_bytes * 2 < len(b"".join(plain.snapshot()))
+
+
+@pytest.mark.parametrize("left", [0, 3])
+def test_a_lease_keeps_no_room_for_its_packed_keys(left: int) -> None:
+    feed = Feed()
+    feed.many(LeaseGrant(HOUR_MS, 1), *[Put(b"%04d" % number, lease=1) for number in range(4_000)])
+    forget_history(feed)
+    feed.many(*[Put(b"new %d" % number, lease=1) for number in range(left)])
+    settle(feed)
+    assert len(feed.store.lease_keys(1)) == 4_000 + left
+    assert sys.getsizeof(feed.store._space.leases.table[1].keys) < 1_000
 
 
 def test_reads_by_revision_and_by_value_open_a_few_blocks_of_a_hundred() -> None:
