@@ -98,5 +98,5 @@ def _renamed(model: PackedBlock, start: int) -> PackedBlock:
         key_bytes=model.key_bytes + len(keys[0]),
         leases=b"".join(map(LEASE.pack, leases)),
         marks=b"".join(map(mark_of, keys)),
-        names=zlib.compress(msgspec.msgpack.encode((keys, leases * (KEYS_MAX // WORKERS))), 1),
+        names=zlib.compress(msgspec.msgpack.encode((keys, leases * (KEYS_MAX // WORKERS)))),
     )

@@ -17,7 +17,7 @@ STEM_BYTES = 16
 LEASE = Struct("<q")
 _STEMS_MAX = 8
 _MARK = Struct("<H")
-_LEVEL = 1  # higher levels take twice the time for a tenth less
+_LEVEL = 6  # a seventh smaller than level 1, for a microsecond more per job
 _CACHED_BLOCKS = 128
 
 Names = tuple[list[bytes], list[int]]
