@@ -27,6 +27,7 @@ _ALARM_SHARE = 8  # share of the reserve to keep free beside a snapshot while th
 _RETRY_LOG_BYTES = 8 * 1024 * 1024  # growth of the log before a failed snapshot is tried again
 _ENTRY_AGAIN_MS = 1_000.0
 _HURRIED_SLICES = 4  # per iteration
+_HURRIED_BYTES = 512 * 1024  # or fewer large ones, behind which requests would wait
 _PATIENT_SLICES = 2  # per tick, which is about a tenth of the time
 
 
@@ -182,17 +183,25 @@ class Saving:
 
     def go_on(self) -> None:
         """Pass the slices of one iteration from the store to the storage, if that has room."""
-        left = self._slices_at_once
-        while self._slices is not None and self._meta is not None and left and self.can_go_on:
-            left -= 1
-            self._slices_left -= 1
-            # Hold back one slice, so that the last one can be marked.
-            following = next(self._slices, None)
-            if self._held is not None:
-                self._storage.save_chunk(self._meta, self._held, following is None)
-            self._held = following
-            if following is None:
-                self._slices = None
+        size_bytes = 0
+        for _ in range(self._slices_at_once):
+            if size_bytes >= _HURRIED_BYTES or not self.can_go_on:
+                break
+            size_bytes += self._pass_slice()
+
+    def _pass_slice(self) -> int:
+        """Take the next slice from the store; return its size."""
+        assert self._slices is not None
+        assert self._meta is not None
+        self._slices_left -= 1
+        # Hold back one slice, so that the last one can be marked.
+        following = next(self._slices, None)
+        if self._held is not None:
+            self._storage.save_chunk(self._meta, self._held, following is None)
+        self._held = following
+        if following is None:
+            self._slices = None
+        return len(following or b"")
 
     def saved(self, saved: SnapshotSaved) -> None:
         """Note that a snapshot is durable, or with size 0 that there was no space for it.

@@ -145,8 +145,12 @@ def test_a_snapshot_that_only_shortens_the_start_yields_to_clients(hurry: str) -
     assert b"".join(storage.saved) == b"".join(store.snapshot(1000))
 
 
-def test_a_snapshot_hurries_while_it_keeps_compacted_history_in_memory() -> None:
-    storage, feed = InstantStorage(), Feed(_store(200))
+@pytest.mark.parametrize(("value_bytes", "slices"), [(1_000, 4), (300_000, 2)])
+def test_a_snapshot_hurries_while_it_keeps_compacted_history_in_memory(
+    value_bytes: int, slices: int
+) -> None:
+    storage, feed = InstantStorage(), Feed()
+    feed.many(*(Put(b"k%04d" % number, bytes(value_bytes)) for number in range(20)))
     saving, whole = _saving(storage), b"".join(feed.store.snapshot(1000))
     saving.want(LogIndex(9))
     assert _starts(saving, feed)
@@ -159,8 +163,8 @@ def test_a_snapshot_hurries_while_it_keeps_compacted_history_in_memory() -> None
         return len(storage.saved) - before
 
     assert slices_of_an_iteration() == 1
-    feed.do(Compact(100))
-    assert slices_of_an_iteration() == 4
+    feed.do(Compact(10))
+    assert slices_of_an_iteration() == slices
     _finish(saving)
     assert b"".join(storage.saved) == whole
 
