@@ -39,6 +39,10 @@ def test_seeds_that_found_something_stay_quiet(seed: int) -> None:
     assert run_seed(seed, packs=False).failure == ""
 
 
+def test_a_leader_that_removed_itself_and_restarted_before_it_knew_is_told() -> None:
+    assert run_seed(9201503).failure == ""
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_watches_behind_full_queues_are_all_told_of_compaction(seed: int) -> None:
     """Queues of two messages, thirty revisions of history, and clients hard to reach."""

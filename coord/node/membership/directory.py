@@ -55,13 +55,16 @@ class Directory:
         """Use a new member list.
 
         A list without this node is ignored: this node's log may not have reached the list that
-        added it, and the members from its start options are the ones that answer.
+        added it, and the members from its start options are the ones that answer. A list that
+        removes this node is used, because its members can tell whether that is committed.
         """
-        if self._own not in all_nodes(members):
+        leaving = [member for member in members.removed if member.node == self._own]
+        if self._own not in all_nodes(members) and not leaving:
             return
         before = self._members
         if members.directory:
-            self._members = {member.node: member for member in members.directory if member.node}
+            listed = (*members.directory, *leaving)
+            self._members = {member.node: member for member in listed if member.node}
         else:
             self._members = {
                 node: self._told.get(node) or Member(node, "", "") for node in all_nodes(members)
@@ -69,8 +72,8 @@ class Directory:
         for node in [node for node in self._clients if node not in self._members]:
             del self._clients[node]
         for node in list(self._moved):
-            listed = self._members.get(node)
-            if listed is None or listed.address != before[node].address:
+            member = self._members.get(node)
+            if member is None or member.address != before[node].address:
                 del self._moved[node]
         self.edition += 1
 

@@ -37,6 +37,14 @@ def test_a_stranger_does_not_become_a_member_by_introducing_itself() -> None:
     assert len(directory.for_status((1, 2))) == 2
 
 
+def test_a_node_knows_the_members_of_the_list_that_removes_it_but_not_of_an_earlier_one() -> None:
+    directory, others = Directory(_SETTINGS), (Member(3, "n3", "tcp://h:13"),)
+    directory.follow(Membership((3,), directory=others))
+    assert sorted(directory.members) == [1, 2]
+    directory.follow(Membership((3,), directory=others, removed=(Member(1, "n1", "tcp://h:11"),)))
+    assert sorted(directory.members) == [1, 3]
+
+
 def _moved(address: str) -> Introduce:
     return Introduce(9, 1, 2, 1, "n2", "tcp://h:2", address)
 
