@@ -19,6 +19,7 @@ BEGIN_MS = 1_500.0  # the cluster has a leader by then
 SETTLED_MS = BEGIN_MS + 3_000.0
 END_MS = SETTLED_MS + 3_000.0
 _SLOW_MS = 250.0  # a healthy cluster takes a tenth of this; a client tries another node after 300
+_CONSUMED_MS = 500.0  # an application takes up to 400 for a batch
 MINORITY = Swarm(
     fault_ms=END_MS, snapshot_log_bytes=96 * 1024, clients=3, think_ms=60.0, stays_available=True
 )
@@ -44,10 +45,13 @@ def _trouble(luck: Random, target: int) -> Blow:
 def check_watches_move(watches: Iterable[WatchRecord], revision: int) -> None:
     """Check at END_MS that the watches of SETTLED_MS have reached the revision of that time.
 
+    One that still gets batches may be behind: its application is slow, and its window is small.
+
     Raises:
         Violation: one has stayed with a member that gets no entries.
     """
-    if any(watch.is_behind(revision) for watch in watches):
+    still = [watch for watch in watches if max(watch.told_ms, default=0) < END_MS - _CONSUMED_MS]
+    if any(watch.is_behind(revision) for watch in still):
         raise Violation(f"availability: a watch stands still before revision {revision}")
 
 
