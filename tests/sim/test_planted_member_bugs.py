@@ -139,5 +139,6 @@ def test_a_learner_that_counts_for_the_quorum_is_noticed(monkeypatch: pytest.Mon
 def test_a_vote_for_who_has_not_caught_up_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coord.node.membership.members.Members, "_has_caught_up", lambda *_: True)
     monkeypatch.setattr(coord.raft.leader, "is_caught_up", lambda *_: True)
-    # Few new members take long enough to catch up, so many must join.
-    assert _is_noticed("has not caught up", 50, _CHANGES | {"changes": 8.0})
+    # Few new members take long enough to catch up, so many must join over a bad network.
+    bad = {"changes": 8.0, "loss": 0.25, "delay_mean_ms": 25.0, "fault_ms": 8_000.0}
+    assert _is_noticed("has not caught up", 50, _CHANGES | bad)
