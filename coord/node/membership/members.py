@@ -90,7 +90,8 @@ class Members:
         self.searched: tuple[int, ...] = ()
         """Links to addresses where missing members may be, in case all have moved at once."""
         self._changes: list[_Change] = []
-        self._doubted: dict[str, float] = {}  # by name: since when a replacement is requested
+        # By name and asking node, 0 for a client: since when a replacement is requested.
+        self._doubted: dict[tuple[str, int], float] = {}
         self._heard_ms: dict[int, float] = {}
         self._led_since_ms = 0.0
         self._since_ms: dict[tuple[int, str, bool], float] = {}  # by member, and whether it votes
@@ -328,14 +329,16 @@ class Members:
         """Answer a client once the log is applied up to `index`."""
         self._changes.append(_Change(read, index, term, wanted, now_ms + _CHANGE_MS))
 
-    def _still_lives(self, name: str, now_ms: float) -> bool:
-        """Whether a member has counted as alive for longer than one just stopped would."""
-        since_ms = self._doubted.pop(name, -_CHANGE_MS)
-        if now_ms - since_ms >= _CHANGE_MS:
-            since_ms = now_ms
+    def _still_lives(self, name: str, now_ms: float, asker: int = 0) -> bool:
+        """Whether a member has counted as alive for longer than one just stopped would.
+
+        Each new node waits anew: the member may have stopped since another one asked.
+        """
+        self._doubted = {who: ms for who, ms in self._doubted.items() if now_ms - ms < _CHANGE_MS}
+        since_ms = self._doubted.pop((name, asker), now_ms)
         if now_ms - since_ms > self._silence_ms:
             return True
-        self._doubted[name] = since_ms
+        self._doubted[name, asker] = since_ms
         return False
 
     def _with_directory(self, members: Membership, op: ChangeMembers) -> Membership:
@@ -479,7 +482,7 @@ class Members:
         if knock.sender in all_nodes(members):
             return KnockAnswer.WAIT, "the change to be committed"
         if held is not None and held.node:
-            return self._refuse_namesake(held, now_ms)
+            return self._refuse_namesake(held, knock.sender, now_ms)
         if held is None and knock.first_names:
             return KnockAnswer.REFUSED, (
                 f"this cluster is already running and has no member {knock.name}: start "
@@ -488,14 +491,14 @@ class Members:
             )
         return self._admit(knock, held)
 
-    def _refuse_namesake(self, held: Member, now_ms: float) -> tuple[KnockAnswer, str]:
+    def _refuse_namesake(self, held: Member, asker: int, now_ms: float) -> tuple[KnockAnswer, str]:
         """Refuse a new node with the name of a member, which either runs or has lost its data."""
         if held.node != self._settings.node:
             if not self._knows_health(now_ms):
                 return KnockAnswer.WAIT, f"the leader, which has just changed, to hear {held.name}"
             if held.node not in self._health(now_ms).alive:
                 return KnockAnswer.REFUSED, _data_lost(held)
-            if not self._still_lives(held.name, now_ms):
+            if not self._still_lives(held.name, now_ms, asker):
                 return KnockAnswer.WAIT, f"the leader to know whether another {held.name} runs"
         return KnockAnswer.REFUSED, _name_in_use(held)
 

@@ -47,9 +47,9 @@ def test_members_are_listed_as_they_are_committed() -> None:
     assert _told(leader) == [{"n1", "n2", "n4"}]
 
 
-def _knock(node: OneOfThree, name: str) -> KnockReply:
+def _knock(node: OneOfThree, name: str, sender: int = 99) -> KnockReply:
     """Let a node with a new folder ask to join; return the answer."""
-    node.peers.arrived.append(peer_frames.encode(Knock(0, 0, 99, 0, name, "tcp://new:1", "")))
+    node.peers.arrived.append(peer_frames.encode(Knock(0, 0, sender, 0, name, "tcp://new:1", "")))
     node.node.turn()
     return [sent for sent in node.peers.sent if isinstance(sent, KnockReply)][-1]
 
@@ -64,6 +64,15 @@ def test_a_new_node_with_the_name_of_a_running_member_is_told_who_has_it() -> No
     assert "the name n2 is in use" in reply.detail
     assert "tcp://h:2" in reply.detail
     assert "replace" not in reply.detail
+
+
+def test_each_new_node_waits_anew_for_word_of_its_namesake() -> None:
+    leader = Leader()
+    leader.pass_ms(3000)
+    assert _knock(leader, "n2").verdict == KnockAnswer.WAIT
+    leader.pass_ms(3000)
+    assert _knock(leader, "n2", sender=98).verdict == KnockAnswer.WAIT
+    assert _knock(leader, "n2").verdict == KnockAnswer.REFUSED
 
 
 def test_a_new_node_with_the_name_of_the_leader_is_refused_at_once() -> None:
