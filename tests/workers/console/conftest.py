@@ -112,11 +112,19 @@ def reaching(
 
 
 @pytest.fixture(scope="session")
-def page(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
+def window(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
     """Return a browser window that all tests share."""
     pytest.importorskip("httpx")
     with chromium(tmp_path_factory.mktemp("browser")) as opened:
         yield opened
+
+
+@pytest.fixture
+def page(window: Page) -> Iterator[Page]:
+    """Return the window, empty and without logged errors."""
+    yield window
+    window.open("about:blank")  # a page left open would go on asking its stopped console
+    window.complaints()
 
 
 @pytest.fixture

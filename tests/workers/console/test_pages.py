@@ -84,7 +84,6 @@ def test_a_gate_is_approved_from_the_overview(served: Served, page: Page) -> Non
 
 
 def test_no_page_causes_an_error_in_the_browser(served: Served, page: Page) -> None:
-    page.complaints()
     for path in (
         "",
         "jobs",
