@@ -3,17 +3,16 @@
 `pip install '.[etcd-clients]'` brings both; where they are missing these tests skip.
 """
 
-from typing import Any
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
 pytestmark = [pytest.mark.integration, pytest.mark.foreign]
 
-# They talk as they please; what counts here is whether they get on.
-quiet = pytest.mark.filterwarnings("ignore")
 
-
-@quiet
+@pytest.mark.filterwarnings("ignore")  # its own; what counts here is whether it gets on
 def test_etcd3gw_reads_writes_watches_and_locks(gateway: str, name: bytes) -> None:
     etcd3gw = pytest.importorskip("etcd3gw")
     host, _, port = gateway.rpartition(":")
@@ -37,22 +36,11 @@ def test_etcd3gw_reads_writes_watches_and_locks(gateway: str, name: bytes) -> No
     assert not client.create(f"{key}new", "2")
 
 
-@quiet
 def test_patroni_elects_a_leader_and_keeps_its_state(gateway: str, name: bytes) -> None:
-    pytest.importorskip("psycopg")
-    etcd3 = pytest.importorskip("patroni.dcs.etcd3")
-    mpp = pytest.importorskip("patroni.postgresql.mpp")
-    settings: dict[str, Any] = {
-        "hosts": gateway, "protocol": "http", "scope": "demo", "namespace": f"/{name.decode()}",
-        "name": "pg1", "ttl": 30, "retry_timeout": 10, "loop_wait": 10, "patronictl": False,
-    }  # fmt: skip
-    store = etcd3.Etcd3(settings, mpp.get_mpp({}))
-    assert store.initialize(sysid="123")
-    member = {"conn_url": "postgres://a/b", "api_url": "http://a/patroni", "state": "running"}
-    assert store.touch_member(member)
-    assert store.attempt_to_acquire_leader()
-    cluster = store.get_cluster()
-    assert (cluster.leader.name, cluster.initialize) == ("pg1", "123")
-    assert store.update_leader(cluster, 12345)
-    assert store.delete_leader(cluster.leader)
-    assert store.get_cluster().leader is None
+    """In a process of its own: Patroni starts a thread that cannot be stopped."""
+    for module in ("patroni", "psycopg"):
+        pytest.importorskip(module)
+    program = Path(__file__).with_name("as_patroni.py")
+    command = [sys.executable, "-P", str(program), gateway, f"/{name.decode()}"]
+    ran = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert ran.returncode == 0, ran.stderr
