@@ -90,8 +90,8 @@ class Members:
         self.searched: tuple[int, ...] = ()
         """Links to addresses where missing members may be, in case all have moved at once."""
         self._changes: list[_Change] = []
-        # By name and asking node, 0 for a client: since when a replacement is requested.
-        self._doubted: dict[tuple[str, int], float] = {}
+        # By name and asker, a node or the route of a client: since when a replacement is requested.
+        self._doubted: dict[tuple[str, int | bytes], float] = {}
         self._heard_ms: dict[int, float] = {}
         self._led_since_ms = 0.0
         self._since_ms: dict[tuple[int, str, bool], float] = {}  # by member, and whether it votes
@@ -303,7 +303,8 @@ class Members:
             full = self._with_directory(members, op)
             wanted = member_changes.changed(full, op, self._health(now_ms))
         except CoordError as error:
-            if error.code is ErrorCode.MEMBER_IS_ALIVE and not self._still_lives(op.name, now_ms):
+            seems_alive = error.code is ErrorCode.MEMBER_IS_ALIVE
+            if seems_alive and not self._still_lives(op.name, read.route, now_ms):
                 detail = f"{op.name} was alive a moment ago: try again"
                 return ErrorReply(ErrorCode.TOO_MANY_REQUESTS, detail)
             return refusal_of(error)
@@ -329,10 +330,10 @@ class Members:
         """Answer a client once the log is applied up to `index`."""
         self._changes.append(_Change(read, index, term, wanted, now_ms + _CHANGE_MS))
 
-    def _still_lives(self, name: str, now_ms: float, asker: int = 0) -> bool:
+    def _still_lives(self, name: str, asker: int | bytes, now_ms: float) -> bool:
         """Whether a member has counted as alive for longer than one just stopped would.
 
-        Each new node waits anew: the member may have stopped since another one asked.
+        Each asker waits anew: the member may have stopped since another one asked.
         """
         self._doubted = {who: ms for who, ms in self._doubted.items() if now_ms - ms < _CHANGE_MS}
         since_ms = self._doubted.pop((name, asker), now_ms)
@@ -498,7 +499,7 @@ class Members:
                 return KnockAnswer.WAIT, f"the leader, which has just changed, to hear {held.name}"
             if held.node not in self._health(now_ms).alive:
                 return KnockAnswer.REFUSED, _data_lost(held)
-            if not self._still_lives(held.name, now_ms, asker):
+            if not self._still_lives(held.name, asker, now_ms):
                 return KnockAnswer.WAIT, f"the leader to know whether another {held.name} runs"
         return KnockAnswer.REFUSED, _name_in_use(held)
 

@@ -91,9 +91,9 @@ class OneOfThree:
         self.peers.arrived.append(peer_frames.encode(message))
         self.node.turn()
 
-    def send(self, frame: ClientFrame) -> None:
+    def send(self, frame: ClientFrame, route: bytes = ROUTE) -> None:
         """Send a frame as a client."""
-        self.clients.arrived.append((ROUTE, client_frames.encode(frame)))
+        self.clients.arrived.append((route, client_frames.encode(frame)))
         self.node.turn()
 
 

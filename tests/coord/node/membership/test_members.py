@@ -1,8 +1,9 @@
 """Changes of members: what the leader says of them before and after they are committed."""
 
+from coord.errors import ErrorCode
 from coord.node.peers import Knock, KnockAnswer, KnockReply, peer_frames
 from coord.protocol.frames import HelloReply, ReadFrame, ReadReply
-from coord.protocol.requests import ChangeMembers, ListMembers, MemberAct, MembersReply
+from coord.protocol.requests import ChangeMembers, ErrorReply, ListMembers, MemberAct, MembersReply
 from tests.coord.node.one_of_three import ROUTE, Leader, OneOfThree
 
 REMOVE = ReadFrame(1, False, (ChangeMembers(MemberAct.REMOVE, "n3"),))
@@ -45,6 +46,26 @@ def test_members_are_listed_as_they_are_committed() -> None:
     assert _told(leader) == [{"n1", "n2", "n3", "n4"}]
     leader.accepts = True
     assert _told(leader) == [{"n1", "n2", "n4"}]
+
+
+def test_each_client_waits_anew_for_word_of_a_member_that_it_wants_replaced() -> None:
+    """The member may have stopped since another client asked."""
+    leader = Leader()
+
+    def refusal(route):
+        leader.send(ReadFrame(1, False, (ChangeMembers(MemberAct.REPLACE, "n2"),)), route)
+        leader.settle()
+        reply = leader.clients.take(route)[-1]
+        assert isinstance(reply, ReadReply)
+        (error,) = reply.replies
+        assert isinstance(error, ErrorReply)
+        return error.code
+
+    leader.pass_ms(3000)
+    assert refusal(b"first") == ErrorCode.TOO_MANY_REQUESTS
+    leader.pass_ms(3000)
+    assert refusal(b"second") == ErrorCode.TOO_MANY_REQUESTS
+    assert refusal(b"first") == ErrorCode.MEMBER_IS_ALIVE
 
 
 def _knock(node: OneOfThree, name: str, sender: int = 99) -> KnockReply:
