@@ -41,7 +41,8 @@ class Replica:
         self._clock = clock
         self._report = report
         self._packing = PackingPace(settings.packing)
-        self._replayed_index = max([entry.index for entry in storage.recovered.entries], default=0)
+        recovered = storage.recovered.entries
+        self._replayed_index = recovered[-1].index if recovered else 0
         self._compact_mark = LogIndex(0)
         self._look_at_revision = 0
         self._operations = 0  # reads, events and writes until the last tick that looked
