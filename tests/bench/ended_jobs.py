@@ -207,7 +207,7 @@ def burst(folder: Path, jobs: int) -> None:
                 ended = min(first + PORTION, jobs)
                 app.enqueue_many(calls(ended - first, seed=first))
                 await_ended(client, ended)
-                if ended % (5 * PORTION) in (0, jobs):
+                if ended % (5 * PORTION) == 0 or ended == jobs:
                     used_mib = resident_bytes(pid_of(fleet, name)) / MIB
                     rate = ended / (time.monotonic() - began_s)
                     click.echo(f"  {ended:10,} ended, {rate:,.0f} a second: {used_mib:,.0f} MiB")
