@@ -24,6 +24,10 @@ class Pacing:
         most_ms = max(_LATE_MS_MAX, self._settings.attempt_ms)
         return min(usual_ms * float(1 << min(attempts, 6)), most_ms)
 
+    def is_overdue(self, waited_ms: float) -> bool:
+        """Whether an attempt has waited far longer than usual, even if it is not late yet."""
+        return waited_ms > _LATE_FACTOR * self._round_trip_ms
+
     def pause_ms(self, attempts: int) -> float:
         """Return how long to wait after `attempts` attempts were refused, with jitter."""
         longest_ms = self._settings.retry_ms * float(1 << min(max(attempts - 1, 0), 10))

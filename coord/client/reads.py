@@ -231,15 +231,22 @@ class ReadLane:
                 packet.expire(now_ms, refusal, changes_nothing=True)
                 if packet.is_abandoned:
                     self._remove(packet)
+                    # With short timeouts, no attempt ever becomes late.
+                    if self._pacing.is_overdue(now_ms - packet.sent_ms):
+                        self._give_up_attempt(packet, now_ms)
                     continue
             if packet.step_at_ms <= now_ms:
-                if packet.address:
-                    self._routes.ask_who_leads(packet.address, now_ms)
-                    self._routes.shun(packet.address, now_ms + self._settings.attempt_ms)
-                    if not packet.pinned:
-                        self._routes.failed_read(packet.address, now_ms)
-                    packet.address = ""
+                self._give_up_attempt(packet, now_ms)
                 self._send(packet, now_ms)
+
+    def _give_up_attempt(self, packet: ReadPacket, now_ms: float) -> None:
+        """Stop waiting for the current attempt, if there is one, and avoid its node."""
+        if packet.address:
+            self._routes.ask_who_leads(packet.address, now_ms)
+            self._routes.shun(packet.address, now_ms + self._settings.attempt_ms)
+            if not packet.pinned:
+                self._routes.failed_read(packet.address, now_ms)
+            packet.address = ""
 
     def close(self) -> None:
         """End everything."""

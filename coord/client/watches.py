@@ -118,10 +118,12 @@ class WatchTable:
     """All watches of one client."""
 
     def __init__(self, settings: Settings, routes: Routes, wire: Wire) -> None:
-        self._settings = settings
+        # The caller waits for one timeout; within it, a second node must get its turn.
+        attempt_ms = min(settings.attempt_ms, settings.timeout_ms / 2)
+        self._settings = attrs.evolve(settings, attempt_ms=attempt_ms)
         self._routes = routes
         self._wire = wire
-        self._pacing = Pacing(settings)
+        self._pacing = Pacing(self._settings)
         self._held: dict[int, HeldWatch] = {}  # by current number
         self._unconfirmed: dict[int, HeldWatch] = {}  # those not confirmed yet
         self._unplaced: list[HeldWatch] = []

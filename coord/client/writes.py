@@ -299,7 +299,8 @@ class WriteLane:
                 if not self._trim(packet, now_ms):
                     continue
             if packet.step_at_ms <= now_ms and self._is_wanted(packet):
-                self._step(packet, now_ms)
+                self._give_up_attempt(packet, now_ms)
+                self._send(packet, now_ms)
 
     def close(self) -> None:
         """End all writes; those that never reached a node end as not done."""
@@ -314,11 +315,11 @@ class WriteLane:
         self._queue.fail_all(error)
         self._renewals.fail_all(error)
 
-    def _step(self, packet: WritePacket, now_ms: float) -> None:
+    def _give_up_attempt(self, packet: WritePacket, now_ms: float) -> None:
+        """Stop waiting for the current attempt, if there is one, and avoid its node."""
         if packet.address:
             self._routes.shun(packet.address, now_ms + self._settings.attempt_ms)
             packet.address = ""
-        self._send(packet, now_ms)
 
     def _is_wanted(self, packet: WritePacket) -> bool:
         """Whether to continue: a writer is registered only while writes are waiting."""
@@ -332,6 +333,9 @@ class WriteLane:
         """
         if packet.is_abandoned:
             self._remove(packet)
+            # With short timeouts, no attempt ever becomes late.
+            if self._pacing.is_overdue(now_ms - packet.sent_ms):
+                self._give_up_attempt(packet, now_ms)
             return False
         if packet.maybe_done:
             return True

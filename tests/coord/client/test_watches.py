@@ -172,6 +172,14 @@ def test_a_making_nobody_confirms_is_tried_elsewhere() -> None:
     assert sink.created == [6]
 
 
+def test_a_second_node_is_tried_within_a_short_timeout() -> None:
+    bench = Bench(A, B, timeout_ms=300)
+    bench.ready(A, B)
+    bench.watch(WISH)
+    bench.pass_ms(200)
+    assert [address for address, _ in bench.watch_creates()] == [A, B]
+
+
 def test_a_node_busy_making_watches_keeps_those_it_has_not_come_to() -> None:
     bench = Bench(A, B)
     bench.ready(A, B)

@@ -216,6 +216,16 @@ def test_a_late_answer_to_a_frame_since_cut_answers_what_is_left() -> None:
     assert second.reply == PutReply(8)
 
 
+def test_a_silent_leader_is_given_up_even_if_writes_end_before_they_are_late() -> None:
+    bench = writing(A, B)
+    used = []
+    for _ in range(2):
+        bench.write(Put(b"k"), timeout_ms=100)
+        used += [address for address, _ in bench.writes()]
+        bench.pass_ms(150)
+    assert used == [A, B]
+
+
 def test_an_answer_nobody_waits_for_any_more_is_dropped() -> None:
     bench = writing(A)
     gone, there = bench.write(*puts(2))
