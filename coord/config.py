@@ -64,7 +64,7 @@ class NodeConfig:
     learner: bool = False
     """Be a permanent learner, without a vote."""
     at_once: bool = False
-    """Create a one-member cluster without first looking for members that know this one."""
+    """Create a cluster without first looking for members that know this one."""
     cluster_token: str = "coord"
     """Distinguishes clusters whose members have the same names."""
     tick_ms: int = limits.TICK_MS

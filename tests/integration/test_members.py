@@ -184,6 +184,21 @@ def test_a_new_cluster_waits_for_all_of_its_first_members(tmp_path: Path) -> Non
         fleet.end()
 
 
+def test_first_members_that_all_lost_their_disks_make_no_second_cluster(tmp_path: Path) -> None:
+    first, later = ("n1", "n2"), ("n3", "n4", "n5")
+    with started_fleet(tmp_path, *first) as fleet:
+        for name in later:
+            fleet.join(name, "n1")
+        fleet.await_voters(*first, *later)
+        for name in first:
+            fleet.kill(name)
+            fleet.empty(name)
+        fleet.found(*first)
+        for name in first:
+            assert fleet.await_end(name) == 2
+            assert f"coord member replace {name}" in fleet.log(name)
+
+
 def _behind(client: coord.Client, name: str) -> int:
     found = next(each for each in client.members().members if each.name == name)
     return found.behind if found.silent_ms >= 0 else -1

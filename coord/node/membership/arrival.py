@@ -10,7 +10,7 @@ vote with an empty folder. It contacts the others and waits for one of these:
   name creates the cluster with a random identity, and tells the others.
 
 A majority of the initial members is not enough, because the missing one may be the only one that
-still has acknowledged writes.
+still has acknowledged writes. Neither are all of them, if a member that joined later is heard of.
 
 Time, luck and the network are handed in, so that the simulator runs the same code.
 """
@@ -52,7 +52,7 @@ class Newcomer:
     """Peer addresses of some members of a running cluster."""
     is_observer: bool = False
     listen_ms: float = 0.0
-    """How long the only initial member listens before it creates a cluster: if the cluster has
+    """How long the first member by name listens before it creates a cluster: if the cluster has
     grown since, its other members still contact this address.
     """
 
@@ -96,6 +96,7 @@ class Arrival:
         self._heard: dict[str, Knock] = {}
         self._began_ms = clock.now_ms()
         self._is_known = False  # to a cluster, by this address
+        self._later_member = ""  # the name of one in a running cluster that is no initial member
         self._was_answered = False
         self._reason = ""
         self._doubt = ""
@@ -119,6 +120,8 @@ class Arrival:
                 self._report("peer message refused", {"reason": str(error)})
                 continue
             self._is_known |= not isinstance(frame, Knock | KnockReply | Dismissal)
+            if isinstance(frame, Introduce):
+                self._hear_of([frame.name])
             if isinstance(frame, Knock):
                 self._hear_knock(frame)
             elif isinstance(frame, KnockReply):
@@ -172,6 +175,13 @@ class Arrival:
             self._doubt_ms = None  # that cluster has a leader, or will have one
             self._reason = reply.detail
         self._reach([member.address for member in reply.members if member.node])
+        self._hear_of([member.name for member in reply.members if member.node])
+
+    def _hear_of(self, names: Iterable[str]) -> None:
+        """Note members of a running cluster; those that joined it later may have its data."""
+        if self._me.first_members and not self._drawn.seed:  # a restore means to replace it
+            later = (name for name in names if name not in self._me.first_members)
+            self._later_member = next(later, self._later_member)
 
     def _reach(self, addresses: Iterable[str]) -> None:
         """Also contact this address from now on."""
@@ -186,6 +196,9 @@ class Arrival:
             self._doubt_ms = self._clock.now_ms()
 
     def _explain(self) -> str:
+        if self._later_member:
+            later = f"an answer of {self._later_member}, a member of a running cluster"
+            return self._reason or later
         missing = (
             []
             if self._was_answered
@@ -211,10 +224,7 @@ class Arrival:
     def _found(self) -> None:
         """Create the cluster, if this is the first member by name and all others are present."""
         names = self._me.first_members
-        if not names or self._me.name != min(names):
-            return
-        listened_ms = self._clock.now_ms() - self._began_ms
-        if len(names) == 1 and (self._is_known or listened_ms < self._me.listen_ms):
+        if not names or self._me.name != min(names) or self._may_have_grown():
             return
         knocks = [self._heard[name] for name in names if name in self._heard]
         if len(knocks) != len(names) - 1:
@@ -228,6 +238,13 @@ class Arrival:
         members.append(Member(self._drawn.node, self._me.name, self._me.address))
         in_order = tuple(sorted(members, key=lambda member: member.name))
         self._begin(self._draw(1, _CLUSTER_MAX), True, in_order, self._drawn.lineage)
+
+    def _may_have_grown(self) -> bool:
+        """Whether the cluster exists already with other members, or these may still call."""
+        is_listening = self._clock.now_ms() - self._began_ms < self._me.listen_ms
+        if len(self._me.first_members) == 1:
+            return is_listening or self._is_known
+        return bool(self._later_member) or (is_listening and not self._drawn.seed)
 
     def _begin(
         self, cluster: int, is_founder: bool, members: tuple[Member, ...], lineage: int
@@ -258,6 +275,8 @@ class Arrival:
 
     def _knock(self, now_ms: float) -> None:
         me = self._me
+        # The first member creates no cluster with a node that has not heard it.
+        heard = () if self._later_member else self._heard.values()
         knock = Knock(
             cluster=0,
             to=0,
@@ -267,7 +286,7 @@ class Arrival:
             address=me.address,
             token=me.token,
             first_names=tuple(sorted(me.first_members)),
-            heard=tuple(sorted(heard.sender for heard in self._heard.values())),
+            heard=tuple(sorted(each.sender for each in heard)),
             is_observer=me.is_observer,
             seed=self._drawn.seed,
         )

@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
+import pytest
+
 from coord.node.membership.arrival import Arrival, Newcomer
 from coord.node.peers import FEATURE_LEVEL, Introduce, KnockAnswer, KnockReply, peer_frames
 from coord.process.clock import ManualClock
@@ -219,3 +221,43 @@ def test_who_is_to_begin_alone_does_so_when_nobody_calls() -> None:
     arrival = street.come("n1", {"n1": "a1"}, listen_ms=2_000.0)
     street.pass_ms(2_200)
     assert arrival.origin is not None
+
+
+@pytest.mark.parametrize("hearer", ["a1", "a3"])
+def test_first_members_with_empty_folders_make_no_cluster_beside_one_that_has_grown(
+    hearer: str,
+) -> None:
+    street = Street()
+    founder, *_ = [street.come(name, listen_ms=2_000.0) for name in FIRST]
+    street.pass_ms(1_500)
+    street.say(hearer, Introduce(9, 1, 5, 3, "n4", "c4", "a4", FEATURE_LEVEL))
+    street.pass_ms(20_000)
+    assert founder.origin is None
+    assert any("n4, a member of a running cluster" in line for line in street.reports)
+
+
+def test_later_members_that_an_answer_lists_count_like_those_that_call() -> None:
+    street = Street()
+    founder, *_ = [street.come(name, listen_ms=2_000.0) for name in FIRST]
+    street.say("a1", reply(100, KnockAnswer.WAIT, members=(Member(5, "n4", "a4"),)))
+    street.pass_ms(20_000)
+    assert founder.origin is None
+
+
+def test_a_first_member_that_has_called_does_not_count_once_it_is_empty_too() -> None:
+    street = Street()
+    founder = street.come("n1")
+    street.say("a1", Introduce(9, 1, 5, 3, "n2", "c2", "a2", FEATURE_LEVEL))
+    street.pass_ms(100)
+    street.come("n2")
+    street.come("n3")
+    street.pass_ms(1_000)
+    assert founder.origin is not None
+
+
+def test_restored_members_make_their_cluster_even_if_a_later_member_still_runs() -> None:
+    street = Street()
+    founder, *_ = [street.come(name, seed="one", listen_ms=2_000.0) for name in FIRST]
+    street.say("a1", Introduce(9, 1, 5, 3, "n4", "c4", "a4", FEATURE_LEVEL))
+    street.pass_ms(1_000)
+    assert founder.origin is not None
