@@ -270,6 +270,7 @@ class WatchTable:
         if frame.compact_revision > 0:
             held.sink.end(HistoryCompacted(frame.compact_revision))
         elif frame.code == ErrorCode.LOG_IN_NEEDED:
+            self._routes.ask_who_leads(address, now_ms)  # its greeting starts the log-in
             self._unplace(held, now_ms + self._settings.retry_ms)
         elif is_passing(frame.code):
             held.attempts += 1

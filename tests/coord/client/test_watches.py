@@ -180,6 +180,17 @@ def test_a_second_node_is_tried_within_a_short_timeout() -> None:
     assert [address for address, _ in bench.watch_creates()] == [A, B]
 
 
+def test_a_node_that_wants_a_log_in_for_a_watch_is_greeted() -> None:
+    """The greeting with which it announced that may have been dropped."""
+    bench = Bench(A)
+    bench.ready(A)
+    bench.pass_ms(bench.settings.retry_ms_max)
+    bench.watch(WISH)
+    ((_, create),) = bench.watch_creates()
+    bench.receive(A, WatchCanceled(create.watch, 0, ErrorCode.LOG_IN_NEEDED))
+    assert bench.hellos() == [A]
+
+
 def test_a_node_busy_making_watches_keeps_those_it_has_not_come_to() -> None:
     bench = Bench(A, B)
     bench.ready(A, B)
