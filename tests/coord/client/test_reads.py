@@ -96,15 +96,20 @@ def test_a_silent_node_is_given_up_for_another() -> None:
     assert again == frame
 
 
-def test_a_silent_node_is_given_up_even_if_reads_end_before_they_are_late() -> None:
-    bench = Bench(A, B)
-    bench.ready(A, B)
+def _two_reads_that_time_out(bench: Bench) -> list[str]:
+    """Return where they went; each ends before its attempt is late."""
     used = []
     for _ in range(2):
         bench.read(GET, timeout_ms=100)
         used += [address for address, _ in bench.reads()]
         bench.pass_ms(150)
-    assert used == [A, B]
+    return used
+
+
+def test_a_silent_node_is_given_up_even_if_reads_end_before_they_are_late() -> None:
+    bench = Bench(A, B)
+    bench.ready(A, B)
+    assert _two_reads_that_time_out(bench) == [A, B]
 
 
 def test_a_node_is_not_blamed_for_a_timeout_below_its_usual_time() -> None:
@@ -114,12 +119,7 @@ def test_a_node_is_not_blamed_for_a_timeout_below_its_usual_time() -> None:
         bench.read(GET)
         bench.pass_ms(200)
         reply(bench, *bench.reads()[0])
-    used = []
-    for _ in range(2):
-        bench.read(GET, timeout_ms=100)
-        used += [address for address, _ in bench.reads()]
-        bench.pass_ms(150)
-    assert used == [A, A]
+    assert _two_reads_that_time_out(bench) == [A, A]
 
 
 def test_a_refused_read_is_tried_elsewhere() -> None:
