@@ -45,6 +45,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     progress/ID                progress of a running job, under its worker's lease
     worker/NAME                a living worker, under its lease
     functions/HASH/NAME        the job functions of a worker, under its lease, with their hash
+    feature/FEATURE/NAME       a worker knows this feature, under its lease; see `features`
     order/NAME                 an order to a living worker
     stacks/NAME                the stacks of its jobs, written on request under its lease
     steward/                   the election of the steward
@@ -331,6 +332,10 @@ class Places:
     def functions_of(self, known: str, worker: str = "") -> bytes:
         """Return the key for the functions of one worker, by their hash, or the prefix for all."""
         return self.functions + f"{known}/{worker}".encode()
+
+    def feature(self, name: str) -> bytes:
+        """Return the prefix of the workers that know a feature."""
+        return self.space + b"feature/" + name.encode() + b"/"
 
     def order(self, worker: str) -> bytes:
         """Return the key for orders to a worker."""

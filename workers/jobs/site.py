@@ -10,6 +10,7 @@ from coord.client import ops
 from coord.protocol.requests import Range, RangeReply, TxnOpReply
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
+from coord.workers.features import Features
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.functions import KnownFunctions, decode_functions
 from coord.workers.jobs.job import Job
@@ -114,7 +115,12 @@ class Site:
     timer: Timer
     leases: ExpiryLeases
     slots: FreeSlots = field(init=False)
+    features: Features = field(init=False)
 
     @slots.default
     def _no_slots(self) -> FreeSlots:
         return FreeSlots(self.places)
+
+    @features.default
+    def _no_features(self) -> Features:
+        return Features(self.client, self.places)

@@ -13,6 +13,7 @@ from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, next_batch
 from coord.recipes.parts.waiting import until_gone, while_kept
+from coord.workers.features import announcing
 from coord.workers.jobs.functions import KnownFunctions, encode_functions
 from coord.workers.jobs.keys import Places
 from coord.workers.worker_registry import Order, WorkerEntry, read_entry, read_order
@@ -72,11 +73,12 @@ class Registration:
             ours = msgspec.json.encode(self._look())
             put = ops.put(self._key, ours, lease=self._session.lease)
             told, telling = self._telling()
+            features = announcing(self._places, self._name, self._session.lease)
             ours_already = ops.leased(self._key, "==", self._session.lease)
             with session_ends():
                 reply = await self._client.txn(
                     [ops.missing(self._key)],
-                    [put, telling, ops.delete(self._order)],
+                    [put, telling, *features, ops.delete(self._order)],
                     [ops.get(self._key), ops.txn([ours_already], [put, telling])],
                 )
             found = None if reply.succeeded else reply.replies[0]

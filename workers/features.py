@@ -1,0 +1,65 @@
+"""What living workers announce that they know, so that a rolling upgrade can switch it on.
+
+Each worker writes ``feature/FEATURE/WORKER`` for every feature of its version, in the transaction
+and under the lease of its registry entry. All workers know a feature if it has as many keys as the
+registry.
+"""
+
+from enum import Enum
+
+from coord.client import ops
+from coord.errors import Refused
+from coord.protocol.requests import Put, RangeReply
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.keys import Places
+
+
+class Feature(Enum):
+    """Something that workers of the previous release would get wrong."""
+
+    ORDER = "order"  #: jobs with one order key run one at a time, oldest first
+    METERED_STARTS = "metered-starts"  #: workers report the start of a job under a rate
+
+
+def announcing(places: Places, worker: str, lease: int) -> list[Put]:
+    """Return the operations with which a worker announces all features."""
+    name = worker.encode()
+    return [ops.put(places.feature(each.value) + name, lease=lease) for each in Feature]
+
+
+async def all_know(client: KeyStore, places: Places, feature: Feature) -> bool:
+    """Tell whether every living worker knows a feature; True if there is no worker."""
+    prefixes = (places.workers, places.feature(feature.value))
+    counting = [ops.get(prefix, prefix=True, count_only=True) for prefix in prefixes]
+    living, knowing = (await client.txn(success=counting)).replies
+    assert isinstance(living, RangeReply)
+    assert isinstance(knowing, RangeReply)
+    return knowing.count >= living.count
+
+
+class Features:
+    """The features that one client has found all workers to know."""
+
+    def __init__(self, client: KeyStore, places: Places) -> None:
+        self._client = client
+        self._places = places
+        self._known: set[Feature] = set()
+
+    async def require(self, feature: Feature, what: str) -> None:
+        """Check that every living worker knows a feature; once they did, nothing is read.
+
+        Args:
+            feature: the feature.
+            what: what needs it, for the error: "a job with an order key".
+
+        Raises:
+            Refused: a worker of an older version is running.
+        """
+        if feature in self._known:
+            return
+        if not await all_know(self._client, self._places, feature):
+            raise Refused(
+                f"{what} needs all workers to be upgraded first, and a worker of an older version "
+                "of coord is running; nothing was done"
+            )
+        self._known.add(feature)
