@@ -3,13 +3,14 @@
 import pytest
 
 from coord.errors import Refused
-from coord.testing.local import LocalCluster
+from coord.testing.local import LocalCluster, in_loop
 from coord.workers.features import Feature, Features, all_know, announcing
 from coord.workers.jobs.keys import Places
 
 PLACES = Places()
 
 
+@in_loop
 async def test_a_feature_is_refused_while_an_older_worker_lives():
     client = LocalCluster().client()
     await client.put(PLACES.workers + b"new", b"")
