@@ -129,6 +129,12 @@ class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
     why: str
 
 
+class Started(msgspec.Struct, frozen=True, array_like=True, tag=40):
+    """The function of a job under a rate is called now."""
+
+    run: int
+
+
 class Report(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """The progress of a job."""
 
@@ -254,7 +260,8 @@ class Said(msgspec.Struct, frozen=True, array_like=True, tag=17):
 
 ToChild = Begin | Run | Cancel | Recall | TellLog | Stopping | Interrupt | Probe | Told | Lost
 Outcome = Finished | Failed | PutOff | Stopped
-FromChild = Loaded | NotLoaded | Report | Checkpoint | Outcome | Recalled | Said | Probed | Asked
+News = Started | Report | Checkpoint | Said | Asked
+FromChild = Loaded | NotLoaded | News | Outcome | Recalled | Probed
 
 _encoder = msgspec.msgpack.Encoder()
 to_child: msgspec.msgpack.Decoder[ToChild] = msgspec.msgpack.Decoder(ToChild)

@@ -48,6 +48,7 @@ from coord.workers.child_protocol import (
     Run,
     Said,
     Spawned,
+    Started,
     Stopped,
     Tail,
     TellLog,
@@ -72,7 +73,7 @@ _PLAIN = (type(None), bool, int, str)
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
 
-Send = Callable[[Report | Checkpoint | Asked], None]
+Send = Callable[[Started | Report | Checkpoint | Asked], None]
 
 
 class CancelFlag(threading.Event):
@@ -199,6 +200,11 @@ class JobContext:
         self._spawned_bytes = 0
         self.job = job
         self._reports = Reports(run.run, send)
+
+    def report_start(self) -> None:
+        """Tell the worker that the job starts now, if a rate counts that."""
+        if self.job.metered:
+            self._send(Started(self._run))
 
     def checkpoint(self, position: object) -> None:
         """Give the worker the position from which the next run continues.
@@ -465,6 +471,7 @@ class Attempt:
     def call(self) -> object:
         """Call the job function; an async function returns a coroutine."""
         self.raise_interruption()
+        self.context.report_start()
         pid = os.getpid()
         try:
             return self.function.call(self.context, self.job.args)

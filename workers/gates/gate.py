@@ -33,9 +33,11 @@ class Gate(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         condition: the condition that opens it.
         queue: no job is claimed from this queue while the gate is closed; "" for none.
         rearm: when an open gate closes again. "never": it stays open. "empty": it admits one batch.
-            It opens only if there are ready jobs in its queue, and closes when there are none left;
-            its signals are then deleted. "unmet": it closes as soon as its condition does not hold.
+            It opens only if jobs wait in its queue, and closes when all have been claimed; its
+            signals are then deleted. "unmet": it closes as soon as its condition does not hold.
         note: a text for people.
+        hold_returned: with "empty", jobs of a batch that return to the queue after the gate has
+            closed, such as retries, wait for the next batch. Otherwise they pass.
     """
 
     name: str
@@ -43,6 +45,7 @@ class Gate(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     queue: str = ""
     rearm: Literal["never", "empty", "unmet"] = "never"
     note: str = ""
+    hold_returned: bool = False
 
 
 class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -96,6 +99,9 @@ def check_gate(gate: Gate) -> None:
         check_name("queue", gate.queue)
     if gate.rearm == "empty" and not gate.queue:
         detail = f"{what}: rearm 'empty' needs the queue that is to be empty"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    if gate.hold_returned and gate.rearm != "empty":
+        detail = f"{what}: hold_returned needs rearm 'empty'; other gates hold back every job"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if len(gate.note) > NOTE_CHARS_MAX:
         detail = f"{what}: a note of {len(gate.note)} characters; {NOTE_CHARS_MAX} are allowed"

@@ -91,7 +91,10 @@ def join(
     is_later = kv.key.startswith(places.queue(job_id.queue).later)
     steps += without_entry(places, job_id, waiting, State.LATER) if is_later else []
     if not is_later:
-        job = msgspec.structs.replace(job, limits=waiting.limits, due_unix_ms=waiting.due_unix_ms)
+        job = msgspec.structs.replace(
+            job, limits=waiting.limits, due_unix_ms=waiting.due_unix_ms, metered=waiting.metered,
+            was_claimed=waiting.was_claimed or waiting.was_started,
+        )  # fmt: skip
         steps.append(ops.put(kv.key, encode_job(job)))
     elif job.due_unix_ms > now_unix_ms:
         steps += moved(DueKind.RUN, waiting.due_unix_ms, job.due_unix_ms)

@@ -79,6 +79,10 @@ class Wanted(msgspec.Struct, frozen=True, omit_defaults=True):
         return f"{self.name}:{hashlib.sha256(said).hexdigest()[:_HASH_CHARS]}"
 
 
+RELEASED = Wanted("@released")
+"""The kind of ready jobs that pass a closed gate; any worker of their queue may claim them."""
+
+
 class KnownFunctions(msgspec.Struct, frozen=True, omit_defaults=True, dict=True):
     """The functions of one release of an application, by name."""
 

@@ -139,6 +139,14 @@ class JobId(str):
         return cls(check_name("queue", queue), item)
 
 
+def enqueued_revision(item: bytes) -> int:
+    """Return the revision at which the job of an item was enqueued; 0 if it is not an item."""
+    try:
+        return int(item[1:17], 16)
+    except ValueError:
+        return 0
+
+
 def rank(priority: object) -> str:
     """Return the digit that sorts jobs of `priority` (0 to 9; a higher one runs sooner).
 
@@ -233,6 +241,10 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
         progress: its last report before it asked to be run later: done, total and message.
         signals: the names of the signals that wake it.
         headers: texts for programs, such as the context of a trace.
+        skip_if_dead: whether the next job with its order key may run once this one is dead.
+        metered: whether it was last admitted under a rate, so that its worker reports its start.
+        was_claimed: whether a worker has claimed it and given it up without an attempt.
+        lost: how many of its `tries` were lost with their workers, and are not yet in `history`.
     """
 
     name: str
@@ -262,6 +274,10 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
     progress: tuple[int, int, str] | None = None
     signals: tuple[str, ...] = ()
     headers: dict[str, str] = {}
+    skip_if_dead: bool = False
+    metered: bool = False
+    was_claimed: bool = False
+    lost: int = 0
 
     @property
     def is_durable(self) -> bool:

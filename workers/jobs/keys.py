@@ -18,6 +18,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     queue/Q/left/KIND/jobs/ITEM   entry of a left job, which is parked
     queue/Q/left/KIND/taken/WORKER/ITEM   the same entry, claimed by a worker that can run the job
     queue/Q/left/KIND/idle/    the line of idle workers that can run this kind
+                               (ready jobs that pass a closed gate are a kind too)
 
     due/MS/KIND/ID             what to do with a job at a Unix time (in ms, 16 hex digits)
     cancel/ID                  a request to cancel a running job
@@ -25,7 +26,8 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     limit/NAME/rule            the allowed number at once and per time; NAME may be a pattern
     limit/NAME/bucket          what is left of the rate, as last counted by the steward
     limit/NAME/waiting/ID      parked behind the limit, in this order
-    limit/NAME/admitted/ID     counted by the limit: ready or held
+    limit/NAME/admitted/ID     counted by the limit: ready or held; PENDING until it has started
+    limit/NAME/line/SEQ        a job with this order key that has not ended   value: queue, rank
     admission                  rewritten to make admissions fail whose outcome is unknown
     permit/NAME                workers may pass the slots of this limit on    value: Permit
     group/GROUP/open/ID        a job of the group that has not ended
@@ -59,7 +61,7 @@ from typing import Any
 from attrs import Factory, field, frozen
 
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.names import DEBOUNCE_LIMITS, ORDER_LIMITS
 
 SPACE_DEFAULT = b"coord/"
 
@@ -202,6 +204,11 @@ class Places:
         return self.limits + DEBOUNCE_LIMITS.encode()
 
     @property
+    def order_limits(self) -> bytes:
+        """The prefix of the limits of all order keys."""
+        return self.limits + ORDER_LIMITS.encode()
+
+    @property
     def admission(self) -> bytes:
         """The key that fences the steward's admissions within one term."""
         return self.space + b"admission"
@@ -230,6 +237,10 @@ class Places:
     def admitted(self, limit: str) -> bytes:
         """Return the prefix of the jobs counted by a limit."""
         return self.limit(limit) + b"admitted/"
+
+    def line(self, limit: str) -> bytes:
+        """Return the prefix of the jobs under the limit of an order key, oldest first."""
+        return self.limit(limit) + b"line/"
 
     def group_open(self, group: str) -> bytes:
         """Return the prefix of a group's jobs that have not ended."""

@@ -11,6 +11,8 @@ NAME_CHARS_MAX = 100
 PIPELINE_GROUPS = "pipeline."  # start of the names of groups that are stages of pipelines
 FLOW_GROUPS = "@flow."  # start of the names of groups that are children of durable functions
 DEBOUNCE_LIMITS = "@debounce."  # start of the limits that keep runs of one debounce key apart
+ORDER_LIMITS = "@order."  # start of the limits that are order keys; see `order`
+BUILT_IN_LIMITS = (DEBOUNCE_LIMITS, ORDER_LIMITS)  # each allows one job at a time
 _NAME = re.compile(r"[A-Za-z0-9_.@\-]+")
 
 

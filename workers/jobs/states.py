@@ -25,7 +25,7 @@ class Step(Enum):
 
     FALL_DUE = "fall due"  #: its due time has come, or it is woken
     ADMIT = "admit"  #: its limits admit it
-    PARK = "park"  #: its queue has come under a limit
+    PARK = "park"  #: its limits must admit it anew, as it could not start or must start again
     CLAIM = "claim"  #: a worker claims it
     COMPLETE = "complete"  #: its worker stores the result
     RETRY = "retry"  #: its worker records a failed attempt and the time of the next one
@@ -45,6 +45,7 @@ STEPS: dict[tuple[State, Step], tuple[State, ...]] = {
     (State.LATER, Step.FALL_DUE): (State.READY, State.PARKED),
     (State.PARKED, Step.ADMIT): (State.READY,),
     (State.READY, Step.PARK): (State.PARKED,),
+    (State.HELD, Step.PARK): (State.PARKED,),
     (State.READY, Step.CLAIM): (State.HELD,),
     (State.PARKED, Step.CLAIM): (State.HELD,),  # a left job, claimed by a worker that can run it
     (State.HELD, Step.COMPLETE): (State.DONE,),

@@ -11,7 +11,7 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.errors import CoordError
+from coord.errors import CoordError, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import (
     Compare,
@@ -22,6 +22,7 @@ from coord.protocol.requests import (
     Txn,
     TxnOp,
 )
+from coord.workers.jobs import order
 from coord.workers.jobs.durable import FlowKeys, started_anew
 from coord.workers.jobs.error_kinds import error_entry, is_retrying, without_entry
 from coord.workers.jobs.functions import Wanted, wanted_by
@@ -204,6 +205,8 @@ def enqueue(places: Places, queue: str, priority: int, job: Job, now_unix_ms: in
     elif job.limits:
         for limit in job.limits:
             steps.append(ops.put(places.waiting(limit) + stem, same_sequence=True))
+    if job.limits:
+        steps += order.entering_new(places, job, stem)
     if not later and queue_limit(queue) not in job.limits:
         compare.append(_unlimited(at))
     if job.expires_unix_ms:
@@ -403,18 +406,43 @@ def admit(places: Places, job_id: JobId, kv: KeyValue, job: Job, rules: Mapping[
     return admit_if(places, job_id, kv, job, unchanged)
 
 
+PENDING = b"pending"  # in the entry of an admitted job that has a token and has not started
+
+
 def admit_if(
-    places: Places, job_id: JobId, kv: KeyValue, job: Job, unchanged: Iterable[Compare]
+    places: Places,
+    job_id: JobId,
+    kv: KeyValue,
+    job: Job,
+    unchanged: Iterable[Compare],
+    *,
+    metered: bool = False,
 ) -> Move:
-    """Return the step of `admit`, given the conditions on which the decision is based."""
+    """Return the step of `admit`, given the conditions on which the decision is based.
+
+    With `metered`, its entries are PENDING until its worker reports the start.
+
+    Raises:
+        Misuse: the job is too large to be marked as metered.
+    """
     # Built without the checks of `ops`, which cost a tenth of an admission: the store has accepted
     # the value, and keys with these names.
-    ready, name = places.queue(job_id.queue).ready, job_id.encode()
-    steps: list[TxnOp] = [DeleteRange(kv.key), Put(ready + job_id.item.encode(), kv.value)]
+    ready, name, value = places.queue(job_id.queue).ready, job_id.encode(), kv.value
+    if metered != job.metered:
+        value = encode_job(msgspec.structs.replace(job, metered=metered))
+    steps: list[TxnOp] = [DeleteRange(kv.key), Put(ready + job_id.item.encode(), value)]
     for waiting, admitted in _entry_prefixes(places, job.limits):
-        steps += (DeleteRange(waiting + name), Put(admitted + name))
+        steps += (DeleteRange(waiting + name), Put(admitted + name, PENDING if metered else b""))
     is_unchanged = Compare(kv.key, CompareTarget.MOD, CompareResult.EQUAL, kv.mod_revision)
-    return Move((is_unchanged, *unchanged), tuple(steps))
+    return Move((is_unchanged, *unchanged, *order.nobody_before(places, job_id, job)), tuple(steps))
+
+
+def report_start(places: Places, job_id: JobId, held: KeyValue, job: Job) -> Move:
+    """Return the step that tells the limits of a metered job, claimed as `held`, of its start."""
+    return Move(
+        (ops.created(held.key, "==", held.create_revision),),
+        tuple(ops.put(places.admitted(limit) + job_id.encode()) for limit in job.limits),
+    )
 
 
 @lru_cache(maxsize=1024)
@@ -423,21 +451,33 @@ def _entry_prefixes(places: Places, limits: tuple[str, ...]) -> tuple[tuple[byte
 
 
 def park(places: Places, job_id: JobId, kv: KeyValue, job: Job) -> Move:
-    """Return the step that parks a ready job (`kv`) whose queue has come under a limit.
+    """Return the step that parks a ready job (`kv`) whose queue has come under a limit."""
+    limits = limits_of(job, job_id.queue, queue_limited=True)
+    move = revoke(places, job_id, kv, job, limits)
+    return Move((*move.compare, ops.exists(places.queue(job_id.queue).limit)), move.ops)
 
-    All its limits must admit it again. The job itself now counts the attempts lost with workers,
-    because the store counts them only for the old key.
+
+def revoke(places: Places, job_id: JobId, kv: KeyValue, job: Job, limits: tuple[str, ...]) -> Move:
+    """Return the step that takes the admission of a ready job (`kv`) back; it waits for `limits`.
+
+    The job itself now counts the attempts lost with workers, because the store counts them only
+    for the old key.
     """
-    name = str(job_id).encode()
-    counted = msgspec.structs.replace(job, tries=job.tries + kv.claims)
+    counted = msgspec.structs.replace(job, tries=job.tries + kv.claims, lost=job.lost + kv.claims)
     return Move(
-        (ops.modified(kv.key, "==", kv.mod_revision), ops.exists(places.queue(job_id.queue).limit)),
-        (
-            ops.delete(kv.key),
-            *(ops.delete(places.admitted(limit) + name) for limit in job.limits),
-            *into_line(places, job_id, counted, queue_limited=True),
-        ),
+        (ops.modified(kv.key, "==", kv.mod_revision),),
+        (ops.delete(kv.key), *_parking(places, job_id, counted, limits)),
     )
+
+
+def _parking(places: Places, job_id: JobId, job: Job, limits: tuple[str, ...]) -> list[TxnOp]:
+    """Return the operations that free the slots of an admitted job, and let it wait for limits."""
+    name, parked = job_id.encode(), places.queue(job_id.queue).parked + job_id.item.encode()
+    return [
+        *(ops.delete(places.admitted(limit) + name) for limit in job.limits),
+        ops.put(parked, encode_job(msgspec.structs.replace(job, limits=limits, metered=False))),
+        *(ops.put(places.waiting(limit) + name) for limit in limits),
+    ]
 
 
 def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limited: bool) -> Move:
@@ -452,9 +492,11 @@ def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limit
     """
     at, item = places.queue(job_id.queue), job_id.item.encode()
     fresh = msgspec.structs.replace(
-        job, tries=0, snoozes=0, started_unix_ms=0, due_unix_ms=0, expires_unix_ms=0
-    )
+        job, tries=0, snoozes=0, started_unix_ms=0, due_unix_ms=0, expires_unix_ms=0,
+        was_claimed=False, lost=0,
+    )  # fmt: skip
     steps = into_line(places, job_id, fresh, queue_limited=queue_limited)
+    steps += order.entering(places, job_id, job)
     if kv.key.startswith(at.dead):
         steps += without_entry(places, job_id, job, State.DEAD)
     if job.group:
@@ -481,12 +523,19 @@ def purge_dead(places: Places, job_id: JobId, kv: KeyValue, job: Job | None) -> 
         if job.is_durable:
             steps += FlowKeys(places, job_id).forgetting()
         steps += without_entry(places, job_id, job, State.DEAD)
+        steps += [] if job.skip_if_dead else order.leaving(places, job_id, job)
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))
 
 
 def still_unlimited(places: Places, queue: str, *, queue_limited: bool) -> tuple[Compare, ...]:
     """Return the condition that a queue without a limit has not come under one."""
     return () if queue_limited else (ops.missing(places.queue(queue).limit),)
+
+
+def unchanged_since(prefix: bytes, revision: int) -> Compare:
+    """Return the condition that no key under a prefix was written after a revision."""
+    end = ops.prefix_end(prefix)
+    return Compare(prefix, CompareTarget.MOD, CompareResult.LESS, revision + 1, end)
 
 
 # The token of a claim is the create revision of the claimed key.
@@ -496,6 +545,7 @@ AGAIN_MS_MIN = 1_000
 AGAIN_MS_MAX = 60_000
 AGAIN_SHARE = 10  # the wait is a tenth of the job's age
 LIMITED = b"limited"  # marks a left job that must wait for its limits before it runs
+IN_READY = b"ready"  # marks the entry of a job that is ready, in a queue that is closed to others
 
 
 def end_held(
@@ -538,6 +588,8 @@ def end_steps(
         steps.append(ops.put(at.done + item, encode_record(ending, job), lease=lease))
     for limit in job.limits:
         steps += [ops.delete(places.admitted(limit) + name)]
+    if job.limits and (ending.state is not State.DEAD or job.skip_if_dead):
+        steps += order.leaving(places, job_id, job)
     if job.unique and not job.unique_until_unix_ms:
         steps.append(ops.delete(places.unique(job.unique) + name))
     if job.expires_unix_ms:
@@ -588,17 +640,39 @@ def snooze(
 
 
 def put_back(
-    places: Places, job_id: JobId, job: Job, worker: str, token: int, attempt: int
+    places: Places,
+    job_id: JobId,
+    job: Job,
+    worker: str,
+    token: int,
+    attempt: int,
+    *,
+    readmit: bool = False,
 ) -> Move:
     """Return the step that returns a claimed job to its place in the queue; no attempt is counted.
 
-    For jobs that were not started, or were stopped for reasons unrelated to them.
+    For jobs that were not started, or were stopped for reasons unrelated to them. With `readmit`,
+    the job is parked, because it needs a new token of a rate.
     """
     at, item = places.queue(job_id.queue), job_id.item.encode()
     key = at.held_by(worker) + item
-    back = job if job.tries == attempt - 1 else msgspec.structs.replace(job, tries=attempt - 1)
-    steps: tuple[TxnOp, ...] = (ops.delete(key), ops.put(at.ready + item, encode_job(back)))
-    return Move((ops.created(key, "==", token),), steps)
+    back = _given_up(job, attempt)
+    steps = (
+        _parking(places, job_id, back, job.limits)
+        if readmit
+        else [ops.put(at.ready + item, encode_job(back))]
+    )
+    return Move((ops.created(key, "==", token),), (ops.delete(key), *steps))
+
+
+def _given_up(job: Job, attempt: int) -> Job:
+    """Return a job as it waits again after a claim for `attempt`, which is not counted."""
+    marked = msgspec.structs.replace(job, tries=attempt - 1, was_claimed=True)
+    try:
+        encode_job(marked)
+    except Misuse:  # a job of the maximum size has no room for the mark
+        return msgspec.structs.replace(marked, was_claimed=False)
+    return marked
 
 
 def put_off(places: Places, job_id: JobId, job: Job, worker: str, token: int, due_ms: int) -> Move:
@@ -651,7 +725,7 @@ def leave(
     As with a stale claim, the step fails if cancellation was requested; then cancel the job. The
     same transaction must also contain the operations of `tell`.
     """
-    back = msgspec.structs.replace(job, tries=attempt - 1)
+    back = _given_up(job, attempt)
     if not kind:
         age_ms = now_unix_ms - max(job.created_unix_ms, 0)
         after_ms = min(max(age_ms // AGAIN_SHARE, AGAIN_MS_MIN), AGAIN_MS_MAX)

@@ -5,6 +5,7 @@ from enum import Enum
 from attrs import frozen
 
 from coord.errors import Misuse
+from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
 
@@ -69,9 +70,9 @@ def spot_of(places: Places, key: bytes) -> Spot | None:
                 return Spot(Kind.HELD, _job(queue, item), worker)
             case ["queue", queue, "ready" | "later" | "parked" | "done" | "dead" as place, item]:
                 return Spot(Kind(place), _job(queue, item))
-            case ["queue", queue, "left", kind, "jobs", item]:
-                return Spot(Kind.LEFT, _job(queue, item), kind)
-            case ["queue", queue, "left", kind, "taken", _, item]:
+            case ["queue", _, "left", RELEASED.kind, *_]:
+                return None  # only a hint to workers, which delete it
+            case ["queue", queue, "left", kind, "jobs" | "taken", *_, item]:
                 return Spot(Kind.LEFT, _job(queue, item), kind)
             case ["due", digits, kind, job]:
                 return Spot(Kind(f"due/{kind}"), JobId.parse(job), str(int(digits, 16)))

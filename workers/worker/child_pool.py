@@ -95,6 +95,10 @@ class PoolOwner(Protocol):
         """Called when an attempt has ended."""
         ...
 
+    def started(self, held: HeldJob) -> None:
+        """Called when a job under a rate has started."""
+        ...
+
     def reported(self, held: HeldJob, report: Report) -> None:
         """Called when a job has reported its progress."""
         ...
@@ -483,6 +487,11 @@ class ChildPool:
         if self.owner is not None:
             self.owner.ended(held, outcome)
 
+    def started(self, held: HeldJob) -> None:
+        """See ChildOwner."""
+        if self.owner is not None:
+            self.owner.started(held)
+
     def reported(self, held: HeldJob, report: Report) -> None:
         """See ChildOwner."""
         if self.owner is not None:
@@ -531,6 +540,7 @@ class ChildPool:
             held.stop_clocks()
             if held.position or held.is_overdue:
                 held.keep_progress()
+            held.was_aborted |= held.started_unix_ms > 0
             held.run = 0
             held.started_unix_ms = 0
         if jobs and self.owner is not None:

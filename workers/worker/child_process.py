@@ -19,10 +19,10 @@ from coord.process.parent_death import Guard
 from coord.workers.child_protocol import (
     Asked,
     Begin,
-    Checkpoint,
     Failed,
     Frames,
     Loaded,
+    News,
     NotLoaded,
     NotOurs,
     Outcome,
@@ -31,6 +31,7 @@ from coord.workers.child_protocol import (
     Recalled,
     Report,
     Said,
+    Started,
     Tail,
     ToChild,
     from_child,
@@ -109,6 +110,10 @@ class ChildOwner(Protocol):
 
     def answered(self, child: "ChildProcess", held: HeldJob, outcome: Outcome) -> None:
         """An attempt has ended."""
+        ...
+
+    def started(self, held: HeldJob) -> None:
+        """A job under a rate has started."""
         ...
 
     def reported(self, held: HeldJob, report: Report) -> None:
@@ -350,7 +355,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
             self.busy_since_s = asyncio.get_running_loop().time()
             self.words.clear()
             self._owner.answered(self, held, message)
-        elif isinstance(message, Asked | Report | Said | Checkpoint):
+        elif isinstance(message, News):
             if message.run in self.assigned:
                 self._take_news(self.assigned[message.run], message)
         elif isinstance(message, Probed):
@@ -366,11 +371,13 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif isinstance(message, NotLoaded):
             self.not_loaded = message.why
 
-    def _take_news(self, held: HeldJob, news: Asked | Report | Said | Checkpoint) -> None:
+    def _take_news(self, held: HeldJob, news: News) -> None:
         if isinstance(news, Asked):
             self._owner.asked(held, news.body)
         elif isinstance(news, Report):
             self._owner.reported(held, news)
+        elif isinstance(news, Started):
+            self._owner.started(held)
         elif isinstance(news, Said):
             self._owner.said(held, news)
         else:

@@ -443,6 +443,7 @@ def _storable(
     as_new = msgspec.structs.replace(forgetful, position="", started_unix_ms=0, progress=None)
     for job in (_without_logs(held.job), forgetful, as_new):
         lighter = HeldJob(held.id, held.kv, job, held.attempt, flow=held.flow)
+        lighter.was_aborted = held.needs_token
         try:
             return _fitting(places, worker, lighter, _without_log(verdict, job), lease, now_unix_ms)
         except Misuse:
@@ -531,7 +532,9 @@ def _transaction(
         otherwise = (ops.get(at.done + item),)
     elif isinstance(verdict, PutBack):
         job = held.job.with_run(verdict.interrupted) if verdict.interrupted else held.job
-        move = put_back(places, held.id, job, worker, held.token, held.attempt)
+        move = put_back(
+            places, held.id, job, worker, held.token, held.attempt, readmit=held.needs_token
+        )
     else:
         move = _waiting(places, worker, held, verdict, now_unix_ms)
         otherwise = (ops.get(at.later + item), ops.get(at.done + item))

@@ -285,8 +285,7 @@ class QueueFetcher:
         self.offers = Offers(client, session, at, worker, known)
         self.left = LeftJobs(
             client, session, places, queue, worker,
-            guards=guards, opening=self._opening, known=known, room=room_for_left,
-            expected=self._expected,
+            known=known, room=room_for_left, expected=self._expected,
         )  # fmt: skip
         self._line = IdleLine(
             client,
@@ -306,7 +305,8 @@ class QueueFetcher:
             return
         job_id = JobId(self.queue, kv.key.removeprefix(self._at.held_by(self._worker)).decode())
         attempt, token = job.tries + kv.claims, kv.create_revision
-        move = put_back(self._places, job_id, job, self._worker, token, attempt)
+        readmit = job.metered and kv.claims > 1
+        move = put_back(self._places, job_id, job, self._worker, token, attempt, readmit=readmit)
         await self._client.txn(move.compare, move.ops)
 
     def let_go(self, claim: KeyValue) -> None:

@@ -59,6 +59,8 @@ class HeldJob:
         position: its last checkpoint under this claim, as JSON; "" if there is none.
         stage: the stage of its pipeline, once the worker has read whether that stops.
         flow: what the worker knows about it as a durable function; None for other jobs.
+        was_aborted: whether a run under this claim was given up for reasons unrelated to it.
+        lost_before: how many workers it had lost before the steward parked it again.
     """
 
     id: JobId
@@ -76,6 +78,8 @@ class HeldJob:
     position: str = ""
     stage: StageRun | None = None
     flow: Conduct | None = None
+    was_aborted: bool = False
+    lost_before: int = 0
 
     def keep_progress(self) -> None:
         """Put its first start and last checkpoint into a job that may run again.
@@ -108,6 +112,7 @@ class HeldJob:
 
     def keep_losses(self) -> None:
         """Put the attempts that were lost with their workers into the history of the job."""
+        self.lost_before, self.job = self.job.lost, msgspec.structs.replace(self.job, lost=0)
         for number in range(self.attempt - self.losses, self.attempt):
             self.job = self.job.with_run(Attempt(number, LOST))
 
@@ -125,7 +130,14 @@ class HeldJob:
     @property
     def losses(self) -> int:
         """How many workers were lost while they held the job, since its last recorded attempt."""
-        return min(self.kv.claims, self.attempt) - 1
+        return min(self.kv.claims + self.lost_before, self.attempt) - 1
+
+    @property
+    def needs_token(self) -> bool:
+        """Whether it may have used its token of a rate, and so must not start without a new one."""
+        return self.job.metered and (
+            self.kv.claims > 1 or self.was_aborted or self.started_unix_ms > 0
+        )
 
 
 @frozen

@@ -31,6 +31,7 @@ from coord.workers.flows.waker import WakeChore
 from coord.workers.gates.chore import GateChore
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.durable import AT_ONCE, UNDO, decode_act, mark_of
+from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -68,6 +69,7 @@ from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
+from coord.workers.worker.start_reports import StartReports
 from coord.workers.worker.telemetry import Tally, count_attempt, log_verdict
 from coord.workers.worker.unrunnable_jobs import UnrunnableJobs
 from coord.workers.worker_registry import JOBS_TOLD_MAX
@@ -116,6 +118,7 @@ class WorkerSession:
         handover = Handover(client, places, timer, self._permits.requests)
         self._committer = Committer(client, session, places, settings.name, timer, self, handover)
         self._reporter = Reporter(client, session, places.progress, by=settings.name)
+        self._starts = StartReports(client, places)
         self._recorder = Recorder(JobStore(client, places, timer), pool, self._spawn)
         self._has_flows = asyncio.Event()
         self._cancels = Cancels(client, places)
@@ -172,6 +175,7 @@ class WorkerSession:
                 stops = group.create_task(self._stops.follow())
                 feeding = group.create_task(self._log_feeds.follow())
                 permits = group.create_task(self._permits.keep())
+                starts = group.create_task(self._starts.send())
                 lost = group.create_task(self._fail_when_lost())
                 steward = group.create_task(self._stand_for_steward())
                 waker = group.create_task(self._stand_for_waker())
@@ -184,7 +188,7 @@ class WorkerSession:
                 await self._wind_up(shutdown)
                 for task in (following, stops, feeding, permits, lost, orders, saying):
                     task.cancel()
-                for task in (steward, waker, counting):
+                for task in (steward, waker, counting, starts):
                     task.cancel()
         except BaseExceptionGroup as failures:
             if failures.subgroup(SessionLost) is not None:
@@ -271,7 +275,7 @@ class WorkerSession:
         if job is None:
             job = Job(NO_JOB, {"value": kv.value}, attempts_max=1)
         held = HeldJob(job_id, kv, job, job.tries + kv.claims)
-        if kv.claims > 1:
+        if kv.claims > 1 or job.lost:
             held.keep_losses()
             if held.losses > 0 and job.name != NO_JOB:  # earlier ones were told when they happened
                 is_fatal = held.attempt > job.attempts_max
@@ -303,7 +307,7 @@ class WorkerSession:
     def _queue(self, held: HeldJob) -> None:
         """Put a job into the backlog for the children, unless it must not be started."""
         verdict: Verdict | None = before_start(held, self._name, self._timer.now_unix_ms())
-        if verdict is None and not self._claiming:
+        if verdict is None and (held.needs_token or not self._claiming):
             verdict = PutBack()
         if verdict is not None:
             self._settle(held, verdict)
@@ -373,6 +377,10 @@ class WorkerSession:
             if is_fatal or isinstance(verdict, Retry):
                 self._pool.tell_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
 
+    def started(self, held: HeldJob) -> None:
+        """See PoolOwner."""
+        self._starts.add(held)
+
     def reported(self, held: HeldJob, report: Report) -> None:
         """See PoolOwner."""
         self._reported.add(str(held.id))
@@ -385,7 +393,7 @@ class WorkerSession:
     def returned(self, jobs: Sequence[HeldJob]) -> None:
         """See PoolOwner: returned jobs are the first in the backlog."""
         for held in reversed(jobs):
-            if held.cancel_reason is not None or not self._claiming:
+            if held.cancel_reason is not None or held.needs_token or not self._claiming:
                 self._queue(held)  # which ends it, or returns it to the queue
             else:
                 self._backlog.appendleft(held)
@@ -400,6 +408,7 @@ class WorkerSession:
     def settled(self, held: HeldJob, verdict: Verdict, how: Settled) -> None:
         """See CommitterOwner: this worker no longer holds the job."""
         self._held.pop(claim_of(held.kv), None)
+        self._starts.discard(held)
         self._settling -= 1
         self._taken -= held.taken is not None
         self._fetcher.look_for_room()
@@ -524,7 +533,8 @@ class WorkerSession:
         for held in jobs:
             self._backlog.remove(held)
             # A job that few workers can run is left to those again.
-            self._settle(held, PutBack() if held.taken is None else Leave(held.taken[0]))
+            wanted = RELEASED if held.taken is None else held.taken[0]
+            self._settle(held, PutBack() if wanted is RELEASED else Leave(wanted))
 
     # --- ending ---
 

@@ -3,6 +3,8 @@
 Left jobs are grouped by kind, which is what a worker needs to run them. Workers that can run a kind
 wait for it in a line of its own, like for a queue: one job wakes one worker, and nobody gets a job
 it cannot run. When no job of a kind is left, nobody waits for it any more.
+
+Ready jobs that pass a closed gate are claimed in the same way, as a kind that every worker can run.
 """
 
 import asyncio
@@ -18,17 +20,25 @@ from coord.client.outlasting import outlasting
 from coord.client.racing import join
 from coord.errors import MaybeDone, Unavailable
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, RangeReply
+from coord.protocol.requests import RangeReply
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.claims import Claimer
-from coord.recipes.parts.idle import IdleLine, Listen
-from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
+from coord.recipes.parts.idle import IdleLine
+from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
-from coord.workers.jobs.functions import KnownFunctions, Wanted, decode_wanted, wanted_by
+from coord.workers.gates.released import read_access
+from coord.workers.jobs.functions import RELEASED, KnownFunctions, Wanted, decode_wanted, wanted_by
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.transitions import LIMITED, Move, line_up, tell_no_more
+from coord.workers.jobs.transitions import (
+    IN_READY,
+    LIMITED,
+    Move,
+    line_up,
+    tell_no_more,
+    unchanged_since,
+)
 from coord.workers.worker.held_job import HeldJob, Leave, Verdict, bury
 from coord.workers.worker_registry import Knowing, knowing_workers
 
@@ -108,8 +118,6 @@ class LeftJobs:
         queue: str,
         worker: str,
         *,
-        guards: Sequence[Compare],
-        opening: Listen,
         known: Callable[[], KnownFunctions],
         room: Callable[[], int],
         expected: set[bytes],
@@ -122,8 +130,6 @@ class LeftJobs:
             places: the keys of the space.
             queue: the name of the queue.
             worker: the name of the worker that claims.
-            guards: conditions for every claim.
-            opening: waits until the conditions may hold.
             known: returns the job functions that the worker can run.
             room: returns how many jobs may be claimed.
             expected: the keys of jobs that are being claimed; kept up to date here.
@@ -134,8 +140,8 @@ class LeftJobs:
         self._at = at = places.queue(queue)
         self._queue = queue
         self._worker = worker
-        self._guards = tuple(guards)
-        self._opening = opening
+        self._guards = (unchanged_since(at.shut, 0),)
+        """That nothing has closed the queue since it was last found open to released jobs."""
         self._known = known
         self._room = room
         self._expected = expected
@@ -168,8 +174,11 @@ class LeftJobs:
         if self._group is None:
             return
         for key, kv in self._wanted.keys.items():
-            wanted = decode_wanted(kv.value) if key not in self._lines else None
-            if wanted is not None and self._known().can_run(wanted):
+            if key in self._lines:
+                continue
+            if key == self._at.wanted + RELEASED.kind.encode():
+                self._lines[key] = join(self._group, self._wait_for(RELEASED))
+            elif (wanted := decode_wanted(kv.value)) and self._known().can_run(wanted):
                 self._lines[key] = join(self._group, self._wait_for(wanted))
         for key in self._lines.keys() - self._wanted.keys.keys():
             if (line := self._lines.pop(key)) is not None:
@@ -207,6 +216,17 @@ class LeftJobs:
                 for entry in entries:
                     claimer.let_go(entry.key)
 
+    async def _opening(self) -> None:
+        """Return when the queue is open to jobs that were claimed before, or may be."""
+        access = await read_access(self._client, self._places, self._queue)
+        if access.enqueued_before:
+            self._guards = (unchanged_since(self._at.shut, access.revision),)
+            return
+        shut, start = self._at.shut, access.revision + 1
+        with UntilCompacted():
+            async with self._client.watch(shut, prefix=True, start_revision=start) as watch:
+                await next_batch(watch)
+
     async def _forget(self, kind: str) -> None:
         """Delete the announcement of a kind, unless there are jobs of it after all."""
         move = tell_no_more(self._at, kind)
@@ -230,7 +250,8 @@ class LeftJobs:
             self._expected.discard(held)
 
     async def _claim(self, wanted: Wanted, entry: KeyValue, item: bytes, held: bytes) -> None:
-        claim, look = ops.claim(self._at.parked + item, held, self._session.lease), ops.get(held)
+        place = self._at.ready if entry.value == IN_READY else self._at.parked
+        claim, look = ops.claim(place + item, held, self._session.lease), ops.get(held)
         reply = await self._retried(
             lambda: self._client.txn(self._guards, success=[claim, look], failure=[look])
         )

@@ -126,7 +126,8 @@ async def test_a_job_put_back_is_as_before_but_for_losses_now_on_record(store: J
     held = await claimed(store, Job("f", {"a": 1}))
     assert await carried_out(store, held, PutBack()) is Settled.DONE
     (kv,) = (await store.client.get(AT.ready, prefix=True)).kvs
-    assert (kv.value, kv.claims, kv.key) == (held.kv.value, 0, AT.ready + held.id.item.encode())
+    assert (kv.claims, kv.key) == (0, AT.ready + held.id.item.encode())
+    assert decode_job(kv.value) == Job("f", {"a": 1}, was_claimed=True)
 
 
 @in_loop

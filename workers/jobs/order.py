@@ -1,0 +1,90 @@
+"""Order per key: jobs with one order key run one at a time, in the order of enqueuing.
+
+An order key is a built-in limit of one job at a time, ``@order.KEY``. Besides waiting for it like
+for any other, each job has an entry in the line of that limit from its enqueuing to its end, so
+also while it waits for a time or a retry. The steward admits only the first job of a line. A dead
+job stays in line until it is replayed or deleted, unless it is to be skipped.
+"""
+
+from collections.abc import Iterable
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, CompareResult, CompareTarget, DeleteRange, Put
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import ORDER_LIMITS
+
+
+def order_limit(job: Job) -> str:
+    """Return the name of the limit for a job's order key; "" if it has none."""
+    return order_limit_in(job.limits) if job.limits else ""
+
+
+def order_limit_in(limits: Iterable[str]) -> str:
+    """Return the one of these limits that is an order key; "" if none is."""
+    return next((name for name in limits if name.startswith(ORDER_LIMITS)), "")
+
+
+def line_key(places: Places, limit: str, job_id: JobId) -> bytes:
+    """Return the key of a job's entry; without the rank of its priority, so they sort by age."""
+    return places.line(limit) + job_id.item[1:].encode()
+
+
+def job_in_line(kv: KeyValue) -> JobId:
+    """Return the job of an entry.
+
+    Raises:
+        Misuse: the key is not an entry.
+    """
+    return JobId.parse((kv.value + kv.key.rpartition(b"/")[2]).decode(errors="replace"))
+
+
+def entering_new(places: Places, job: Job, stem: bytes) -> list[Put]:
+    """Return the operations that put the job enqueued in the same transaction in line.
+
+    Args:
+        places: the keys of the space.
+        job: the job; without an order key, there are no operations.
+        stem: the job id without its number: queue, colon, rank.
+    """
+    limit = order_limit(job)
+    return [ops.put(places.line(limit), stem, same_sequence=True)] if limit else []
+
+
+def entering(places: Places, job_id: JobId, job: Job) -> list[Put]:
+    """Return the operations that put a replayed job in line, at its old position."""
+    limit, stem = order_limit(job), f"{job_id.queue}:{job_id.item[0]}"
+    return [ops.put(line_key(places, limit, job_id), stem)] if limit else []
+
+
+def leaving(places: Places, job_id: JobId, job: Job) -> list[DeleteRange]:
+    """Return the operations that take a job out of its line."""
+    limit = order_limit(job)
+    return [ops.delete(line_key(places, limit, job_id))] if limit else []
+
+
+def nobody_before(places: Places, job_id: JobId, job: Job) -> list[Compare]:
+    """Return the conditions that no older job is in a job's line."""
+    if not (limit := order_limit(job)):
+        return []
+    start, own = places.line(limit), line_key(places, limit, job_id)
+    return [Compare(start, CompareTarget.CREATE, CompareResult.EQUAL, 0, own)]
+
+
+async def first_in_line(client: KeyStore, places: Places, limit: str) -> JobId | None:
+    """Return the job that the others of an order key wait for; None if it has no jobs."""
+    kv = only(await client.get(places.line(limit), prefix=True, limit=1))
+    return job_in_line(kv) if kv else None
+
+
+async def dead_heads(client: KeyStore, places: Places, limits: Iterable[str]) -> set[str]:
+    """Return those of these order keys that a dead job blocks."""
+    blocked = set()
+    for limit in sorted(limits):
+        if first := await first_in_line(client, places, limit):
+            dead = places.queue(first.queue).dead + first.item.encode()
+            if (await client.get(dead, count_only=True)).count:
+                blocked.add(limit)
+    return blocked

@@ -1,0 +1,57 @@
+"""Tells the steward that jobs under a rate have started.
+
+Until then, such a job keeps its token out of the bucket (`limits.rule`), so that jobs which were
+admitted at different times cannot start together. A job that ends needs no report any more.
+"""
+
+import asyncio
+import itertools
+
+import structlog
+
+from coord.errors import MaybeDone, Unavailable
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.transitions import report_start
+from coord.workers.worker.held_job import HeldJob
+
+REPORTS_MAX = 64  # per transaction
+RETRY_S = 0.2
+
+log = structlog.get_logger("workers")
+
+
+class StartReports:
+    """The reports of one worker in one session; there is at most one for each held job."""
+
+    def __init__(self, client: KeyStore, places: Places) -> None:
+        self._client = client
+        self._places = places
+        self._unsent: dict[bytes, HeldJob] = {}
+        self._added = asyncio.Event()
+
+    def add(self, held: HeldJob) -> None:
+        """Report that a job has started."""
+        self._unsent[held.kv.key] = held
+        self._added.set()
+
+    def discard(self, held: HeldJob) -> None:
+        """Drop the report of a job that is no longer held."""
+        if self._unsent.get(held.kv.key) is held:
+            del self._unsent[held.kv.key]
+
+    async def send(self) -> None:
+        """Send reports as they are added, until cancelled."""
+        while True:
+            await self._added.wait()
+            self._added.clear()
+            while started := list(itertools.islice(self._unsent.values(), REPORTS_MAX)):
+                moves = (report_start(self._places, each.id, each.kv, each.job) for each in started)
+                try:
+                    await self._client.txn(success=[move.nested() for move in moves])
+                except (Unavailable, MaybeDone) as error:
+                    log.warning("cannot report the start of jobs", error=str(error))
+                    await asyncio.sleep(RETRY_S)
+                else:
+                    for each in started:
+                        self.discard(each)
