@@ -4,7 +4,7 @@ A crash between two batches neither loses nor duplicates jobs, because the curso
 jobs before it are written at the same revision.
 """
 
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Collection, Mapping
 
 import msgspec
 from attrs import define, field, frozen
@@ -19,11 +19,12 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import enqueue, limits_of
 from coord.workers.pipelines.keys import INLINE_PAGE, PipelinePlaces, group_of
-from coord.workers.pipelines.results import endings, failures, result_of, results
+from coord.workers.pipelines.results import Failure, endings, failures, result_of, results
 from coord.workers.pipelines.run import Calls, Cursor, StageRun, StageState, decode_calls
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Stage
 
 COLLECTED_MAX = 100_000  # passed to a job as an argument; it must read more results itself
+CAUSES_BYTES_MAX = 128 * 1024  # of failed jobs from stages that a `Collect` does not name
 PAGES_AT_ONCE = 4
 OPS_MAX = 900  # per transaction; each job needs two, and one per limit
 VALUES_BYTES_MAX = 768 * 1024
@@ -40,7 +41,7 @@ class StagePages:
         s...            jobs added by jobs of earlier stages
 
     A cursor (the last complete page, and a number of items of the next one) thus says exactly which
-    jobs are enqueued.
+    jobs are enqueued. `causes` are those of the pipeline's run.
     """
 
     client: KeyStore
@@ -48,6 +49,7 @@ class StagePages:
     pipeline: str
     stage: Stage
     is_fed: bool
+    causes: Mapping[str, str] = field(factory=dict)
 
     async def after(self, page: str) -> AsyncIterator[tuple[str, Calls]]:
         """Yield the name and calls of each page after `page`.
@@ -100,29 +102,56 @@ class StagePages:
 
     async def _collect(self, collect: Collect) -> Call:
         call = collect.call
-        for arg, read in ((collect.arg, results), (collect.failures_arg, failures)):
-            if arg:
-                call = call.with_arg(arg, await self._all(collect, read))
+        if collect.arg:
+            call = call.with_arg(collect.arg, await _all(self._results(collect)))
+        if collect.failures_arg:
+            call = call.with_arg(collect.failures_arg, await _all(self._failures(collect)))
         return call
 
-    async def _all(
-        self, collect: Collect, read: Callable[[KeyStore, Places, str, str], AsyncIterator[object]]
-    ) -> list[object]:
-        """Return all results or failures; stop reading as soon as they cannot fit into a job."""
-        found: list[object] = []
-        size_bytes = 0
+    async def _results(self, collect: Collect) -> AsyncIterator[object]:
         for stage in collect.stages:
-            async for each in read(self.client, self.places.space, self.pipeline, stage):
-                found.append(msgspec.to_builtins(each, builtin_types=(bytes,)))
-                size_bytes += _size_bytes(found[-1])
-                if len(found) > COLLECTED_MAX or size_bytes > VALUE_BYTES_MAX:
-                    raise _too_much_to_collect()
-        return found
+            async for found in results(self.client, self.places.space, self.pipeline, stage):
+                yield found
+
+    async def _failures(self, collect: Collect) -> AsyncIterator[Failure]:
+        """Yield the failures of the named stages, then those of all other stages that failed."""
+        for stage in collect.stages:
+            async for found in self._failures_of(stage):
+                yield found
+        # These are cut short, so that their number cannot keep the alert from running.
+        left_bytes = CAUSES_BYTES_MAX
+        for stage in (name for name in self.causes if name not in collect.stages):
+            async for found in self._failures_of(stage):
+                left_bytes -= _size_bytes(_plain(found))
+                if left_bytes < 0:
+                    yield Failure.of_stage(stage, self.causes[stage])
+                    break
+                yield found
+
+    def _failures_of(self, stage: str) -> AsyncIterator[Failure]:
+        cause = self.causes.get(stage, "")
+        return failures(self.client, self.places.space, self.pipeline, stage, cause)
 
     def _told(self, calls: Calls) -> Calls:
         if not self.stage.id_arg:
             return calls
         return tuple(call.with_arg(self.stage.id_arg, self.pipeline) for call in calls)
+
+
+async def _all(items: AsyncIterator[object]) -> list[object]:
+    """Return all results or failures; stop reading as soon as they cannot fit into a job."""
+    found: list[object] = []
+    size_bytes = 0
+    async for each in items:
+        found.append(_plain(each))
+        size_bytes += _size_bytes(found[-1])
+        if len(found) > COLLECTED_MAX or size_bytes > VALUE_BYTES_MAX:
+            raise _too_much_to_collect()
+    return found
+
+
+def _plain(value: object) -> object:
+    return msgspec.to_builtins(value, builtin_types=(bytes,))
 
 
 def _size_bytes(plain: object) -> int:

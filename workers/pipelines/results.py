@@ -24,7 +24,10 @@ PAGE_FAILURES = 1000
 
 
 class Failure(msgspec.Struct, frozen=True):
-    """A job of a pipeline that did not succeed.
+    """A job of a pipeline that did not succeed, or the failure of a stage that no job explains.
+
+    For the latter, such as jobs that could not be enqueued, `job`, `name` and `args` are empty and
+    `state` is DEAD.
 
     Attributes:
         stage: the name of its stage.
@@ -41,6 +44,11 @@ class Failure(msgspec.Struct, frozen=True):
     args: dict[str, object]
     state: State
     cause: str
+
+    @classmethod
+    def of_stage(cls, stage: str, cause: str) -> "Failure":
+        """Return the failure of a stage as a whole."""
+        return cls(stage, "", "", {}, State.DEAD, cause)
 
 
 async def endings(
@@ -91,9 +99,12 @@ async def results(
 
 
 async def failures(
-    client: KeyStore, places: Places, pipeline: str, stage: str
+    client: KeyStore, places: Places, pipeline: str, stage: str, cause: str = ""
 ) -> AsyncIterator[Failure]:
-    """Yield the dead, expired and cancelled jobs of a stage, except those its pipeline stopped."""
+    """Yield the dead, expired and cancelled jobs of a stage, except those its pipeline stopped.
+
+    `cause` is why the stage has failed, if it has. It comes last, unless it names one of the jobs.
+    """
     kept = places.group_kept(group_of(pipeline, stage))
     for state in (State.DEAD, State.EXPIRED, State.CANCELLED):
         async for name, ending in endings(client, places, pipeline, stage, state=state):
@@ -105,6 +116,9 @@ async def failures(
             job = None if kv is None else decode_job(kv.value)
             args = {} if job is None else job.args
             yield Failure(stage, name, ending.name, args, state, headline(ending.cause))
+            cause = "" if name in cause else cause
+    if cause:
+        yield Failure.of_stage(stage, cause)
 
 
 def result_of(ending: Ending) -> object:

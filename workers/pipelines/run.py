@@ -132,6 +132,11 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
     schedule: str = ""
     tags: tuple[str, ...] = ()
 
+    @property
+    def causes(self) -> dict[str, str]:
+        """Why each failed stage has failed, by its name."""
+        return {name: at.cause for name, at in self.stages.items() if at.state is StageState.FAILED}
+
     def with_stage(self, name: str, stage: StageRun) -> "Run":
         """Return the run with one stage replaced."""
         return msgspec.structs.replace(self, stages={**self.stages, name: stage})

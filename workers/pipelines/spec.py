@@ -123,8 +123,8 @@ class Collect(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
         call: the job, to which the list of results is added.
         arg: the name of the argument for the list; "" if the job reads the results itself, see
             `results`.
-        failures_arg: the name of an argument for the jobs of these stages that failed, a list of
-            `Failure`; "" for none.
+        failures_arg: the name of an argument for what has failed, a list of `Failure`: the failed
+            jobs of these stages, and what made any other stage of the pipeline fail; "" for none.
     """
 
     stages: tuple[str, ...]

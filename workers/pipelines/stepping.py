@@ -257,7 +257,8 @@ class Stepper:
 
     async def _release(self, at: _At, spec: Pipeline, after: Run, name: str) -> None:
         is_fed = any(name in stage.feeds for stage in spec.stages)
-        pages = StagePages(self._site.client, self._places, at.id, spec.stage(name), is_fed)
+        stage = spec.stage(name)
+        pages = StagePages(self._site.client, self._places, at.id, stage, is_fed, after.causes)
         while True:
             now_unix_ms = self._site.timer.now_unix_ms()
             try:

@@ -15,7 +15,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Put, Range, RangeReply
 from coord.recipes.parts.interfaces import only
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.run import Run, StageRun, StageState, decode_run
+from coord.workers.pipelines.run import Run, StageRun, decode_run
 
 STOPPED = "its pipeline was stopped: "  # begins the cause of each job that is cancelled for it
 
@@ -55,11 +55,7 @@ def failure_cause(stage: str, why: str) -> str:
 
 def failed_stages(pipeline: str, run: Run) -> list[Stop]:
     """Return the stops for the failures that a run records."""
-    return [
-        Stop(pipeline, failure_cause(name, at.cause), name)
-        for name, at in run.stages.items()
-        if at.state is StageState.FAILED
-    ]
+    return [Stop(pipeline, failure_cause(name, why), name) for name, why in run.causes.items()]
 
 
 def read_notice(places: PipelinePlaces, kv: KeyValue) -> Stop:

@@ -297,8 +297,20 @@ class PipelineStore:
         return reading.results(client, places, _checked(pipeline), stage, self._codecs)
 
     def failures(self, pipeline: str, stage: str) -> AsyncIterator[Failure]:
-        """Iterate over a stage's failed jobs, except those cancelled as the pipeline stopped."""
-        return reading.failures(self.site.client, self.site.places, _checked(pipeline), stage)
+        """Iterate over a stage's failed jobs, except those cancelled as the pipeline stopped.
+
+        If the stage has failed for another reason, that is the last item; see `Failure`.
+        """
+        return self._failures(_checked(pipeline), stage)
+
+    async def _failures(self, pipeline: str, stage: str) -> AsyncIterator[Failure]:
+        live, ended = await self._look(pipeline)
+        kv = live or ended
+        run = None if kv is None else decode_run(kv.value)
+        cause = "" if run is None else run.causes.get(stage, "")
+        site = self.site
+        async for found in reading.failures(site.client, site.places, pipeline, stage, cause):
+            yield found
 
     async def _tell(self, pipeline: str, *steps: Put) -> None:
         run_key = self.places.run(_checked(pipeline))

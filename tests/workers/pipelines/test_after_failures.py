@@ -18,7 +18,8 @@ from coord.workers import (
     template,
 )
 from coord.workers.errors import NothingToRetry
-from coord.workers.pipelines import forgetting
+from coord.workers.pipelines import forgetting, release
+from coord.workers.pipelines.spec import Call
 from coord.workers.testing.kit import Kit
 from tests.workers.pipelines.shop import Shop
 
@@ -107,6 +108,48 @@ def test_failures_are_handed_to_collect(shop: Shop, policy: Any) -> None:
         "b is broken",
     )
     assert list(shop.app.pipelines.failures(made, "load")) == [failure]
+
+
+def _alert(shop: Shop, *stages: str) -> Stage:
+    collect = Collect(stages, template(shop.report), "results", failures_arg="failures")
+    return Stage("alert", collect=collect, when="failure")
+
+
+@pytest.mark.parametrize("broken", ["scan", "beside", "send"])
+def test_an_alert_is_told_what_failed_wherever_that_was(shop: Shop, broken: str) -> None:
+    shop.broken = {broken}
+    stages = shop.stage("scan"), shop.stage("beside"), shop.stage("send", "scan")
+    shop.states(shop.start(*stages, _alert(shop, "send")))
+    ((_, (failure,)),) = shop.reports
+    assert (failure.stage, failure.args["word"]) == (broken, broken)
+    assert failure.cause == f"{broken} is broken"
+
+
+@pytest.mark.parametrize("named", ["each", "send"])
+def test_an_alert_is_told_of_a_stage_that_failed_without_a_job(shop: Shop, named: str) -> None:
+    call = Call(shop.step.name, limits=("for.{word}",))
+    made = shop.start(
+        Stage("scan", listed(shop.report.call([], []))),
+        Stage("each", collect=Collect(("scan",), call, "word")),
+        shop.stage("send", "each"),
+        _alert(shop, named),
+    )
+    assert shop.states(made) == "failed done failed cancelled done"
+    (failure,) = shop.reports[-1][1]
+    assert (failure.stage, failure.job) == ("each", "")
+    assert failure.cause == shop.app.pipelines.status(made).stages["each"].cause != ""
+    assert list(shop.app.pipelines.failures(made, "each")) == [failure]
+
+
+def test_many_failures_of_other_stages_do_not_keep_an_alert_from_running(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(release, "CAUSES_BYTES_MAX", 10)
+    shop.broken = {"scan"}
+    shop.states(shop.start(shop.stage("scan"), shop.stage("send", "scan"), _alert(shop, "send")))
+    ((_, (rest,)),) = shop.reports
+    assert (rest.stage, rest.job) == ("scan", "")
+    assert rest.cause.endswith(" is dead")
 
 
 def test_stages_that_could_never_run_are_refused(shop: Shop) -> None:
