@@ -222,8 +222,7 @@ def new_job(
 
     Raises:
         BadArguments: a template names an argument that was not given.
-        Misuse: a template gives an invalid name for a limit, or the job would expire before it is
-            due.
+        Misuse: a limit is invalid (see `limit_of`), or the job would expire before it is due.
     """
     unique = options.unique
     job = Job(
@@ -268,11 +267,11 @@ def _unique_hash(
     name: str, queue: str, unique: Unique, args: dict[str, object], codecs: Codecs | None
 ) -> str:
     if callable(unique.key):
-        key = str(unique.key(**args)).encode()
+        key = str(unique.key(**args)).encode(errors="surrogatepass")
     elif unique.key == ARGS:
         key = _encoder.encode(args)
     else:
-        key = filled(name, unique.key, args).encode()
+        key = filled(name, unique.key, args).encode(errors="surrogatepass")
     if codecs is not None:
         key = codecs.fingerprint(key)
     within = {"job": name, "queue": queue, "space": ""}[unique.scope]

@@ -12,7 +12,7 @@ from coord.workers.console.responses import get, post, read_body
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
-from coord.workers.limits.rule import Limit
+from coord.workers.limits.rule import Limit, check_rule_name
 from coord.workers.limits.store import LimitView
 from coord.workers.overview.looking import look_at_queues
 from coord.workers.worker_registry import WorkerEntry, living_workers
@@ -71,7 +71,7 @@ async def list_limits(request: Request) -> list[dict[str, Any]]:
 
 async def set_limit(request: Request) -> dict[str, Any]:
     """Set the rule of a limit; it takes effect at once."""
-    limits, name = console_of(request).limits, request.path_params["name"]
+    limits, name = console_of(request).limits, check_rule_name(request.path_params["name"])
     body = await read_body(request, LimitBody)
     await limits.set(name, Limit(body.concurrency, body.rate, body.period_ms, body.burst))
     return _limit(await limits.show(name))
@@ -79,7 +79,7 @@ async def set_limit(request: Request) -> dict[str, Any]:
 
 async def remove_limit(request: Request) -> dict[str, Any]:
     """Remove the rule of a limit."""
-    name = request.path_params["name"]
+    name = check_rule_name(request.path_params["name"])
     return {"name": name, "removed": await console_of(request).limits.remove(name)}
 
 

@@ -13,6 +13,7 @@ import msgspec
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.headers import check_headers
 from coord.workers.jobs.job import Backoff, Job
+from coord.workers.jobs.limit_names import check_limit
 from coord.workers.jobs.names import check_group, check_name
 
 YEAR_MS = 366 * 86_400_000
@@ -131,7 +132,7 @@ def check_job(job: Job, own_limit: str = "") -> None:
         check_names("limits", job.limits, JOB_LIMITS_MAX)
     for limit in job.limits:
         if limit != own_limit:
-            check_name("limit", limit)
+            check_limit(limit)
     if not job.name:
         raise error_from(ErrorCode.INVALID_OPTION, "a job needs the name of its function")
     if set(map(type, (job.name, *job.args))) != {str}:

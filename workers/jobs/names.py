@@ -1,6 +1,7 @@
-"""Names given by users: of queues, jobs, limits, schedules, pipelines and workers.
+"""Names given by users: of queues, jobs, schedules, pipelines and workers.
 
-They are used in keys, so they contain no slashes, colons or unprintable characters.
+They are used in keys, so they contain no slashes, colons or unprintable characters. For limits, see
+`limit_names`.
 """
 
 import re

@@ -3,8 +3,9 @@
 from collections.abc import Collection, Mapping
 from string import Formatter
 
+from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.job import BadArguments
-from coord.workers.jobs.names import check_name
+from coord.workers.jobs.limit_names import limit_name, name_of_text
 
 
 def filled(job: str, template: str, args: Mapping[str, object]) -> str:
@@ -21,19 +22,34 @@ def filled(job: str, template: str, args: Mapping[str, object]) -> str:
         raise BadArguments(f"{job}: {template!r} cannot be filled in: {error!r}") from None
 
 
+def limit_of(job: str, template: str, args: Mapping[str, object]) -> str:
+    """Return the name of the limit that a template gives; the arguments may be any text.
+
+    The name has no braces, and gives itself if it is used as a template.
+
+    Raises:
+        BadArguments: see `filled`.
+        Misuse: it has no arguments, and is empty, a pattern, or has a blank at either end.
+    """
+    if "{" in template:
+        return name_of_text(filled(job, template, args))
+    if template.endswith(".*") or template != template.strip(" "):
+        detail = f"{job}: limit {template!r:.200}: neither a pattern, nor a blank at either end"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    return limit_name(template)
+
+
 def limit_names(
     job: str, templates: tuple[str, ...], args: Mapping[str, object]
 ) -> tuple[str, ...]:
     """Return the names of a job's limits, without duplicates.
 
     Raises:
-        BadArguments: see `filled`.
-        Misuse: a resulting name is invalid for a limit.
+        BadArguments, Misuse: see `limit_of`.
     """
     if not templates:
         return ()
-    named = (check_name("limit", filled(job, template, args)) for template in templates)
-    return tuple(dict.fromkeys(named))
+    return tuple(dict.fromkeys(limit_of(job, template, args) for template in templates))
 
 
 def named_early(
@@ -45,8 +61,7 @@ def named_early(
         BadArguments, Misuse: see `limit_names`.
     """
     return tuple(
-        each if _arguments(each) - args.keys() else limit_names(job, (each,), args)[0]
-        for each in templates
+        each if _arguments(each) - args.keys() else limit_of(job, each, args) for each in templates
     )
 
 

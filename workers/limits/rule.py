@@ -1,5 +1,6 @@
 """The rule of a limit (jobs at once, jobs per time), and the token bucket that counts a rate."""
 
+import re
 from collections.abc import Mapping
 
 import msgspec
@@ -9,7 +10,8 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.checks import check_whole
-from coord.workers.jobs.names import DEBOUNCE_LIMITS, check_name
+from coord.workers.jobs.limit_names import HEAD_BYTES_MAX, limit_name
+from coord.workers.jobs.names import DEBOUNCE_LIMITS
 
 # A limit is a name given to jobs. Its rule can be set and changed at any time, and without a rule
 # it admits every job. The limit of a whole queue Q is named "queue.Q".
@@ -21,6 +23,7 @@ NUMBER_MAX = 1_000_000_000
 BURST_MS = 50  # default burst: what the rate allows in this time, the interval of the steward
 QUEUE = "queue."
 PATTERN_DOTS_MAX = 8  # each pattern that a limit could fit is a condition of its admissions
+_WILDCARD = re.compile(r"\*(\.|\Z)")  # any other * is plain text
 
 
 class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -78,24 +81,25 @@ def is_pattern(name: str) -> bool:
 
 
 def check_rule_name(name: object) -> str:
-    """Return `name` if it is that of a limit, or a pattern.
+    """Return the name of a limit or pattern as stored, given that or its plain text.
 
     Raises:
-        Misuse: it is neither; the message says what is allowed.
+        Misuse: it is empty, or a faulty pattern; the message says what is allowed.
     """
-    if not isinstance(name, str) or "*" not in name:
-        return check_name("limit", name)
-    fault = ""
-    if not is_pattern(name) or name.count("*") > 1:
-        fault = "a pattern has one *, at its end after a dot, as in 'tenant.*'"
+    if not isinstance(name, str) or not _WILDCARD.search(name):
+        return limit_name(name)
+    fault, start = "", limit_name(name[:-1] or name)
+    if not is_pattern(name) or _WILDCARD.search(name[:-1]):
+        fault = r"a pattern has one *, at its end after a dot, as in 'tenant.*'; a plain * is \x2a"
     elif name.count(".") > PATTERN_DOTS_MAX:
         fault = f"a pattern has at most {PATTERN_DOTS_MAX} dots"
+    elif len(start.encode()) > HEAD_BYTES_MAX or not start.endswith("."):
+        fault = f"a pattern has at most {HEAD_BYTES_MAX} bytes before its *"
     elif name.startswith(QUEUE):
         fault = "patterns do not apply to queues; set the limit of each by its name"
     if fault:
         raise error_from(ErrorCode.INVALID_OPTION, f"limit {name!r:.200}: {fault}")
-    check_name("limit", name[:-1])
-    return name
+    return start + "*"
 
 
 def rule_names(limit: str) -> list[str]:

@@ -240,14 +240,15 @@ class LimitStore:
         and the new number is reached as they end. A rate starts with a full burst.
 
         Args:
-            name: the name of the limit, or a pattern such as "tenant.*". Each limit that fits a
-                pattern and has no rule of its own then has this rule, and counts its own jobs.
+            name: the name of the limit, as listed or as plain text, or a pattern such as
+                "tenant.*". Each limit that fits a pattern and has no rule of its own then has this
+                rule, and counts its own jobs.
             rule: the rule.
 
         Raises:
             Misuse: the name or the rule is invalid.
         """
-        check_rule_name(name)
+        name = check_rule_name(name)
         user = await user_of(self._client)
         steps: list[TxnOp] = [
             ops.put(self._places.rule(name), encode_rule(check_rule(rule), user)),
@@ -266,7 +267,7 @@ class LimitStore:
         Returns:
             Whether it had a rule of its own.
         """
-        check_rule_name(name)
+        name = check_rule_name(name)
         rule = self._places.rule(name)
         steps: list[TxnOp] = [ops.delete(rule), ops.delete(self._places.bucket(name))]
         if queue := self._queue(name):
@@ -280,7 +281,8 @@ class LimitStore:
 
     async def show(self, name: str) -> LimitView:
         """Return one limit, which may have no rule."""
-        return (await self._views([check_rule_name(name)]))[name]
+        name = check_rule_name(name)
+        return (await self._views([name]))[name]
 
     async def explain(self, job_id: JobId) -> Sequence[Standing]:
         """Return each limit that a parked job is under, with the jobs ahead of it.

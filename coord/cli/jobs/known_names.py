@@ -69,9 +69,13 @@ async def known_limits(store: JobStore, name: str) -> set[str]:
     for living in await knowing_workers(store.client, store.places):
         for function in living.known.functions.values() if living.known else ():
             known.update(re.sub(r"\{[^}]*\}+", "*", each) for each in function.limits)
-    if any(fnmatchcase(name, each) or fnmatchcase(each, name) for each in known):
+    if any(_fits(name, each) or _fits(each, name) for each in known):
         known.add(name)
     return known
+
+
+def _fits(name: str, pattern: str) -> bool:
+    return fnmatchcase(name, pattern.replace("[", "[[]").replace("?", "[?]"))
 
 
 async def tell_if_nobody_runs(

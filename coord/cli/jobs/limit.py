@@ -81,7 +81,7 @@ async def set_(
     """
     rule = Rule(concurrency or 0, rate or 0, period_ms, burst or 0)
     limits = _limits(store)
-    check_rule_name(name)
+    name = check_rule_name(name)
     tell_unknown("limit", name, await known_limits(store, name), only_known=only_known)
     await limits.set(name, rule)
     if form is Format.SIMPLE:
@@ -102,6 +102,7 @@ async def remove(store: JobStore, name: str) -> None:
     Example:
         coord limit remove queue.mail
     """
+    name = check_rule_name(name)
     if not await _limits(store).remove(name):
         pattern = (await _limits(store).show(name)).pattern
         origin = f"; it has the rule of {pattern}" if pattern else ""

@@ -187,6 +187,9 @@ def test_limits_workers_and_members_are_listed(browser: Browser) -> None:
     browser.post("/api/limits/queue.mail/set", concurrency=3)
     assert browser.get("/api/limits")[0]["text"] == "3 at once"
     assert browser.post("/api/limits/queue.mail/remove")["removed"]
+    named = browser.post("/api/limits/t.m%C3%BC%20%3F%5Cx2f/set", concurrency=1)["name"]
+    assert named == r"t.mü ?\x2f"
+    assert browser.post("/api/limits/t.m%C3%BC%20%3F%5Cx2f/remove")["removed"]
     assert browser.get("/api/workers") == []
     assert browser.get("/api/members")["leader"].startswith("n1 leads")
     assert "no living worker" in browser.post("/api/workers/bob/drain", 409)["error"]

@@ -58,7 +58,7 @@ async def test_thousands_of_limits_are_listed_without_reading_who_waits() -> Non
     assert sum(view.waiting_count for view in views) == 300
 
 
-@pytest.mark.parametrize("name", ["", "a/b", "queue.", "queue.a:b"])
+@pytest.mark.parametrize("name", ["", "a*", "queue.", "queue.a:b"])
 @in_loop
 async def test_a_name_that_cannot_be_one_is_refused(name: str) -> None:
     with pytest.raises(Misuse):

@@ -41,7 +41,7 @@ export function view({ queues, count, limits, celery }, route, { refresh }) {
         ["admitted", (limit) => formatNumber(limit.admitted), "number"],
         ["waiting", (limit) => formatNumber(limit.waiting), "number"],
         ["", (limit) => limit.full ? badge("full") : ""],
-        ["", (limit) => limit.rule && !limit.pattern ? actionButton("Remove", `/api/limits/${limit.name}/remove`, {}, { question: `Remove the rule of ${limit.name}? All jobs that wait for it can then start, unless a pattern applies.`, then: refresh }) : null, "acts"],
+        ["", (limit) => limit.rule && !limit.pattern ? actionButton("Remove", `${limitPath(limit.name)}/remove`, {}, { question: `Remove the rule of ${limit.name}? All jobs that wait for it can then start, unless a pattern applies.`, then: refresh }) : null, "acts"],
       ], limits) : emptyText("There are no limits."),
       isAllowed("/api/limits/set") ? form(queues, refresh) : null),
   ];
@@ -51,6 +51,9 @@ export const pauseButton = (queue, refresh) => ("pause" in queue.shut
   ? actionButton("Resume", `/api/queues/${queue.name}/resume`, {}, { style: "strong", then: refresh })
   : actionButton("Pause", `/api/queues/${queue.name}/pause`, {}, { then: refresh }));
 
+// The server would take a slash for the end of the name, even an encoded one.
+const limitPath = (name) => `/api/limits/${encodeURIComponent(name.replaceAll("/", "\\x2f"))}`;
+
 function form(queues, refresh) {
   const save = async (event) => {
     event.preventDefault();
@@ -58,7 +61,7 @@ function form(queues, refresh) {
     const fields = Object.fromEntries(new FormData(target));
     const rule = { concurrency: Number(fields.concurrency), rate: Number(fields.rate), period_ms: Math.round(Number(fields.per) * 1000) };
     try {
-      const limit = await post(`/api/limits/${encodeURIComponent(fields.limit)}/set`, rule);
+      const limit = await post(`${limitPath(fields.limit)}/set`, rule);
       notify(`${limit.name}: ${limit.text}`);
       target.reset();
       refresh();

@@ -67,7 +67,7 @@ def test_a_queue_under_a_limit_parks_what_is_enqueued(coord_command: JobCommands
     [
         ("set", "api"),
         ("set", "api", "--rate", "0"),
-        ("set", "a/b", "--rate", "1"),
+        ("set", "a*", "--rate", "1"),
         ("set", "queue.", "--rate", "1"),
         ("set", "api", "--rate", "1", "--per", "0"),
         ("explain", "mail"),
@@ -89,3 +89,13 @@ def test_submitted_jobs_are_debounced_within_the_maximum_wait(coord_command: Job
     (job_id,) = {coord_command("job", "submit", "f", f"n={n}", *options).stdout for n in (1, 2)}
     job = json.loads(coord_command("job", "show", job_id.strip(), "-w", "json").stdout)["job"]
     assert (job["args"], job["due_unix_ms"] - job["created_unix_ms"]) == ({"n": 2}, 60_000)
+
+
+def test_a_limit_is_named_by_any_text_and_listed_safely(coord_command: JobCommands) -> None:
+    typed, shown = "tenant.müller/\x1b[2J", r"tenant.müller\x2f\x1b[2J"
+    said = coord_command("limit", "set", typed, "--concurrency", "1")
+    assert said.stdout == f"{shown}: 1 at once\n"
+    job_id = coord_command("job", "submit", "f", "--limit", typed).stdout.strip()
+    assert coord_command("limit", "explain", job_id).stdout.startswith(f"{shown} (1 at once)")
+    assert shown in coord_command("limit", "list").stdout
+    assert coord_command("limit", "remove", shown).stdout == f"limit {shown} is removed\n"
