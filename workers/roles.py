@@ -32,7 +32,7 @@ def enqueuer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]
     for_jobs = [at.due, at.uniques, at.groups, at.cancels, at.logs, at.outbox]
     if not queues:
         return _writing(space, [*for_jobs, at.queues, at.limits, at.pipelines])
-    for_jobs.append(at.debounce_limits)
+    for_jobs += [at.debounce_limits, at.order_limits]
     for name in queues:
         queue = at.queue(check_name("queue", name))
         for_jobs += [queue.ready, queue.later, queue.parked, queue.done]

@@ -5,8 +5,9 @@ chooses jobs, reads them, and admits each on the condition that it and its rules
 this chore fills free slots, so a limit is never exceeded at any revision. Where it is fair, it lets
 workers pass the slots of their jobs on (`permits`).
 
-Jobs that are ready when their queue comes under a limit are parked, and parked ones come under it
-when their turn comes. Jobs that are running then are not counted.
+Only jobs that could start are admitted (`backlog`), and those that turn out not to are parked again
+(`revoking`). Jobs that are ready when their queue comes under a limit are parked, and parked ones
+come under it when their turn comes. Jobs that are running then are not counted.
 """
 
 import asyncio
@@ -14,24 +15,30 @@ import heapq
 import itertools
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from functools import cache
+from contextlib import suppress
+from functools import cache, partial
 
 import structlog
 
 from coord.client import ops
 from coord.client.racing import first_of
+from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
+from coord.workers.features import Feature, all_know
 from coord.workers.jobs.debounce import is_debounced, release_key
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.transitions import Move, admit_if, into_line, park, queue_limit
 from coord.workers.limits.lanes import LaneKey, Ticket, job_of
 from coord.workers.limits.mirror import LimitMirror
+from coord.workers.limits.orphans import remove_orphans
 from coord.workers.limits.permits import Permits
+from coord.workers.limits.queue_access import QueueAccess
+from coord.workers.limits.revoking import CLAIM_TIMEOUT_MS, Revoker
 from coord.workers.limits.rule import encode_bucket, queue_of
 from coord.workers.steward.chore import Tenure, make_likely_moves, make_moves, make_moves_after
 from coord.workers.steward.reading import read_neighbours
@@ -43,6 +50,8 @@ WINDOW_MAX = 2048  # keys per read between rounds
 STALE_PAUSE_MS = 100  # longest wait for the change that has made an admission fail
 PAGE_JOBS = 256
 _LANES = ""  # in place of a limit's name: there is something to decide
+_CHECK = "/"  # in place of a limit's name: it is time to look for jobs that are stuck
+FEATURES_FRESH_MS = 1_000
 
 log = structlog.get_logger("steward")
 
@@ -94,11 +103,20 @@ class _Admission:
         self._limits = Attention(timer)
         self._queues = Attention(timer)
         self._changed = asyncio.Event()
+        self._access = QueueAccess(term, mirror, lambda: self._limits.call([_LANES]))
+        self._revoker = Revoker(term, timer, mirror, self._access, fence)
+        self._metering = _Metering(term, timer)
+        self._is_check_due = False
 
     async def run(self) -> None:
         await self._delete_old_permits()
-        self._attend(await self._mirror.read_heads(WINDOW_MIN))
-        await first_of(self._follow(), self._admit(), self._park())
+        named = await self._mirror.read_heads(WINDOW_MIN)
+        self._access.follow(self._mirror.usage.queues())
+        self._attend(named)
+        try:
+            await first_of(self._follow(), self._admit(), self._park())
+        finally:
+            await self._access.close()
 
     async def _delete_old_permits(self) -> None:
         """Delete those of an earlier term or start; their conditions no longer hold."""
@@ -115,10 +133,42 @@ class _Admission:
         if names:
             self._limits.call(names)
             self._queues.call(queue for name in names if (queue := queue_of(name)))
+            self._revoker.suspect_rules(names)
         self._permits.review(have_rules_changed=bool(names))
         mirror = self._mirror
-        if not (mirror.lanes.is_settled and mirror.is_complete and self._permits.is_settled):
+        if mirror.started:
+            self._limits.call(filter(mirror.usage.has_rate, mirror.started))
+            mirror.started.clear()
+        parts = (mirror.backlog, self._permits, self._access, self._revoker)
+        if not (mirror.is_complete and all(part.is_settled for part in parts)):
             self._limits.call([_LANES])
+        if mirror.backlog.blocked:
+            self._check_later()
+
+    def _check_later(self) -> None:
+        if not self._is_check_due:
+            self._is_check_due = True
+            self._limits.call_at({_CHECK: self._timer.now_unix_ms() + CLAIM_TIMEOUT_MS})
+
+    async def _prepare(self, *, with_check: bool) -> list[str]:
+        """Withhold or park the jobs that cannot start; return the limits that gain room."""
+        backlog, freed = self._mirror.backlog, []
+        self._revoker.suspect_queues(await self._access.refresh())
+        if not self._revoker.is_settled:
+            freed += await self._revoker.check_suspects()
+        if with_check:
+            self._is_check_due = False
+            blocked, backlog.blocked = backlog.blocked, {}
+            usage = self._mirror.usage
+            idle = [name for name in blocked if not any(usage.admitted([name]))]
+            await remove_orphans(self._term, self._timer, idle)
+            limits, is_contended = await self._revoker.check_contended()
+            freed += limits
+            if is_contended:
+                self._check_later()
+        while backlog.sort_some():  # noqa: ASYNC110 - works in slices; it does not poll
+            await asyncio.sleep(0)
+        return freed
 
     async def _follow(self) -> None:
         async with self._term.client.watch(
@@ -138,8 +188,13 @@ class _Admission:
             names = await self._limits.next(LIMITS_AT_ONCE)
             self._changed.clear()
             await self._write(self._permits.revocations())
-            round_ = _Round(self._term, self._mirror, self._fence, self._timer.now_unix_ms())
-            is_current = await round_.run(names)
+            freed = await self._prepare(with_check=_CHECK in names)
+            round_ = _Round(
+                self._term, self._mirror, self._fence, self._timer, self._access, self._metering
+            )
+            is_current = await round_.run(list(dict.fromkeys((*names, *freed))))
+            if names != [_CHECK] and not self._mirror.lanes.is_empty:
+                self._check_later()
             for lane in round_.missed:
                 self._permits.note_race(lane)
             if self._mirror.is_complete and self._permits.is_settled:
@@ -154,14 +209,43 @@ class _Admission:
             await asyncio.sleep(0)  # a round that admits nothing has not let other tasks run
 
 
+class _Metering:
+    """Whether workers report the start of jobs; if not, a token is used up at the admission."""
+
+    def __init__(self, term: Tenure, timer: Timer) -> None:
+        self._term = term
+        self._timer = timer
+        self._read_unix_ms = 0
+        self.is_on = False
+
+    async def refresh(self) -> None:
+        """Read it again, unless that was done a moment ago."""
+        now_unix_ms, term = self._timer.now_unix_ms(), self._term
+        if abs(now_unix_ms - self._read_unix_ms) >= FEATURES_FRESH_MS:
+            self.is_on = await all_know(term.client, term.places, Feature.METERED_STARTS)
+            self._read_unix_ms = now_unix_ms
+
+
 class _Round:
     """One decision, at one time, and the steps that carry it out."""
 
-    def __init__(self, term: Tenure, mirror: LimitMirror, fence: Compare, now_unix_ms: int) -> None:
+    def __init__(
+        self,
+        term: Tenure,
+        mirror: LimitMirror,
+        fence: Compare,
+        timer: Timer,
+        access: QueueAccess,
+        metering: _Metering,
+    ) -> None:
         self._term = term
+        self._access, self._metering, self._backlog = access, metering, mirror.backlog
+        self._metered: dict[Ticket, tuple[str, ...]] = {}
         self._lanes, self._usage, self._revision = mirror.lanes, mirror.usage, mirror.revision
         self._fence = fence
-        self._now_unix_ms = now_unix_ms
+        self._timer = timer
+        self._now_unix_ms = timer.now_unix_ms()
+        """Taken again after each wait, or a bucket would refill from before a job's start."""
         self._looked_at: dict[str, None] = {}
         self._rooms: dict[str, int | None] = {}
         self._used: Counter[str] = Counter()
@@ -177,17 +261,12 @@ class _Round:
             self._lanes.wake(name)
         chosen = self._lanes.choose(self._room, ROUND_JOBS)
         jobs, repairs = await self._read(chosen)
+        limits = {name for _, _, job in jobs.values() for name in job.limits}
+        if any(map(self._usage.has_rate, limits)):
+            await self._metering.refresh()
+        self._now_unix_ms = self._timer.now_unix_ms()
         self._rooms.clear()  # rules may have changed during the read
-        places, unchanged = self._term.places, cache(self._unchanged)
-        is_limited = cache(lambda queue: self._usage.has_rule(queue_limit(queue)))
-        moves: dict[Ticket, Move] = {}
-        for ticket, (job_id, kv, job) in jobs.items():
-            queue = job_id.queue
-            if is_limited(queue) and queue_limit(queue) not in job.limits:
-                self._lanes.add(ticket, chosen[ticket])
-                repairs.append(_under_queue_limit(places, job_id, kv, job))
-            elif self._occupy(ticket, chosen[ticket], job.limits):
-                moves[ticket] = admit_if(places, job_id, kv, job, unchanged(job.limits, queue))
+        places, moves = self._term.places, self._admissions(chosen, jobs, repairs)
         # Tokens are stored first, so that no crash lets the next steward spend them again.
         # Their steps are not merged: after a failure, they would be sent later than counted.
         buckets = self._buckets(refilled)
@@ -209,12 +288,43 @@ class _Round:
             self._lanes.wake(name)
         return sum(done) == len(refused)
 
+    def _admissions(
+        self,
+        chosen: Mapping[Ticket, tuple[str, ...]],
+        jobs: Mapping[Ticket, tuple[JobId, KeyValue, Job]],
+        repairs: list[Move],
+    ) -> dict[Ticket, Move]:
+        """Return the steps of the chosen jobs that may start; the others wait again."""
+        places, unchanged = self._term.places, cache(self._unchanged)
+        is_limited = cache(lambda queue: self._usage.has_rule(queue_limit(queue)))
+        has_rate = cache(lambda limits: any(map(self._usage.has_rate, limits)))
+        moves: dict[Ticket, Move] = {}
+        for ticket, (job_id, kv, job) in jobs.items():
+            queue = job_id.queue
+            if not self._access.of(queue).lets_start(kv, job):
+                self._backlog.withhold(ticket, job.limits)
+            elif not self._backlog.is_first(ticket, job.limits):
+                self._backlog.add(ticket, job.limits)
+            elif is_limited(queue) and queue_limit(queue) not in job.limits:
+                self._backlog.put_back(ticket, chosen[ticket])
+                repairs.append(_under_queue_limit(places, job_id, kv, job))
+            elif self._occupy(ticket, chosen[ticket], job.limits):
+                admit = partial(admit_if, places, job_id, kv, job, unchanged(job.limits, queue))
+                if self._metering.is_on and has_rate(job.limits):
+                    with suppress(Misuse):  # a job of the maximum size has no room for the mark
+                        moves[ticket] = admit(metered=True)
+                        self._metered[ticket] = job.limits
+                if ticket not in moves:
+                    moves[ticket] = admit()
+        return moves
+
     def delegated(self, limits: tuple[str, ...]) -> tuple[Compare, ...]:
         """Return the conditions on which workers may admit jobs under these limits."""
         return (self._term.guard(), *self._unchanged(limits))
 
     def refills(self) -> dict[str, int]:
         """Return when to look at the limits of this round again, in Unix milliseconds."""
+        self._now_unix_ms = self._timer.now_unix_ms()
         return {
             name: unix_ms
             for name in self._looked_at
@@ -256,7 +366,7 @@ class _Round:
         for name in limits:
             overtakes = name not in chosen_for and self._lanes.needs(name)
             if overtakes or self._room(name) == self._used[name]:
-                self._lanes.add(ticket, limits)
+                self._backlog.put_back(ticket, limits)
                 return False
         for name in dict.fromkeys(limits):
             self._usage.promise(name, ticket)
@@ -264,10 +374,10 @@ class _Round:
         return True
 
     def _undo(self, ticket: Ticket, limits: tuple[str, ...]) -> None:
-        self._lanes.add(ticket, limits)
+        self._backlog.put_back(ticket, limits)
         for name in limits:
             self._usage.withdraw(name, ticket)
-            self._usage.refund(name)
+            self._usage.refund(name, ticket if ticket in self._metered else None)
             self._lanes.wake(name)
 
     def _unchanged(self, limits: tuple[str, ...], queue: str = "") -> tuple[Compare, ...]:
@@ -281,11 +391,18 @@ class _Round:
     def _buckets(self, refilled: list[str]) -> list[Move]:
         """Spend the tokens of this round; return moves that store buckets or delete full ones."""
         key, moves = self._term.places.bucket, []
-        for name, count in self._used.items():
-            if left := self._usage.spend(name, count, self._now_unix_ms):
+        usage, now_unix_ms = self._usage, self._now_unix_ms
+        metered: dict[str, list[Ticket]] = {}
+        for ticket, limits in self._metered.items():
+            for name in limits:
+                metered.setdefault(name, []).append(ticket)
+        unused = [name for name in refilled if name not in self._used]
+        full = [name for name in unused if usage.drop_bucket(name, now_unix_ms)]
+        unsaved = [name for name in unused if usage.is_unsaved(name, now_unix_ms)]
+        for name in (*self._used, *unsaved):
+            if left := usage.spend(name, self._used[name], now_unix_ms, metered.get(name, ())):
                 put = ops.put(key(name), encode_bucket(left))
                 moves.append(Move(self._unchanged((name,)), (put,)))
-        full = [name for name in refilled if self._usage.drop_bucket(name, self._now_unix_ms)]
         return moves + [Move((self._fence,), (ops.delete(key(name)),)) for name in full]
 
 

@@ -201,13 +201,17 @@ class Handover:
         return successors
 
     def _conditions(self, line: _Line, queue: str, first: bytes) -> list[Compare]:
-        """Return that the permit holds, and no job waits before `first` or in another queue."""
+        """Return that the permit holds, the queue is open, and no job waits before `first`.
+
+        Nor may a job wait in another queue.
+        """
         after_queue = ops.prefix_end(line.waiting + f"{queue}:".encode())
         is_limited = queue_limit(queue) in line.permit.limits
         return [
             ops.modified(line.kv.key, "==", line.kv.mod_revision),
             *line.permit.conditions,
             *still_unlimited(self._places, queue, queue_limited=is_limited),
+            ops.missing(self._places.queue(queue).shut, prefix=True),
             _none_between(line.waiting, first),
             _none_between(after_queue, ops.prefix_end(line.waiting)),
         ]

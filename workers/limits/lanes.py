@@ -5,7 +5,7 @@ import itertools
 import re
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
 
 from attrs import define, field
@@ -17,6 +17,7 @@ Ticket = bytes
 
 _ITEM_CHARS = 21
 _ID = re.compile(rb"([\w.@-]+):([0-9a-f]{%d})" % _ITEM_CHARS)
+_TICKET = re.compile(rb"[0-9a-f]{%d}[\w.@-]+" % _ITEM_CHARS)
 
 
 def ticket_of(job_id: bytes) -> Ticket | None:
@@ -25,10 +26,25 @@ def ticket_of(job_id: bytes) -> Ticket | None:
     return found[2] + found[1] if found else None
 
 
+def is_ticket(found: bytes) -> bool:
+    """Tell a ticket from the rest of a key that holds no id, which is counted in its place."""
+    return _TICKET.fullmatch(found) is not None
+
+
 def job_of(ticket: Ticket) -> JobId:
     """Return the id that a ticket stands for."""
     text = ticket.decode()
     return JobId(text[_ITEM_CHARS:], text[:_ITEM_CHARS])
+
+
+def queue_in(ticket: Ticket) -> str:
+    """Return the queue of a job."""
+    return ticket[_ITEM_CHARS:].decode(errors="replace")
+
+
+def number_of(ticket: Ticket) -> bytes:
+    """Return the number of a job: its item without the rank."""
+    return ticket[1:_ITEM_CHARS]
 
 
 # Jobs with the same priority and the same limits form a lane, oldest first. Lanes of one priority
@@ -63,9 +79,18 @@ class _Lane:
     limits: list["_Limit"]  # the least shared first
     tickets: list[Ticket] = field(factory=list)  # a heap; may contain jobs that have left
     size: int = 0
+    queues: dict[bytes, int] = field(factory=dict)  # number of jobs in each
     streak: int = 0
     rank: _Rank = (0, 0)
     group: "_Group | None" = None  # None before its first turn
+
+    def count(self, ticket: Ticket, change: int) -> None:
+        queue = ticket[_ITEM_CHARS:]
+        self.size += change
+        if count := self.queues.get(queue, 0) + change:
+            self.queues[queue] = count
+        else:
+            del self.queues[queue]
 
 
 @define(eq=False)
@@ -109,6 +134,30 @@ class Lanes:
         """Whether `choose` has nothing to do until a job is added or a limit is woken."""
         return not self._woken and not self._new
 
+    def __contains__(self, ticket: Ticket) -> bool:
+        return ticket in self._lane_of
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there is no job."""
+        return not self._lanes
+
+    def limits_of(self, ticket: Ticket) -> tuple[str, ...]:
+        """Return the limits of a job's lane; () if it is not there."""
+        return lane.names if (lane := self._lane_of.get(ticket)) else ()
+
+    def waiting(self) -> Iterator[tuple[str, int, tuple[str, ...]]]:
+        """Yield each queue of each lane, with the rank and the limits of the lane."""
+        for lane in self._lanes.values():
+            for queue in lane.queues:
+                yield queue.decode(errors="replace"), lane.priority, lane.names
+
+    def tickets_in(self, queue: str) -> list[Ticket]:
+        """Return the jobs of a queue, and perhaps some that have left."""
+        name = queue.encode()
+        lanes = (lane for lane in self._lanes.values() if name in lane.queues)
+        return [each for lane in lanes for each in lane.tickets if each[_ITEM_CHARS:] == name]
+
     def needs(self, limit: str) -> bool:
         """Tell whether any job is under a limit."""
         return limit in self._limits
@@ -140,18 +189,19 @@ class Lanes:
         key = (ticket[0], tuple(sorted(set(limits))))
         lane = self._lane_of[ticket] = self._lanes.get(key) or self._open(*key)
         heapq.heappush(lane.tickets, ticket)
-        lane.size += 1
+        lane.count(ticket, 1)
 
-    def remove(self, ticket: Ticket) -> None:
-        """Remove a job, if it is there."""
+    def remove(self, ticket: Ticket) -> bool:
+        """Remove a job; return whether it was there."""
         lane = self._lane_of.pop(ticket, None)
         if lane is None:
-            return
-        lane.size -= 1
+            return False
+        lane.count(ticket, -1)
         if not lane.size:
             self._close(lane)
         elif len(lane.tickets) > 2 * lane.size:
             lane.tickets = sorted({t for t in lane.tickets if self._lane_of.get(t) is lane})
+        return True
 
     def wake(self, name: str) -> None:
         """Note that a limit may have more room than `choose` has left it with."""
@@ -204,7 +254,7 @@ class Lanes:
             if self._lane_of.get(ticket) is lane:
                 del self._lane_of[ticket]
                 taken.append(ticket)
-        lane.size -= count
+                lane.count(ticket, -1)
         lane.streak += count
         if lane.size:
             self._begin_turn(lane)

@@ -12,8 +12,9 @@ from coord.client import ops
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.names import DEBOUNCE_LIMITS
-from coord.workers.limits.lanes import Lanes, Ticket, ticket_of
+from coord.workers.jobs.transitions import PENDING
+from coord.workers.limits.backlog import Backlog
+from coord.workers.limits.lanes import Ticket, ticket_of
 from coord.workers.limits.rule import decode_bucket, is_pattern
 from coord.workers.limits.usage import Usage
 
@@ -22,14 +23,18 @@ class LimitMirror:
     """The copy described in the module.
 
     Attributes:
-        lanes: the waiting jobs.
+        backlog: the waiting jobs.
+        lanes: those of them that could start.
         usage: rules, admitted jobs and buckets.
         revision: all changes up to this revision are known.
+        started: the limits with a job that is no longer pending; cleared by the reader.
     """
 
     def __init__(self, client: JobClient, places: Places, revision: int) -> None:
         """Prepare; `see` must get all events after `revision`, once `read_heads` has returned."""
-        self.lanes = Lanes()
+        self.backlog = Backlog()
+        self.lanes = self.backlog.lanes
+        self.started: dict[str, None] = {}
         self.usage = Usage()
         self.revision = self._first_revision = revision
         self._client = client
@@ -78,19 +83,20 @@ class LimitMirror:
                     arrived.setdefault(ticket, []).append(name)
                 else:
                     arrived.pop(ticket, None)
-                    self.lanes.remove(ticket)
-            elif part == b"admitted" and is_put:
-                self.usage.occupy(name, ticket_of(job) or job)
+                    self.backlog.remove(ticket)
             elif part == b"admitted":
-                self.usage.release(name, ticket_of(job) or job)
-                woken[name] = None
+                self._count(name, job, event.kv if is_put else None)
+                if not is_put:
+                    woken[name] = None
+            elif part == b"line":
+                (self.backlog.enter_line if is_put else self.backlog.leave_line)(name, job)
             elif part == b"rule":
                 self.usage.set_rule(name, event.kv if is_put else None)
                 ruled.append(name)
                 concerned = self.lanes.limits(name[:-1]) if is_pattern(name) else [name]
                 woken.update(dict.fromkeys(concerned))
         for ticket, limits in arrived.items():
-            self._add(ticket, limits)
+            self.backlog.add(ticket, limits)
         for name in woken:
             self.lanes.wake(name)
         return ruled
@@ -102,9 +108,11 @@ class LimitMirror:
             if part == b"waiting":
                 # Newer entries come by the watch, after the end of the job's previous admission.
                 if kv.mod_revision <= self._first_revision and (ticket := ticket_of(job)):
-                    self._add(ticket, [name])
+                    self.backlog.add(ticket, [name])
             elif part == b"admitted":
-                self.usage.occupy(name, ticket_of(job) or job)
+                self._count(name, job, kv)
+            elif part == b"line":
+                self.backlog.enter_line(name, job)
             elif part == b"rule":
                 self.usage.set_rule(name, kv)
                 named.append(name)
@@ -113,9 +121,12 @@ class LimitMirror:
                 named.append(name)
         return named
 
-    def _add(self, ticket: Ticket, limits: list[str]) -> None:
-        # The limit of a debounce key would give each job a lane, and its tenant a turn for each.
-        self.lanes.add(ticket, [name for name in limits if not name.startswith(DEBOUNCE_LIMITS)])
+    def _count(self, name: str, job: bytes, entry: KeyValue | None) -> None:
+        """Note the entry of an admitted job; None if it was deleted."""
+        ticket, usage = ticket_of(job) or job, self.usage
+        (usage.release if entry is None else usage.occupy)(name, ticket)
+        if usage.set_pending(name, ticket, is_pending=entry is not None and entry.value == PENDING):
+            self.started[name] = None
 
     def _parts(self, key: bytes) -> tuple[str, bytes, bytes]:
         """Return the limit, the kind and the job id of a key; those it lacks are empty."""

@@ -11,7 +11,7 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.limit_names import HEAD_BYTES_MAX, limit_name
-from coord.workers.jobs.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.names import BUILT_IN_LIMITS
 
 # A limit is a name given to jobs. Its rule can be set and changed at any time, and without a rule
 # it admits every job. The limit of a whole queue Q is named "queue.Q".
@@ -31,10 +31,10 @@ class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         concurrency: number of jobs that may be ready or running at once; 0 for any number.
-        rate: number of jobs admitted per `period_ms`; 0 for any number.
+        rate: number of jobs that start per `period_ms`; 0 for any number.
         period_ms: the period of `rate`.
-        burst: number of jobs admitted at once after a quiet time; 0 for what the rate allows in 50
-            ms, but at least 1.
+        burst: number of jobs that start at once after a quiet time; 0 for what the rate allows in
+            50 ms, but at least 1.
     """
 
     concurrency: int = 0
@@ -44,7 +44,7 @@ class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def burst_max(self) -> int:
-        """How many jobs are admitted at once after a quiet time."""
+        """How many jobs start at once after a quiet time."""
         return self.burst or max(1, self.rate * BURST_MS // self.period_ms)
 
     def __str__(self) -> str:
@@ -104,7 +104,7 @@ def check_rule_name(name: object) -> str:
 
 def rule_names(limit: str) -> list[str]:
     """Return the names whose rules can apply to a limit; the first that is set does."""
-    if limit.startswith((QUEUE, DEBOUNCE_LIMITS)):
+    if limit.startswith((QUEUE, *BUILT_IN_LIMITS)):
         return [limit]
     parts = limit.removesuffix(".*").split(".", PATTERN_DOTS_MAX)
     return [limit, *(".".join([*parts[:count], "*"]) for count in range(len(parts) - 1, 0, -1))]
@@ -175,7 +175,7 @@ def stored_rule(name: str, kv: KeyValue) -> StoredRule:
 
 def rule_for(limit: str, rules: Mapping[str, StoredRule]) -> StoredRule:
     """Return the rule that applies to a limit, given those that are set, by name."""
-    if limit.startswith(DEBOUNCE_LIMITS):
+    if limit.startswith(BUILT_IN_LIMITS):
         return _ONE_AT_ONCE
     return next((rules[name] for name in rule_names(limit) if name in rules), _NO_RULE)
 
@@ -183,14 +183,16 @@ def rule_for(limit: str, rules: Mapping[str, StoredRule]) -> StoredRule:
 # It gains `rate` tokens per `period_ms`, up to `burst_max`, and each admitted job takes one. To
 # avoid rounding errors, it counts drops, which are integers: a token is `period_ms` drops, and each
 # millisecond adds `rate` drops. In any period T, at most burst_max + T * rate / period_ms jobs are
-# admitted.
+# admitted. The token of a job that has not started yet still takes up room in the bucket. So the
+# same bound holds for starts, however long admitted jobs wait for a worker.
 
 
-class Bucket(msgspec.Struct, frozen=True):
-    """Number of drops at a time in Unix milliseconds."""
+class Bucket(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Number of drops at a time in Unix milliseconds, and of jobs that were yet to start then."""
 
     drops: int
     at_unix_ms: int
+    pending: int = 0
 
 
 def full(rule: Rule, now_unix_ms: int) -> Bucket:
@@ -206,13 +208,19 @@ def filled(rule: Rule, bucket: Bucket, now_unix_ms: int) -> Bucket:
     was ahead.
     """
     passed_ms = max(0, now_unix_ms - bucket.at_unix_ms)
-    drops = min(bucket.drops + passed_ms * rule.rate, rule.burst_max * rule.period_ms)
-    return Bucket(drops, now_unix_ms)
+    grown = Bucket(bucket.drops + passed_ms * rule.rate, now_unix_ms)
+    return with_pending(rule, grown, bucket.pending)
+
+
+def with_pending(rule: Rule, bucket: Bucket, pending: int) -> Bucket:
+    """Return the bucket once so many admitted jobs are yet to start; it may then owe tokens."""
+    drops = min(bucket.drops, (rule.burst_max - pending) * rule.period_ms)
+    return Bucket(drops, bucket.at_unix_ms, pending)
 
 
 def tokens(rule: Rule, bucket: Bucket) -> int:
     """Return how many jobs can be admitted now."""
-    return bucket.drops // rule.period_ms
+    return max(0, bucket.drops // rule.period_ms)
 
 
 def taken(rule: Rule, bucket: Bucket, count: int) -> Bucket:

@@ -15,7 +15,7 @@ from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.names import DEBOUNCE_LIMITS, check_name
+from coord.workers.jobs.names import BUILT_IN_LIMITS, check_name
 from coord.workers.limits.deciding import Line, order
 from coord.workers.limits.rule import (
     Bucket,
@@ -121,7 +121,7 @@ async def read_limits(
 async def limit_names(client: JobClient, places: Places) -> list[str]:
     """Return the names of all limits that have a rule or jobs, in order.
 
-    Those of debounce keys are left out: there is one for each job.
+    Those of debounce and order keys are left out: there may be one for each job.
     """
     prefix = places.limits
     start, end = prefix, ops.prefix_end(prefix)
@@ -130,10 +130,10 @@ async def limit_names(client: JobClient, places: Places) -> list[str]:
         reply = await client.get(start, range_end=end, limit=LIMITS_MAX)
         names.update(dict.fromkeys(name_of(places, kv.key) for kv in reply.kvs))
         if not reply.more:
-            return [name for name in names if not name.startswith(DEBOUNCE_LIMITS)]
+            return [name for name in names if not name.startswith(BUILT_IN_LIMITS)]
         last = next(reversed(names))
-        is_debounce = last.startswith(DEBOUNCE_LIMITS)
-        start = ops.prefix_end(places.debounce_limits if is_debounce else places.limit(last))
+        built_in = next(filter(last.startswith, BUILT_IN_LIMITS), "")
+        start = ops.prefix_end(prefix + built_in.encode() if built_in else places.limit(last))
 
 
 def name_of(places: Places, key: bytes) -> str:
@@ -236,8 +236,9 @@ class LimitStore:
         """Set the rule of a limit; it takes effect at once.
 
         A limit named "queue.Q" applies to the whole queue Q: its ready jobs are parked, and its
-        running ones are not counted. If a limit is lowered, jobs already admitted stay admitted,
-        and the new number is reached as they end. A rate starts with a full burst.
+        running ones are not counted. If a limit is lowered, running jobs continue, and the
+        new number is reached as they end. A new rate starts with a full burst; setting the rule
+        that a limit already has changes nothing.
 
         Args:
             name: the name of the limit, as listed or as plain text, or a pattern such as
@@ -250,13 +251,11 @@ class LimitStore:
         """
         name = check_rule_name(name)
         user = await user_of(self._client)
-        steps: list[TxnOp] = [
-            ops.put(self._places.rule(name), encode_rule(check_rule(rule), user)),
-            ops.delete(self._places.bucket(name)),
-        ]
+        key, value = self._places.rule(name), encode_rule(check_rule(rule), user)
+        steps: list[TxnOp] = [ops.put(key, value), ops.delete(self._places.bucket(name))]
         if queue := self._queue(name):
             steps.append(ops.put(self._places.queue(queue).limit, name))
-        await self._client.txn(success=steps)
+        await self._client.txn([ops.value(key, "==", value)], failure=steps)
 
     @recorded("limit")
     async def remove(self, name: str) -> bool:

@@ -5,20 +5,25 @@ little later of ended jobs, and of slots that workers have passed on. Its counts
 high for a moment, but are never too low.
 """
 
+from collections.abc import Iterable, Iterator, Sequence
+
 from coord.protocol.model import KeyValue
-from coord.workers.limits.lanes import Ticket
+from coord.workers.jobs.names import BUILT_IN_LIMITS
+from coord.workers.limits.lanes import Ticket, is_ticket, queue_in
 from coord.workers.limits.rule import (
     Bucket,
     Limit,
     StoredRule,
     filled,
     full,
+    is_pattern,
     rule_for,
     rule_names,
     stored_rule,
     taken,
     tokens,
     tokens_unix_ms,
+    with_pending,
 )
 
 
@@ -61,13 +66,18 @@ class Usage:
         self._admitted: dict[str, set[Ticket]] = {}
         self._promised: set[tuple[str, Ticket]] = set()
         """Those of the admitted jobs that the store has not shown yet."""
+        self._pending: dict[str, set[Ticket]] = {}
+        """Those of the admitted jobs whose start is yet to be reported."""
         self._buckets: dict[str, tuple[Bucket, int]] = {}
+        self._unsaved: set[str] = set()
+        """The limits whose stored bucket has another number of pending jobs."""
 
     def set_rule(self, name: str, kv: KeyValue | None) -> None:
         """Note the key of a rule; None if it was removed, and its bucket with it."""
         if kv is None:
             self._rules.pop(name, None)
             self._buckets.pop(name, None)
+            self._unsaved.discard(name)
         else:
             self._rules[name] = stored_rule(name, kv)
 
@@ -89,6 +99,46 @@ class Usage:
         """Tell whether a rule applies to a limit."""
         return rule_for(limit, self._rules).rule is not None
 
+    def has_rate(self, limit: str) -> bool:
+        """Tell whether a rule with a rate applies to a limit."""
+        rule = rule_for(limit, self._rules).rule
+        return rule is not None and rule.rate > 0
+
+    def forbids(self, limit: str, admitted_revision: int) -> bool:
+        """Tell whether a rule that was set after a job's admission may not let it start now."""
+        stored = rule_for(limit, self._rules)
+        if stored.rule is None or stored.revision <= admitted_revision:
+            return False
+        return (
+            bool(stored.rule.rate) or len(self._admitted.get(limit, ())) > stored.rule.concurrency
+        )
+
+    def ruled(self, name: str = "") -> list[str]:
+        """Return the limits with jobs and a rule: the one named, those of a pattern, or all."""
+        if name and not is_pattern(name):
+            limits = [name] if name in self._admitted else []
+        else:
+            limits = [each for each in self._admitted if each.startswith(name[:-1])]
+        own = (each for each in limits if not each.startswith(BUILT_IN_LIMITS))
+        return list(filter(self.has_rule, own))
+
+    def admitted(self, limits: Iterable[str]) -> Iterator[Ticket]:
+        """Yield the jobs that these limits count."""
+        for limit in limits:
+            yield from filter(is_ticket, sorted(self._admitted.get(limit, ())))
+
+    def in_the_way(self, limit: str) -> Iterable[Ticket]:
+        """Return the admitted jobs that may keep a limit from admitting others."""
+        rule = rule_for(limit, self._rules).rule
+        if rule is not None and rule.concurrency:
+            return self.admitted([limit])
+        return filter(is_ticket, sorted(self._pending.get(limit, ())))
+
+    def queues(self) -> list[str]:
+        """Return the queues of the admitted jobs."""
+        tickets = (each for tickets in self._admitted.values() for each in tickets)
+        return sorted({queue_in(each) for each in tickets if is_ticket(each)})
+
     def is_just_full(self, limit: str) -> bool:
         """Tell whether a limit counts exactly as many jobs as it allows at once."""
         rule = rule_for(limit, self._rules).rule
@@ -99,6 +149,19 @@ class Usage:
         rule = rule_for(limit, self._rules).rule
         count = len(self._admitted.get(limit, ()))
         return rule is None or (not rule.rate and count <= rule.concurrency)
+
+    def set_pending(self, limit: str, ticket: Ticket, *, is_pending: bool) -> bool:
+        """Note whether an admitted job is yet to start; return whether that makes room."""
+        if is_pending:
+            self._pending.setdefault(limit, set()).add(ticket)
+            return False
+        pending = self._pending.get(limit)
+        if pending is None or ticket not in pending:
+            return False
+        pending.remove(ticket)
+        if not pending:
+            del self._pending[limit]
+        return True
 
     def occupy(self, limit: str, ticket: Ticket) -> None:
         """Count a job that the store shows as admitted."""
@@ -125,22 +188,44 @@ class Usage:
         if not admitted:
             self._admitted.pop(limit, None)
 
-    def spend(self, limit: str, count: int, now_unix_ms: int) -> Bucket | None:
-        """Take tokens, and return the bucket to store; None if the limit has no rate."""
+    def spend(
+        self, limit: str, count: int, now_unix_ms: int, metered: Sequence[Ticket] = ()
+    ) -> Bucket | None:
+        """Take tokens, and return the bucket to store; None if the limit has no rate.
+
+        Args:
+            limit: the name of the limit.
+            count: how many jobs are admitted.
+            now_unix_ms: the current time.
+            metered: those of them whose start will be reported.
+        """
         stored, bucket = self._rate(limit, now_unix_ms)
+        self._unsaved.discard(limit)
         if stored.rule is None or bucket is None:
             return None
-        left = taken(stored.rule, bucket, count)
+        for ticket in metered:
+            self.set_pending(limit, ticket, is_pending=True)
+        pending = len(self._pending.get(limit, ()))
+        left = with_pending(stored.rule, taken(stored.rule, bucket, count), pending)
         self.set_bucket(limit, left, stored.revision)
         return left
 
-    def refund(self, limit: str) -> None:
-        """Return the token of a job that was not admitted after all."""
+    def refund(self, limit: str, metered: Ticket | None = None) -> None:
+        """Return the token of a job that has not started; give its ticket if it was metered."""
+        if metered is not None:
+            self.set_pending(limit, metered, is_pending=False)
         rule = rule_for(limit, self._rules).rule
         if rule is not None and limit in self._buckets:
             bucket, revision = self._buckets[limit]
-            more = Bucket(bucket.drops + rule.period_ms, bucket.at_unix_ms)
+            pending = max(0, bucket.pending - (metered is not None))
+            more = Bucket(bucket.drops + rule.period_ms, bucket.at_unix_ms, pending)
             self.set_bucket(limit, more, revision)
+            self._unsaved.add(limit)
+
+    def is_unsaved(self, limit: str, now_unix_ms: int) -> bool:
+        """Tell whether a bucket must be stored although no token is spent."""
+        self._rate(limit, now_unix_ms)
+        return limit in self._unsaved
 
     def refill_unix_ms(self, limit: str, now_unix_ms: int) -> int | None:
         """Return when a bucket gains a token that a job may wait for, or else is full again.
@@ -150,10 +235,13 @@ class Usage:
         """
         stored, bucket = self._rate(limit, now_unix_ms)
         rule = stored.rule
-        if rule is None or bucket is None or (left := tokens(rule, bucket)) == rule.burst_max:
+        if rule is None or bucket is None:
+            return None
+        left, most = tokens(rule, bucket), rule.burst_max - bucket.pending
+        if left >= most:
             return None
         # Jobs also wait for the second token, if the first is reserved.
-        return tokens_unix_ms(rule, bucket, left + 1 if left <= 1 else rule.burst_max)
+        return tokens_unix_ms(rule, bucket, left + 1 if left <= 1 else most)
 
     def drop_bucket(self, limit: str, now_unix_ms: int) -> bool:
         """Forget the full bucket of a limit without its own rule; return whether there was one.
@@ -162,13 +250,21 @@ class Usage:
         """
         if limit in self._rules or self.refill_unix_ms(limit, now_unix_ms) is not None:
             return False
+        if limit in self._pending and self.has_rate(limit):
+            return False
+        self._unsaved.discard(limit)
         return self._buckets.pop(limit, None) is not None
 
     def _rate(self, limit: str, now_unix_ms: int) -> tuple[StoredRule, Bucket | None]:
         stored = rule_for(limit, self._rules)
         kept, revision = self._buckets.get(limit, (None, 0))
         bucket = bucket_of(stored, kept, revision, now_unix_ms)
-        if kept is not None and bucket is not None:
+        if stored.rule is None or bucket is None:
+            return stored, None
+        if bucket.pending != (pending := len(self._pending.get(limit, ()))):
+            bucket = with_pending(stored.rule, bucket, pending)
+            self._unsaved.add(limit)
+        if kept is not None or pending:
             # Counted from now on, also if the clock of the previous steward was ahead.
             self.set_bucket(limit, bucket, stored.revision)
         return stored, bucket

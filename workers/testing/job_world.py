@@ -17,7 +17,7 @@ from coord.testing.local import LocalClient, LocalCluster, LocalSession, settle
 from coord.workers.jobs.job import Attempt, Ending, Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import Move, end_held, enqueue, queue_limit, retry
+from coord.workers.jobs.transitions import Move, end_held, enqueue, queue_limit, report_start, retry
 from coord.workers.steward.chore import Chore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.steward_term import new_term
@@ -69,6 +69,17 @@ class JobWorld:
         at, lease = self.places.queue(queue), self.sessions[worker].lease
         claimed = await self.client.claim(at.ready, at.held_by(worker), lease)
         return claimed.kvs[0] if claimed.kvs else None
+
+    async def start_all(self, queue: str = "q") -> list[KeyValue]:
+        """Claim the jobs that are or become ready, and report that they start."""
+        started: list[KeyValue] = []
+        await settle()
+        while held := await self.claim(queue=queue):
+            job_id, _, job = read_held(self.places, held)
+            await self.take(report_start(self.places, job_id, held, job))
+            started.append(held)
+            await settle()
+        return started
 
     async def end(self, held: KeyValue, state: State = State.DONE) -> bool:
         """End a claimed job with the key `held`, as its worker; return whether that succeeded."""

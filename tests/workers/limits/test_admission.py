@@ -140,7 +140,8 @@ async def test_a_rate_lets_jobs_pass_one_by_one_at_their_times() -> None:
         await settle()
         passed = []
         for _ in range(15):
-            passed.append(len(await world.items(world.q.ready)))
+            await world.start_all()
+            passed.append(len(await world.items(world.q.held)))
             await world.advance(100)
         assert passed == [1, 1, 1, 1, 1, 2, 2, 2, 2, 2, 3, 3, 3, 3, 3]
 
@@ -172,7 +173,8 @@ async def test_a_rate_is_kept_over_a_change_of_steward() -> None:
         await world.enqueue(Job("f", limits=("api",)))
     for expected in (1, 1, 2):
         async with at_work(world, AdmissionChore):
-            assert len(await world.items(world.q.ready)) == expected
+            await world.start_all()
+            assert len(await world.items(world.q.held)) == expected
             await world.advance(500)
 
 

@@ -42,8 +42,9 @@ async def test_each_limit_has_its_own_rate_and_leaves_no_key_behind() -> None:
     for each in (1, 1, 2, 2):
         async with at_work(world, AdmissionChore):
             assert await _admitted(limits) == {"t.a": each, "t.b": each}
+            await world.start_all()
             await world.advance(500)
-    while held := await world.claim():
+    for held in (await world.client.get(world.q.held, prefix=True)).kvs:
         await world.end(held)
     assert await world.items(world.places.limits) == ["rule"]
 

@@ -71,8 +71,11 @@ async def test_setting_a_rule_anew_starts_its_rate_anew() -> None:
         await _store(world).set("api", Rule(rate=1, period_ms=60_000))
         for _ in range(2):
             await world.enqueue(Job("f", limits=("api",)))
-        await settle()
+        await world.start_all()
         assert (await _store(world).show("api")).room == 0
+        await _store(world).set("api", Rule(rate=1, period_ms=60_000))
+        await settle()
+        assert await world.items(world.q.ready) == [], "the same rule, as at a program's start"
         await _store(world).set("api", Rule(rate=1, period_ms=1_000))
         await settle()
-        assert len(await world.items(world.q.ready)) == 2
+        assert len(await world.items(world.q.ready)) == 1

@@ -1,0 +1,148 @@
+"""Which parked jobs could start if their limits admitted them. No I/O.
+
+Only those are in `lanes`, and so take turns, slots and tokens. The others are withheld: their queue
+is closed or has no worker for them, or an older job has their order key.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterable
+
+from coord.workers.jobs.job import enqueued_revision
+from coord.workers.jobs.names import BUILT_IN_LIMITS
+from coord.workers.jobs.order import order_limit_in
+from coord.workers.limits.lanes import STEPS_MAX, Lanes, Ticket, number_of, queue_in
+
+Limits = tuple[str, ...]
+
+
+class Backlog:
+    """All parked jobs that wait for limits.
+
+    Attributes:
+        lanes: those that could start.
+        unknown: queues whose jobs are withheld until `set_access` is called for them.
+        blocked: order keys for which a job has been found to wait; cleared by the reader.
+    """
+
+    def __init__(self) -> None:
+        self.lanes = Lanes()
+        self.unknown: dict[str, None] = {}
+        self.blocked: dict[str, None] = {}
+        self._access: dict[str, int] = {}
+        self._withheld: dict[str, dict[Ticket, Limits]] = {}
+        self._lines: dict[str, list[bytes]] = {}
+        """The numbers of the jobs of each order key, sorted."""
+        self._behind: dict[bytes, tuple[Ticket, Limits]] = {}
+        self._unsorted: list[Ticket] = []
+        """Jobs whose queue has opened or closed; the last is moved first."""
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether there is nothing to decide until a job is added or a limit is woken."""
+        return self.lanes.is_settled and not (self.unknown or self._unsorted)
+
+    def add(self, ticket: Ticket, limits: Iterable[str]) -> None:
+        """Add a job, or more limits to one that was added before."""
+        names = self._unless_withheld(ticket, limits)
+        if names is not None:
+            # A built-in limit would give each job a lane, and its tenant a turn for each.
+            self.lanes.add(ticket, [name for name in names if not name.startswith(BUILT_IN_LIMITS)])
+
+    def put_back(self, ticket: Ticket, limits: Iterable[str]) -> None:
+        """Add a job that was chosen and not admitted, so that it waits for each of these limits."""
+        names = self._unless_withheld(ticket, limits)
+        if names is not None:
+            self.lanes.add(ticket, names)
+
+    def withhold(self, ticket: Ticket, limits: Limits) -> None:
+        """Add a job that was chosen, but must wait until the access to its queue changes."""
+        self._withheld.setdefault(queue_in(ticket), {})[ticket] = limits
+
+    def remove(self, ticket: Ticket) -> None:
+        """Remove a job, if it is there."""
+        if not self.lanes.remove(ticket):
+            self._take_withheld(ticket)
+
+    # --- queues ---
+
+    def set_access(self, queue: str, enqueued_before: int) -> None:
+        """Let only those jobs of a queue take turns that were enqueued before a revision.
+
+        It takes effect with `sort_some`.
+        """
+        self.unknown.pop(queue, None)
+        before, self._access[queue] = self._access.get(queue, 0), enqueued_before
+        moved = list(self._withheld.get(queue, ())) if enqueued_before else []
+        if enqueued_before < before:
+            moved += self.lanes.tickets_in(queue)
+        self._unsorted += sorted(moved, reverse=True)
+
+    def sort_some(self) -> bool:
+        """Move some jobs into the lanes or out of them; return whether more remain to be moved."""
+        for _ in range(min(STEPS_MAX, len(self._unsorted))):
+            ticket = self._unsorted.pop()
+            if ticket in self.lanes or ticket in self._withheld.get(queue_in(ticket), ()):
+                self.add(ticket, ())
+        return bool(self._unsorted)
+
+    def queues(self) -> set[str]:
+        """Return the queues with jobs that are in a lane or wait for their queue."""
+        return {*self._withheld, *(queue for queue, _, _ in self.lanes.waiting())}
+
+    def forget(self, queue: str) -> None:
+        """Forget the access to a queue that is not among `queues`."""
+        self._access.pop(queue, None)
+
+    # --- order keys ---
+
+    def enter_line(self, limit: str, number: bytes) -> None:
+        """Note a job with an order key, whether it is parked or not."""
+        line = self._lines.setdefault(limit, [])
+        at = bisect_left(line, number)
+        if line[at : at + 1] != [number]:
+            line.insert(at, number)
+
+    def leave_line(self, limit: str, number: bytes) -> None:
+        """Note that a job no longer has its order key."""
+        line = self._lines.get(limit, [])
+        at = bisect_left(line, number)
+        if line[at : at + 1] != [number]:
+            return
+        del line[at]
+        if not line:
+            del self._lines[limit]
+        elif at == 0 and line[0] in self._behind:
+            self.add(self._behind[line[0]][0], ())
+
+    def is_first(self, ticket: Ticket, limits: Iterable[str]) -> bool:
+        """Tell whether no older job has the order key among these limits, if there is one."""
+        line = self._lines.get(order_limit_in(limits)) if self._lines else None
+        return not line or number_of(ticket) <= line[0]
+
+    def _unless_withheld(self, ticket: Ticket, limits: Iterable[str]) -> Limits | None:
+        """Return all known limits of a job that could start; withhold any other."""
+        names, queue = (*limits, *self._take_withheld(ticket)), queue_in(ticket)
+        is_first, before = self.is_first(ticket, names), self._access.get(queue)
+        if is_first and before is not None and enqueued_revision(ticket) < before:
+            return names
+        names = tuple(dict.fromkeys((*names, *self.lanes.limits_of(ticket))))
+        self.lanes.remove(ticket)
+        if not is_first:
+            self._behind[number_of(ticket)] = (ticket, names)
+            self.blocked[order_limit_in(names)] = None
+            return None
+        self.withhold(ticket, names)
+        if before is None:
+            self.unknown[queue] = None
+        return None
+
+    def _take_withheld(self, ticket: Ticket) -> Limits:
+        """Remove a job from those that are withheld; return its limits, or () if it is not."""
+        if self._behind and (behind := self._behind.pop(number_of(ticket), None)):
+            return behind[1]
+        if not self._withheld or not (withheld := self._withheld.get(queue_in(ticket))):
+            return ()
+        limits = withheld.pop(ticket, ())
+        if not withheld:
+            del self._withheld[queue_in(ticket)]
+        return limits
