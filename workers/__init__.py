@@ -45,6 +45,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.jobs.finding": "Found",
         "coord.workers.jobs.job": "Backoff Ending Job JobId",
         "coord.workers.jobs.new_job": "NewJob WhenTaken",
+        "coord.workers.jobs.order": "Order",
         "coord.workers.jobs.states": "State",
         "coord.workers.jobs.store": "JobStore",
         "coord.workers.limits.rule": "Limit",

@@ -12,6 +12,7 @@ from django.utils import timezone
 from coord.django.framework import Task
 from coord.workers.app.call import ARGS, JobOptions, OptionChanges, Unique
 from coord.workers.jobs.job import PRIORITY_DEFAULT, PRIORITY_MAX, Backoff
+from coord.workers.jobs.order import Order
 
 F = TypeVar("F", bound=Callable[..., Any])
 DEFAULTS = JobOptions(attempts_max=1)  # as Django promises: a task runs once
@@ -30,6 +31,7 @@ class TaskWithOptions(Task):  # type: ignore[misc]
     result_ttl_ms: int | None = None
     expires_after_ms: int | None = None
     unique: Unique | None = None
+    order: Order | str | None = None
     limits: tuple[str, ...] | None = None
     tags: tuple[str, ...] | None = None
 

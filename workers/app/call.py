@@ -27,6 +27,7 @@ from coord.workers.jobs.headers import check_headers
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job, JobId, rank
 from coord.workers.jobs.names import check_group, check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
+from coord.workers.jobs.order import Order, check_order, skips_dead, split_order, with_order
 from coord.workers.jobs.templates import filled, limit_names
 
 ARGS = "args"
@@ -88,6 +89,7 @@ class OptionChanges(TypedDict, total=False):
     result_ttl_ms: int
     expires_after_ms: int
     unique: Unique | None
+    order: Order | str | None
     limits: tuple[str, ...]
     tags: tuple[str, ...]
     delay_ms: int
@@ -100,6 +102,10 @@ def _names(value: tuple[str, ...] | list[str] | str) -> tuple[str, ...]:
     if isinstance(value, list):
         return tuple(value)
     return (value,) if isinstance(value, str) else value
+
+
+def _order(value: Order | str | None) -> Order | None:
+    return value if value is None or isinstance(value, Order) else Order(value)
 
 
 @attrs.frozen(kw_only=True)
@@ -119,6 +125,7 @@ class JobOptions:
         expires_after_ms: the job expires if it has not started so long after enqueuing; 0 for
             never.
         unique: its unique key.
+        order: its order key; a text stands for `Order(text)`.
         limits: names of limits, or templates of arguments such as "tenant.{tenant}".
         tags: labels for people.
         delay_ms: the job does not start earlier than so long after enqueuing.
@@ -137,6 +144,7 @@ class JobOptions:
     result_ttl_ms: int = DAY_MS
     expires_after_ms: int = 0
     unique: Unique | None = None
+    order: Order | None = attrs.field(default=None, converter=_order)
     limits: tuple[str, ...] = attrs.field(default=(), converter=_names)
     tags: tuple[str, ...] = attrs.field(default=(), converter=_names)
     delay_ms: int = 0
@@ -157,6 +165,8 @@ class JobOptions:
         check_headers(self.headers)
         if self.unique is not None and not isinstance(self.unique, Unique):
             raise Misuse(f"unique {self.unique!r:.100}; a Unique or None", ErrorCode.INVALID_OPTION)
+        is_debounced = self.unique is not None and self.unique.policy is WhenTaken.DEBOUNCE
+        check_order(with_order(self.limits, self.order), is_debounced=is_debounced)
         if self.at is not None and not isinstance(self.at, datetime):
             raise Misuse(f"at {self.at!r:.100}; a datetime", ErrorCode.INVALID_OPTION)
         if self.hard_limit_ms and self.soft_limit_ms > self.hard_limit_ms:
@@ -185,7 +195,10 @@ class JobOptions:
 def options_like(job: object, **given: Any) -> JobOptions:
     """Return the options that a stored job or a job of a pipeline has under the same names."""
     names = (name for name in attrs.fields_dict(JobOptions) if hasattr(job, name))
-    return JobOptions(**{name: getattr(job, name) for name in names} | given)
+    found = {name: getattr(job, name) for name in names}
+    if isinstance(job, Job):
+        found["limits"], found["order"] = split_order(job.limits, skip=job.skip_if_dead)
+    return JobOptions(**found | given)
 
 
 _TIMES = (
@@ -240,7 +253,8 @@ def new_job(
         result_ttl_ms=options.result_ttl_ms,
         unique=_unique_hash(name, options.queue, unique, args, codecs) if unique else "",
         unique_until_unix_ms=_after(now_unix_ms, unique.window_ms) if unique else 0,
-        limits=limit_names(name, options.limits, args),
+        limits=limit_names(name, with_order(options.limits, options.order), args),
+        skip_if_dead=skips_dead(options.order),
         group=options.group,
         checked=checked,
         headers=options.headers,

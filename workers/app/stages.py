@@ -90,11 +90,11 @@ def with_codecs(pipeline: Pipeline, codecs: Codecs, plain_results: Container[str
 
 def _encoded(call: Call, stage: Stage, codecs: Codecs) -> Call:
     args = codecs.encode_args(call.name, call.args)
-    limits = named_early(call.name, call.limits, call.args)
+    limits = named_early(call.name, call.all_limits, call.args)
     if without(limits, [name for name in call.args if args[name] is not call.args[name]]) != limits:
         detail = f"stage {stage.name!r}: a limit is named after both an encoded argument and one"
         raise Misuse(f"{detail} that the pipeline adds", ErrorCode.INVALID_OPTION)
-    return replace(call, args=args, limits=limits)
+    return replace(call, args=args).with_all_limits(limits)
 
 
 def changed_calls(pipeline: Pipeline, change: Callable[[Call, Stage], Call]) -> Pipeline:
@@ -130,6 +130,7 @@ def _call(name: str, options: JobOptions, args: dict[str, object]) -> Call:
     if options.delay_ms or options.at is not None:
         detail = f"{name}: a job of a pipeline has no delay or time of its own"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
-    new = new_job(name, attrs.evolve(options, unique=None, limits=()), args, 0)
+    new = new_job(name, attrs.evolve(options, unique=None, order=None, limits=()), args, 0)
     call = Call.of(new.queue, new.priority, new.job)
-    return replace(call, limits=named_early(name, options.limits, args))
+    call = replace(call, limits=options.limits, order=options.order)
+    return call.with_all_limits(named_early(name, call.all_limits, args))

@@ -14,6 +14,7 @@ from coord.workers.console.redaction import redacted, restored
 from coord.workers.console.responses import post, read_body
 from coord.workers.jobs.finding import Found, find_surely
 from coord.workers.jobs.job import NOT_KEPT, BadArguments, JobId, plain_value
+from coord.workers.jobs.order import split_order
 from coord.workers.worker_registry import knowing_workers
 
 
@@ -48,7 +49,10 @@ async def start(request: Request) -> dict[str, str]:
         call = Call(body.name, args, JobOptions().changed(changes))  # type: ignore[arg-type]
     else:
         args = app.codecs.decode_args(body.name, args) if app.codecs else args
-        call = app.job_type(body.name).options(**changes).call(**args)
+        declared = app.job_type(body.name)
+        if declared.default_options.order:  # its key follows the edited arguments
+            changes.pop("order", None)
+        call = declared.options(**changes).call(**args)
     new = call.new_job(console.jobs.site.timer.now_unix_ms())
     job = msgspec.structs.replace(new.job, needs_hooks=True)
     job_id = await console.jobs.enqueue(
@@ -78,7 +82,11 @@ def _options(like: Found) -> dict[str, Any]:
         each for each in (known.limits if known else ()) if not each.startswith(("queue.", "@"))
     ]
     tags = [each for each in like.tags if not each.startswith("schedule:")]
-    return {"queue": like.id.queue, "priority": like.id.priority, "tags": tags, "limits": limits}
+    found = {"queue": like.id.queue, "priority": like.id.priority, "tags": tags, "limits": limits}
+    _, order = split_order(
+        known.limits if known else (), skip=bool(like.job and like.job.skip_if_dead)
+    )
+    return found | ({"order": order} if order else {})
 
 
 async def _check_names(console: Console, name: str, args: dict[str, Any]) -> None:

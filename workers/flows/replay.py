@@ -85,6 +85,7 @@ from coord.workers.jobs.job import (
     wait_ms,
 )
 from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.order import order_limit
 
 CHILDREN_AT_ONCE = 1_000  # per record of their ids, and per request for their endings
 CHILDREN_BYTES_MAX = 32 * 1024 * 1024  # in one message
@@ -236,6 +237,8 @@ class Replay:
         """For each name, the last signal that was taken."""
         self._families: dict[str, str] = {}
         """For each child, the family that keeps its ending."""
+        self._behind: set[JobId] = set()
+        """The children with the order key of this job, which it must not wait for."""
         self._endings: dict[str, str] = {}
         """For each job that has ended, the name of its record."""
         self._errors: dict[object, tuple[object, tuple[str, ...]]] = {}
@@ -686,6 +689,9 @@ class Replay:
             arguments = [(new.job.name, described_args(new.job.args)) for new in some]
             call = self.call(strand, Kind.ENQUEUE, f"@enqueue.{some[0].job.name}", arguments)
             ids += yield from self._enqueue(call, some)
+        if own := order_limit(self._link.job):
+            made = zip(ids, jobs, strict=True)
+            self._behind.update(job_id for job_id, new in made if order_limit(new.job) == own)
         return ids
 
     def _enqueue(self, call: Call, jobs: Sequence[NewJob]) -> Effects[list[JobId]]:
@@ -727,6 +733,8 @@ class Replay:
             due_unix_ms: when all jobs that have not ended get a TimeoutError; 0 for never.
             is_any: whether to return once at least one job has ended.
         """
+        if behind := sorted(self._behind.intersection(jobs.values())):
+            raise _misuse(f"job {behind[0]} has the order key of this one, and runs only after it")
         label = f"@result.{digest_of(list(map(str, jobs.values()))).hex()[:8]}"
         call = self.call(strand, Kind.RESULT, label)
 

@@ -22,6 +22,12 @@ from coord.recipes.parts.waiting import until_told
 from coord.workers.gates.conditions import next_time
 from coord.workers.gates.gate import Gate, GatePlaces, GateState, Note, decode, encode
 from coord.workers.gates.reading import GateReading, read_gate, watched
+from coord.workers.gates.released import (
+    is_held_back,
+    lets_released_pass,
+    nothing_arrived,
+    pass_released,
+)
 from coord.workers.steward.chore import Tenure
 
 HISTORY_MAX = 100  # events stored per gate
@@ -160,7 +166,32 @@ class Keeper:
         revision = self.gates.revision
         keys = watched(self._places, self.gate)
         follows = [self._follow(key, is_prefix, revision) for key, is_prefix in keys.items()]
+        if self.gate.rearm == "empty":
+            follows += [self._follow_deaths(revision), self._pass_released()]
         await first_of(self._keep(), *follows)
+
+    async def _follow_deaths(self, revision: int) -> None:
+        """Look again when a job of any queue dies or is deleted: it may block an order key."""
+        errors = self.term.places.errors
+        async with self.term.client.watch(
+            errors, prefix=True, start_revision=revision + 1
+        ) as watch:
+            while True:
+                if any(b"/dead/" in event.kv.key for event in (await next_batch(watch)).events):
+                    self.news.set()
+
+    async def _pass_released(self) -> None:
+        """While the gate is closed, let the jobs of earlier batches pass."""
+        key = self._places.state(self.gate.name)
+        async with Mirror(self.term.client, key, prefix=False) as states:
+            while True:
+                kv = states.keys.get(key)
+                state = decode(kv.value, GateState) if kv else None
+                if kv and state and not state.is_open and lets_released_pass(self.gate, state):
+                    passing = pass_released(self.term, self.gate.queue, kv.mod_revision)
+                    await first_of(states.change(), passing)
+                else:
+                    await states.change()
 
     async def _follow(self, key: bytes, is_prefix: bool, revision: int) -> None:
         watching = self.term.client.watch(key, prefix=is_prefix, start_revision=revision + 1)
@@ -179,9 +210,9 @@ class Keeper:
             if kv is not None and state is not None and not self._is_settled(state):
                 now_unix_ms = self.timer.now_unix_ms()
                 reading = await read_gate(self.term.client, self._places, self.gate, now_unix_ms)
-                after = self._after(state, reading, now_unix_ms)
+                after = await self._after(state, reading, now_unix_ms)
                 if after is not None:
-                    await self._change(kv, after)
+                    await self._change(kv, after, reading)
                 wake_unix_ms = next_time(self.gate.condition, now_unix_ms)
             await until_told(self.news, self.timer, wake_unix_ms)
 
@@ -189,32 +220,38 @@ class Keeper:
         """Tell whether only a user can still change the state of the gate."""
         return state.is_open and (state.by_hand or self.gate.rearm == "never")
 
-    def _after(self, state: GateState, reading: GateReading, now_unix_ms: int) -> GateState | None:
+    async def _after(
+        self, state: GateState, reading: GateReading, now_unix_ms: int
+    ) -> GateState | None:
         """Return the new state; None if it does not change."""
         batches = self.gate.rearm == "empty"
         if not state.is_open:
-            if not reading.verdict.holds or (batches and not reading.ready):
+            if not reading.verdict.holds or (batches and not await self._is_needed(state, reading)):
                 return None
             by = reading.verdict.evidence()
             return GateState(True, now_unix_ms, by, openings=state.openings + 1)
-        if batches and reading.ready:
-            return None
-        if not batches and reading.verdict.holds:
+        if await self._is_needed(state, reading) if batches else reading.verdict.holds:
             return None
         by = ("its queue is empty" if batches else "its condition does not hold any more",)
         return msgspec.structs.replace(state, is_open=False, since_unix_ms=now_unix_ms, by=by)
 
-    async def _change(self, kv: KeyValue, after: GateState) -> None:
+    async def _is_needed(self, state: GateState, reading: GateReading) -> bool:
+        """Tell whether a batch gate has jobs to release."""
+        if state.is_open and reading.ready:
+            return True
+        return await is_held_back(self.term.client, self.term.places, self.gate, state)
+
+    async def _change(self, kv: KeyValue, after: GateState, reading: GateReading) -> None:
         places, gate = self._places, self.gate
         spec = ops.modified(places.spec(gate.name), "==", self.set_revision)
         steps = changing(places, gate, after)
+        guards = [self.term.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)]
         if not after.is_open and gate.rearm == "empty":
+            guards += nothing_arrived(places.space, gate.queue, reading.revision)
             steps.append(ops.delete(places.signals(gate.name), prefix=True))
         steps += await forgetting(self.term.client, places, gate.name)
         # A refusal needs no handling: either a watch reports the change, or the term is over.
-        await self.term.client.txn(
-            [self.term.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)], steps
-        )
+        await self.term.client.txn(guards, steps)
 
 
 # --- operations that the keepers share with GateStore ---------------------------------------------

@@ -20,6 +20,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, PutReply, Range, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
+from coord.workers.features import Feature
 from coord.workers.jobs.cancelling import WAITING, cancelled
 from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.debounce import can_join, debounced, is_debounced, join
@@ -30,6 +31,7 @@ from coord.workers.jobs.job import JobId, rank
 from coord.workers.jobs.keys import QueuePlaces
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
+from coord.workers.jobs.order import check_order, order_limit
 from coord.workers.jobs.sending import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
@@ -45,6 +47,7 @@ _OP_BYTES = 120  # size of an index entry
 
 async def enqueue(site: Site, new: NewJob) -> JobId:
     """Enqueue one job; see `JobStore.enqueue`."""
+    await _require_features(site, (new,))
     for _ in range(TRIES_MAX):
         reply = await _try(site, new, enqueuing(site, new))
         if reply.succeeded:
@@ -58,6 +61,11 @@ async def enqueue(site: Site, new: NewJob) -> JobId:
             if job_id is not None:
                 return job_id
     raise Contended
+
+
+async def _require_features(site: Site, news: Iterable[NewJob]) -> None:
+    if any(order_limit(new.job) for new in news):
+        await site.features.require(Feature.ORDER, "a job with an order key")
 
 
 async def _try(site: Site, new: NewJob, move: Move) -> TxnReply:
@@ -113,6 +121,8 @@ def enqueuing(site: Site, new: NewJob) -> Move:
         detail = f"when_taken {new.when_taken!r:.100}: a WhenTaken"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     job = new.job
+    if job.limits:
+        check_order(job.limits, is_debounced=new.when_taken is WhenTaken.DEBOUNCE)
     if new.wait_max_ms or new.when_taken is WhenTaken.DEBOUNCE:
         check_debounce(new.when_taken, new.wait_max_ms, has_window=job.unique_until_unix_ms > 0)
         job = debounced(job, new.wait_max_ms) if job.unique else job
@@ -256,6 +266,7 @@ class _Chunk:
         """Add a job if it fits, and return whether it did.
 
         Two jobs with the same unique key are sent separately, so that the second finds the first.
+        A job that replaces another is enqueued before the rest, so with an order key it goes first.
         """
         ops_more, bytes_more = len(placed.move.ops), _size_bytes(placed.move)
         unique = placed.new.job.unique
@@ -263,6 +274,7 @@ class _Chunk:
             self.ops + ops_more > TXN_OPS_MAX
             or self.size_bytes + bytes_more > CHUNK_BYTES
             or unique in self.uniques
+            or (placed.new.when_taken is WhenTaken.REPLACE and order_limit(placed.new.job))
         ):
             return False
         self.placed.append(placed)
@@ -276,6 +288,7 @@ class _Chunk:
 async def enqueue_many(site: Site, news: Iterable[NewJob]) -> list[JobId]:
     """Enqueue many jobs in order; see `JobStore.enqueue_many`."""
     batch = _Batch(site, list(news))
+    await _require_features(site, (new for _, new in batch.pending))
     count = len(batch.pending)
     failed = 0
     try:

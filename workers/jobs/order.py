@@ -7,14 +7,75 @@ job stays in line until it is replayed or deleted, unless it is to be skipped.
 """
 
 from collections.abc import Iterable
+from typing import Literal
+
+import msgspec
 
 from coord.client import ops
+from coord.errors import ErrorCode, error_from
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, CompareResult, CompareTarget, DeleteRange, Put
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import ORDER_LIMITS
+
+
+class Order(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """An order key: jobs with the same one run one at a time, in the order of enqueuing.
+
+    Attributes:
+        key: a text, or a template of arguments such as "account.{account}". It is shared by all
+            functions and queues of the space.
+        on_dead: what a dead job does to the later ones: "block" them until it is replayed or
+            deleted, or let them "skip" it.
+
+    Raises:
+        Misuse: a field is invalid.
+    """
+
+    key: str
+    on_dead: Literal["block", "skip"] = "block"
+
+    def __post_init__(self) -> None:
+        if type(self.key) is not str or not self.key:
+            detail = f"order key {self.key!r:.100}: a text, or a template such as 'account.{{id}}'"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
+        if self.on_dead not in ("block", "skip"):
+            detail = f"on_dead {self.on_dead!r:.100}: 'block' or 'skip'"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
+def with_order(limits: tuple[str, ...], order: Order | None) -> tuple[str, ...]:
+    """Return the names or templates of a job's limits, with that of its order key."""
+    return limits if order is None else (*limits, ORDER_LIMITS + order.key)
+
+
+def split_order(limits: tuple[str, ...], *, skip: bool) -> tuple[tuple[str, ...], Order | None]:
+    """Undo `with_order`; `skip` is whether the job is skipped once it is dead."""
+    if not (limit := order_limit_in(limits)):
+        return limits, None
+    order = Order(limit.removeprefix(ORDER_LIMITS), "skip" if skip else "block")
+    return tuple(each for each in limits if each != limit), order
+
+
+def skips_dead(order: Order | None) -> bool:
+    """Tell whether a job with this order key is skipped once it is dead."""
+    return order is not None and order.on_dead == "skip"
+
+
+def check_order(limits: Iterable[str], *, is_debounced: bool) -> None:
+    """Check the order key among the limits of a job, if it has one.
+
+    Raises:
+        Misuse: it has several, or is debounced too.
+    """
+    count = sum(name.startswith(ORDER_LIMITS) for name in limits)
+    if count > 1:
+        raise error_from(ErrorCode.INVALID_OPTION, f"a job has one order key, not {count}")
+    if count and is_debounced:
+        detail = "an order key and the policy debounce exclude each other: a later call would take"
+        raise error_from(ErrorCode.INVALID_OPTION, f"{detail} the place of an earlier one")
 
 
 def order_limit(job: Job) -> str:

@@ -5,8 +5,6 @@ Every error names the faulty part of the pipeline, and what is allowed.
 
 from collections.abc import Collection
 
-import msgspec
-
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.recipes.gates.condition_tree import refuse_namesakes
@@ -73,7 +71,7 @@ def check_call(what: str, call: Call, awaited: Collection[str] = ()) -> None:
     check_name(f"{what}: queue", call.queue)
     rank(call.priority)
     check_whole(f"{what}: expires_after_ms", call.expires_after_ms, 0, TIME_MS_MAX)
-    call = msgspec.structs.replace(call, limits=without(call.limits, awaited))
+    call = call.with_all_limits(without(call.all_limits, awaited))
     try:
         job = call.job("", 0)
         check_job(job)

@@ -14,6 +14,7 @@ from msgspec.structs import astuple
 from coord.workers.gates.conditions import Condition, Ended, Size, leaves, signal_names_of
 from coord.workers.jobs.headers import tags_apart, tags_with
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
+from coord.workers.jobs.order import Order, skips_dead, split_order, with_order
 from coord.workers.jobs.templates import limit_names
 
 KEEP_MS_DEFAULT = 7 * DAY_MS
@@ -23,8 +24,9 @@ StageWhen = Literal["success", "failure", "always"]
 class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A job to enqueue later, with its function, arguments and options; see `Job`.
 
-    `expires_after_ms` counts from when the job is enqueued; 0 for never. `limits` may be templates
-    of arguments, including those that the pipeline adds. Its headers are the last of its tags.
+    `expires_after_ms` counts from when the job is enqueued; 0 for never. `limits` and the key of
+    `order` may be templates of arguments, including those that the pipeline adds. Its headers are
+    the last of its tags.
     """
 
     name: str
@@ -40,6 +42,17 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     expires_after_ms: int = 0
     limits: tuple[str, ...] = ()
     total_limit_ms: int = 0
+    order: Order | None = None
+
+    @property
+    def all_limits(self) -> tuple[str, ...]:
+        """Its limits, with that of its order key."""
+        return with_order(self.limits, self.order)
+
+    def with_all_limits(self, limits: tuple[str, ...]) -> Self:
+        """Return the call with other `all_limits`, such as with templates filled in."""
+        own, order = split_order(limits, skip=skips_dead(self.order))
+        return msgspec.structs.replace(self, limits=own, order=order)
 
     def job(self, group: str, now_unix_ms: int, feeds: tuple[str, ...] = ()) -> Job:
         """Return the job to enqueue.
@@ -61,7 +74,8 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             hard_limit_ms=self.hard_limit_ms,
             total_limit_ms=self.total_limit_ms,
             result_ttl_ms=self.result_ttl_ms,
-            limits=limit_names(self.name, self.limits, self.args),
+            limits=limit_names(self.name, self.all_limits, self.args),
+            skip_if_dead=skips_dead(self.order),
             group=group,
             feeds=feeds,
         )
@@ -69,6 +83,7 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     @classmethod
     def of(cls, queue: str, priority: int, job: Job) -> Self:
         """Return a call for a job like this one, without its times and group."""
+        limits, order = split_order(job.limits, skip=job.skip_if_dead)
         return cls(
             name=job.name,
             args=job.args,
@@ -82,7 +97,8 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             total_limit_ms=job.total_limit_ms,
             result_ttl_ms=job.result_ttl_ms,
             expires_after_ms=max(0, job.expires_unix_ms - job.created_unix_ms),
-            limits=job.limits,
+            limits=limits,
+            order=order,
         )
 
     def with_arg(self, name: str, value: object) -> "Call":

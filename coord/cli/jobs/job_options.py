@@ -10,6 +10,7 @@ from coord.cli.jobs.data_files import parse_json, read_data
 from coord.cli.jobs.moments import moment
 from coord.workers.app.call import Call, JobOptions, OptionChanges, Unique
 from coord.workers.app.load import load_app
+from coord.workers.jobs.order import Order
 
 
 def typed_call(
@@ -92,6 +93,10 @@ def option_changes(said: Mapping[str, Any]) -> OptionChanges:
         changes["unique"] = Unique(key=key, window_ms=window_ms, policy=policy, wait_max_ms=most_ms)
     elif changes.keys() & {"unique_for_ms", "unique_policy", "unique_wait_max_ms"}:
         raise click.UsageError("--debounce-max, --unique-for and --when-taken need --unique")
+    if "order_key" in changes:
+        changes["order"] = Order(changes.pop("order_key"), changes.pop("on_dead", "block"))
+    elif "on_dead" in changes:
+        raise click.UsageError("--on-dead needs --order")
     if at := changes.get("at"):
         changes["at"] = moment(at, "--at")
     result: OptionChanges = changes  # type: ignore[assignment]  # names are those of click's options

@@ -65,6 +65,17 @@ _OPTIONS = (
     ),
     _option("--keep", "result_ttl_ms", type=SECONDS, help="Seconds to keep the result."),
     _option("--limit", "limits", multiple=True, help="Name of a limit. May be repeated."),
+    _option(
+        "--order",
+        "order_key",
+        metavar="KEY",
+        help="Order key, or a template such as account.{id}: its jobs run one at a time, in order.",
+    ),
+    _option(
+        "--on-dead",
+        type=click.Choice(["block", "skip"]),
+        help="Whether a dead job blocks the later ones of its order key. Default: block.",
+    ),
     _option("--tag", "tags", multiple=True, help="A label to search for. May be repeated."),
     _option(
         "--unique",

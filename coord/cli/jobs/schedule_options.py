@@ -11,6 +11,7 @@ from coord.cli.arguments import SECONDS
 from coord.cli.jobs.job_options import guess, json_object, split_pairs, typed_call
 from coord.cli.jobs.pipeline_source import find_pipeline
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.order import order_limit
 from coord.workers.schedules.schedule import (
     CatchUp,
     Cron,
@@ -201,9 +202,10 @@ class Said:
             args = json_object(given)
         elif texts:
             args = {each: guess(texts[each]) for each in texts}
-        return msgspec.structs.replace(
-            old or Job(name), name=name, args=args, **self._job_changes()
-        )
+        changes = self._job_changes()
+        if old is not None and "limits" in changes and (ordered := order_limit(old)):
+            changes["limits"] += (ordered,)
+        return msgspec.structs.replace(old or Job(name), name=name, args=args, **changes)
 
     def _job_changes(self) -> dict[str, Any]:
         said = ((field, self.options[field]) for field in _JOB_FIELDS)

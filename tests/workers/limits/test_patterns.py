@@ -63,7 +63,7 @@ async def test_a_pattern_also_stops_admissions_that_are_on_their_way() -> None:
         assert await _admitted(limits) == {"t.a": 1}
 
 
-@pytest.mark.parametrize("name", ["*", "t*", "t.*.a", "*.*", "queue.*", "a/b.*", "a." * 9 + "*"])
+@pytest.mark.parametrize("name", ["*", "t*", "t.*.a", "*.*", "queue.*", "a." * 9 + "*"])
 @in_loop
 async def test_a_pattern_that_would_not_apply_is_refused(name: str) -> None:
     with pytest.raises(Misuse):
