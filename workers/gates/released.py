@@ -64,27 +64,31 @@ class Access:
 
 async def read_access(client: KeyStore, places: Places, queue: str) -> Access:
     """Return which jobs of a queue may start; it holds until a key under `shut` changes."""
-    shut, gates = places.queue(queue).shut, GatePlaces(places)
+    shut = places.queue(queue).shut
     reply = await client.get(shut, prefix=True)
-    reasons = [kv.key.removeprefix(shut) for kv in reply.kvs]
-    if not all(reason.startswith(_GATE) for reason in reasons):
-        return Access(reply.revision, 0)
-    for reason in reasons:
-        name = reason.removeprefix(_GATE).decode(errors="replace")
-        spec, kept = await read_keys(client, [gates.spec(name), gates.state(name)])
-        gate = decode(spec.value, Gate) if spec else None
-        state = decode(kept.value, GateState) if kept else None
-        if gate is None or state is None or not lets_released_pass(gate, state):
+    for kv in reply.kvs:
+        if not await is_passable(client, places, kv.key.removeprefix(shut)):
             return Access(reply.revision, 0)
     since = min((kv.create_revision for kv in reply.kvs), default=EVERY_REVISION)
     return Access(reply.revision, since)
+
+
+async def is_passable(client: KeyStore, places: Places, reason: bytes) -> bool:
+    """Tell whether released jobs pass what closes a queue, named as under `shut`."""
+    if not reason.startswith(_GATE):
+        return False
+    gates, name = GatePlaces(places), reason.removeprefix(_GATE).decode(errors="replace")
+    spec, kept = await read_keys(client, [gates.spec(name), gates.state(name)])
+    gate = decode(spec.value, Gate) if spec else None
+    state = decode(kept.value, GateState) if kept else None
+    return gate is not None and state is not None and lets_released_pass(gate, state)
 
 
 # --- for the steward ------------------------------------------------------------------------------
 
 
 async def is_held_back(client: KeyStore, places: Places, gate: Gate, state: GateState) -> bool:
-    """Tell whether any job waits that a batch gate, and nothing but time, could keep from starting.
+    """Tell whether any job waits that needs a batch gate to be open.
 
     Released jobs do not count, as they pass anyway. Nor do jobs behind a dead one of their order
     key: they would keep the gate open until somebody replays that.

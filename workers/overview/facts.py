@@ -3,13 +3,15 @@
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from attrs import field, frozen
 
+from coord.client import ops
 from coord.errors import CoordError
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import headline
+from coord.workers.jobs.order import line_key, order_limit
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -20,6 +22,7 @@ from coord.workers.overview.finding import Finding
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.looking import look, look_at_members
 from coord.workers.overview.values import Member, Overview
+from coord.workers.pipelines.job_explaining import order_reason
 
 DEAD_LOOKED_AT = 50  # per queue
 UNMOVED_MS = 1_000
@@ -35,12 +38,14 @@ class QueueFacts:
         served_by: living workers that serve it and are not stopping.
         oldest: the job that is claimed next; None if none is ready.
         dead: the first of its dead jobs.
+        blocked: for those of them that block their order key, how many jobs wait behind each.
     """
 
     view: QueueView
     served_by: tuple[str, ...] = ()
     oldest: Found | None = None
     dead: tuple[Found, ...] = ()
+    blocked: tuple[tuple[Found, int], ...] = ()
 
     @property
     def causes(self) -> Counter[str]:
@@ -152,7 +157,7 @@ def free_slots(overview: Overview, queue: QueueFacts) -> int:
 async def _unmoved(
     store: JobStore,
     overview: Overview,
-    queues: Iterable[QueueFacts],
+    queues: Sequence[QueueFacts],
     limits: Iterable[LimitView],
 ) -> frozenset[str]:
     """Check again after a second where jobs are waiting although there is room for them."""
@@ -162,9 +167,15 @@ async def _unmoved(
         if queue.oldest is not None and not queue.view.shut and free_slots(overview, queue)
     }
     explain = LimitStore(store.client, store.places, store.site.timer).explain
+    served = {
+        each.view.name for each in queues if not each.view.shut and free_slots(overview, each)
+    }
     for limit in limits:
         if limit.waiting and limit.room != 0:
             job_id, kv = min(limit.waiting, key=lambda entry: entry[1].key)
+            found = await store.find(job_id) if job_id.queue in served else None
+            if found is None or await order_reason(store.site, found):
+                continue  # it could not start anyway
             if not any(standing.is_full for standing in await explain(job_id)):
                 suspects[store.places.waiting(limit.name)] = (f"limit {limit.name}", kv.key)
     if not suspects:
@@ -190,7 +201,17 @@ async def _queue(store: JobStore, overview: Overview, view: QueueView) -> QueueF
         oldest = (await store.list(view.name, State.READY, 1)).jobs
     if view.counts[State.DEAD]:
         dead = (await store.list(view.name, State.DEAD, DEAD_LOOKED_AT)).jobs
-    return QueueFacts(view, served_by, next(iter(oldest), None), dead)
+    blocked = [(found, count) for found in dead if (count := await _blocked_by(store, found))]
+    return QueueFacts(view, served_by, next(iter(oldest), None), dead, tuple(blocked))
+
+
+async def _blocked_by(store: JobStore, dead: Found) -> int:
+    """Return how many jobs wait behind a dead one in the line of its order key."""
+    if dead.job is None or dead.job.skip_if_dead or not (limit := order_limit(dead.job)):
+        return 0
+    start = ops.key_after(line_key(store.places, limit, dead.id))
+    end = ops.prefix_end(store.places.line(limit))
+    return (await store.client.get(start, range_end=end, count_only=True)).count
 
 
 async def _soonest_due(store: JobStore) -> int | None:

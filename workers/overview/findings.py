@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from coord.workers.app.context import WAITS_FOR
 from coord.workers.jobs.error_groups import ErrorGroup
+from coord.workers.jobs.finding import Found
 from coord.workers.jobs.states import State
 from coord.workers.overview.cluster_findings import LAG_ENTRIES as LAG_ENTRIES
 from coord.workers.overview.cluster_findings import SLOW_TURN_MS as SLOW_TURN_MS
@@ -94,7 +95,7 @@ def _workers(facts: Facts, overview: Overview) -> Iterator[Finding]:
 
 def _queue(facts: Facts, overview: Overview, queue: QueueFacts) -> Iterator[Finding]:
     view, about = queue.view, f"queue {queue.view.name}"
-    ready = view.counts[State.READY]
+    ready, parked = view.counts[State.READY], view.counts[State.PARKED]
     oldest_ms = 0
     waits = f"{_jobs(ready)} ready"
     if queue.oldest is not None and queue.oldest.created_unix_ms:
@@ -104,8 +105,11 @@ def _queue(facts: Facts, overview: Overview, queue: QueueFacts) -> Iterator[Find
             yield warning(about, text)
         waits += f", the first was enqueued {span_text(oldest_ms)} ago"
     if view.shut:
-        say = warning if ready else note
-        yield say(about, f"is held shut by {', '.join(sorted(view.shut))}; {_jobs(ready)} ready")
+        say = warning if ready or parked else note
+        counts = f"{_jobs(ready)} ready" + (f", {parked} parked" if parked else "")
+        yield say(about, f"is held shut by {', '.join(sorted(view.shut))}; {counts}")
+    elif parked and not (ready or queue.served_by):
+        yield error(about, f"{_jobs(parked)} parked, and no living worker runs this queue")
     elif ready and not queue.served_by:
         yield error(about, f"{waits}, and no living worker runs this queue")
     elif ready and (waiting := _waiting_for_others(overview, queue)):
@@ -118,7 +122,14 @@ def _queue(facts: Facts, overview: Overview, queue: QueueFacts) -> Iterator[Find
         yield warning(about, f"{waits}, though {free_slots(overview, queue)} slots are free")
     elif ready and oldest_ms > WAITED_MS:
         yield note(about, waits)
+    yield from map(_blocking, queue.blocked)
     yield from _dead(about, queue, [each for each in overview.errors if each.queue == view.name])
+
+
+def _blocking(blocked: tuple[Found, int]) -> Finding:
+    dead, count = blocked
+    text = f"is dead, and {_jobs(count)} waiting behind it for its order key: retry or delete it"
+    return error(f"job {dead.id}", text)
 
 
 def _waiting_for_others(overview: Overview, queue: QueueFacts) -> dict[str, str]:

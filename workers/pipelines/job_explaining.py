@@ -6,13 +6,17 @@ import msgspec
 
 from coord.workers.errors import UnknownGate, UnknownJob, UnknownPipeline
 from coord.workers.gates.conditions import time_text
+from coord.workers.gates.released import is_passable, is_released
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.finding import Found, find
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.names import ORDER_LIMITS
+from coord.workers.jobs.order import first_in_line, line_key, order_limit
 from coord.workers.jobs.queues import view
+from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
-from coord.workers.limits.store import LimitStore
+from coord.workers.limits.store import LimitStore, Standing
 from coord.workers.pipelines.explaining import PipelineExplanation
 from coord.workers.pipelines.keys import stage_of
 from coord.workers.pipelines.store import PipelineStore
@@ -25,11 +29,11 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
     """One thing a job waits for.
 
     Attributes:
-        what: "time", "limit", "pause", "gate", "worker", "end".
+        what: "time", "order", "limit", "pause", "gate", "worker", "end".
         words: the reason as text.
         value: its current value.
         target: the value that it has to reach.
-        name: the name of the limit, gate or worker.
+        name: the name of the limit, gate or worker; for an order key, the id of its first job.
         details: what that in turn waits for.
     """
 
@@ -100,10 +104,7 @@ async def _reasons(store: PipelineStore, found: Found) -> AsyncIterator[Reason]:
     client, places, left = store.site.client, store.site.places, None
     if found.state is State.PARKED and found.job is not None:
         left = await left_as(client, places, found.id, found.job)
-    if found.state is State.PARKED and left is None:
-        async for reason in _limits(store, found.id):
-            yield reason
-    async for reason in _queue(store, found):
+    for reason in await _obstacles(store, found, is_left=left is not None):
         yield reason
     if found.job is not None and (found.state is State.READY or left is not None):
         unrun = await why_unrun(client, places, found.id.queue, found.job, left)
@@ -113,27 +114,71 @@ async def _reasons(store: PipelineStore, found: Found) -> AsyncIterator[Reason]:
             yield Reason("worker", "it waits for room at a worker that can run it")
 
 
-async def _limits(store: PipelineStore, job_id: JobId) -> AsyncIterator[Reason]:
-    limits = LimitStore(store.site.client, store.site.places, store.site.timer)
-    for standing in await limits.explain(job_id):
-        limit = standing.limit
-        rule = "no rule" if limit.rule is None else str(limit.rule)
-        target = 0 if limit.rule is None else limit.rule.concurrency
-        full = "is full" if standing.is_full else "has room"
-        words = f"limit {limit.name} ({rule}) {full}: {limit.admitted} admitted"
-        words += f", {standing.ahead} of its queue before it"
-        yield Reason("limit", words, limit.admitted, target, limit.name)
+async def _obstacles(store: PipelineStore, found: Found, *, is_left: bool) -> list[Reason]:
+    """Return what a job waits for in its order key, its limits and its queue."""
+    site = store.site
+    behind = await order_reason(site, found)
+    in_order = [] if behind is None else [behind]
+    in_queue = [reason async for reason in _queue(store, found)]
+    if found.state is not State.PARKED or found.job is None or is_left:
+        return [*in_order, *in_queue]
+    standings = [
+        each
+        for each in await LimitStore(site.client, site.places, site.timer).explain(found.id)
+        if not each.limit.name.startswith(ORDER_LIMITS) or (each.is_full and behind is None)
+    ]
+    reasons = [*in_order, *map(_limit, standings), *in_queue]
+    if not (in_order or in_queue or any(each.is_full for each in standings)):
+        unrun = await why_unrun(site.client, site.places, found.id.queue, found.job)
+        reasons.append(Reason("worker", unrun or "it waits for its turn and for room at a worker"))
+    return reasons
+
+
+async def order_reason(site: Site, found: Found) -> Reason | None:
+    """Return the older job of its order key that a job waits for; None if there is none."""
+    if found.job is None or not (limit := order_limit(found.job)):
+        return None
+    first_id = await first_in_line(site.client, site.places, limit)
+    if first_id is None or first_id == found.id:
+        return None
+    line, own = site.places.line(limit), line_key(site.places, limit, found.id)
+    before = (await site.client.get(line, range_end=own, count_only=True)).count
+    first = await find(site, first_id)
+    words = f"order key {limit.removeprefix(ORDER_LIMITS)} has {before} jobs before it"
+    words += f"; the first, {first_id}, is {first.state.value if first else 'gone'}"
+    if first is not None and first.state is State.DEAD:
+        words += ": retry or delete it"
+    return Reason("order", words, before, name=first_id)
+
+
+async def closed_by(site: Site, found: Found, shut: dict[str, str]) -> dict[str, str]:
+    """Return those of the reasons why its queue is closed (`shut`) that hold a job back."""
+    if found.job is None or not is_released(found.kv, found.job):
+        return shut
+    passed = {why for why in shut if await is_passable(site.client, site.places, why.encode())}
+    return {why: said for why, said in shut.items() if why not in passed}
+
+
+def _limit(standing: Standing) -> Reason:
+    limit = standing.limit
+    rule = "no rule" if limit.rule is None else str(limit.rule)
+    target = 0 if limit.rule is None else limit.rule.concurrency
+    full = "is full" if standing.is_full else "has room"
+    words = f"limit {limit.name} ({rule}) {full}: {limit.admitted} admitted"
+    words += f", {standing.ahead} of its queue before it"
+    return Reason("limit", words, limit.admitted, target, limit.name)
 
 
 async def _queue(store: PipelineStore, found: Found) -> AsyncIterator[Reason]:
     queue = await view(store.site, found.id.queue)
-    for why, said in sorted(queue.shut.items()):
+    shut = await closed_by(store.site, found, queue.shut)
+    for why, said in sorted(shut.items()):
         if why.startswith(GATE):
             yield await _gate(store, queue.name, why.removeprefix(GATE))
         else:
             words = f"queue {queue.name} is held shut by {why}{f': {said}' if said else ''}"
             yield Reason("pause", words, name=why)
-    if found.state is State.READY and not queue.shut:
+    if found.state is State.READY and not shut:
         at = store.site.places.queue(found.id.queue).ready
         item = at + found.id.item.encode()
         before = await store.site.client.get(at, range_end=item, count_only=True)

@@ -6,8 +6,10 @@ from coord.workers.app.handle import AsyncJobHandle
 from coord.workers.jobs.cancelling import WAITING
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.order import split_order
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.job_explaining import closed_by, order_reason
 from coord.workers.views.job_text import when
 from coord.workers.worker_registry import left_as, why_unrun
 
@@ -22,29 +24,36 @@ async def reasons(store: JobStore, found: Found) -> AsyncIterator[str]:
     if found.state not in WAITING:
         return
     if found.job is not None:
-        left = None
-        if found.state is State.PARKED:
-            left = await left_as(store.client, store.places, found.id, found.job)
-        for reason in _own(found.state, found.job) if left is None else ():
-            yield f"waits for {reason}"
-        if left is not None or found.state is State.READY:
-            queue = found.id.queue
-            unrun = await why_unrun(store.client, store.places, queue, found.job, left)
-            if unrun:
-                yield f"waits: {unrun}"
-            elif left is not None:
-                yield "waits for a free slot of a worker that can run it"
+        async for line in _of_job(store, found, found.job):
+            yield line
     view = await store.view(found.id.queue)
-    for why, said in sorted(view.shut.items()):
+    shut = await closed_by(store.site, found, view.shut)
+    for why, said in sorted(shut.items()):
         yield f"waits for its queue to open: {why} {said}".rstrip()
-    if found.state is State.READY and not view.shut:
+    if found.state is State.READY and not shut:
         others = view.counts[State.READY] - 1
         yield f"waits for a worker, like {others} other jobs of its queue"
+
+
+async def _of_job(store: JobStore, found: Found, job: Job) -> AsyncIterator[str]:
+    left = None
+    if found.state is State.PARKED:
+        left = await left_as(store.client, store.places, found.id, job)
+    for reason in _own(found.state, job) if left is None else ():
+        yield f"waits for {reason}"
+    if behind := await order_reason(store.site, found):
+        yield f"waits: {behind.words}"
+    if found.state is not State.LATER:
+        if unrun := await why_unrun(store.client, store.places, found.id.queue, job, left):
+            yield f"waits: {unrun}"
+        elif left is not None:
+            yield "waits for a free slot of a worker that can run it"
 
 
 def _own(state: State, job: Job) -> list[str]:
     if state is State.LATER and not (job.is_durable and not job.tries):  # its journal tells
         return [f"its start time, {when(job.due_unix_ms)}"]
-    if state is State.PARKED and job.limits:
-        return [f"its limits: {' '.join(job.limits)}"]
+    limits, _ = split_order(job.limits, skip=job.skip_if_dead)
+    if state is State.PARKED and limits:
+        return [f"its limits: {' '.join(limits)}"]
     return []

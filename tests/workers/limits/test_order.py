@@ -6,6 +6,7 @@ from coord.errors import Misuse, Refused
 from coord.testing.local import in_loop, settle
 from coord.workers import (
     App,
+    AsyncKit,
     Context,
     Flow,
     ForEach,
@@ -19,6 +20,7 @@ from coord.workers import (
     Stage,
     State,
     Unique,
+    explain_job,
     listed,
     template,
 )
@@ -210,3 +212,15 @@ async def test_a_key_is_freed_if_an_older_program_has_deleted_its_first_job():
         await settle()
         await world.advance(CLAIM_TIMEOUT_MS)
         assert await world.items(world.q.ready) == [second.item]
+
+
+@in_loop
+async def test_explain_names_the_dead_job_that_blocks_a_key():
+    app, book, _, fates = _bank()
+    fates["a", 0] = NoRetry("no")
+    async with AsyncKit(app) as kit:
+        first, _, last = await app.enqueue_many_async(book.call("a", n) for n in range(3))
+        await kit.run()
+        (reason,) = (await explain_job(kit.pipelines, last.id)).reasons
+        assert (reason.what, reason.name, reason.value) == ("order", first.id, 2)
+        assert reason.words.endswith("is dead: retry or delete it")

@@ -14,10 +14,11 @@ from coord.protocol.requests import RangeReply, StatusReply
 from coord.recipes.progress import Progress
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.version import VERSION
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Ending, Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import end_waiting
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
 from coord.workers.overview.facts import Facts, find_facts
@@ -320,3 +321,30 @@ async def test_a_worker_that_found_its_clock_behind_is_told() -> None:
 async def test_slow_reads_are_told() -> None:
     facts = attrs.evolve(await (await _well()).facts(), read_ms=(1.0, 300.0, 900.0))
     assert [_told(each) for each in findings(facts)] == ["warning store: a read takes 300 ms"]
+
+
+@in_loop
+async def test_a_dead_job_that_blocks_its_order_key_is_an_error_and_its_limit_is_not() -> None:
+    patient = await _well()
+    store, job = patient.store, Job("f", limits=("disk", "@order.a"))
+    await patient.client.put(store.places.feature("order") + b"w", b"")
+    first, *_ = [await store.enqueue("q", job) for _ in range(3)]
+    found = await store.find(first)
+    assert found is not None
+    move = end_waiting(store.places, first, found.kv, job, Ending(State.DEAD, "f"))
+    await patient.client.txn(move.compare, move.ops)
+    blocking, *others = await patient.told()
+    assert blocking.startswith(f"error job {first}: is dead, and 2 jobs are waiting behind it")
+    assert not any("limit" in each for each in others)
+
+
+@in_loop
+async def test_parked_jobs_of_a_queue_that_is_closed_or_has_no_worker_are_told_as_such() -> None:
+    patient = await _well()
+    for queue in ("q", "unserved"):
+        await patient.store.enqueue(queue, Job("f", limits=("disk",)))
+    await patient.store.pause("q")
+    assert await patient.told() == [
+        "error queue unserved: 1 job is parked, and no living worker runs this queue",
+        "warning queue q: is held shut by pause; 0 jobs are ready, 1 parked",
+    ]

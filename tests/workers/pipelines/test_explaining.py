@@ -91,7 +91,10 @@ async def test_a_job_that_waits_tells_for_what() -> None:
     for job in (later, parked, first, second):
         told[job] = [reason.words for reason in (await explain_job(world.store, job)).reasons]
     assert told[later] == ["it waits for 2023-11-14 22:13:21Z, now 2023-11-14 22:13:20Z"]
-    assert told[parked] == ["limit mail (2 at once) has room: 0 admitted, 0 of its queue before it"]
+    assert told[parked] == [
+        "limit mail (2 at once) has room: 0 admitted, 0 of its queue before it",
+        "no living worker runs queue q",
+    ]
     assert told[second] == [
         "it waits for a worker, 1 jobs of its queue before it",
         "no living worker runs queue q",

@@ -13,6 +13,7 @@ from coord.protocol.model import Cause, Event, EventKind
 from coord.recipes.testing.hold_checks import Told
 from coord.recipes.testing.truth import lives
 from coord.testing.violation import Violation
+from coord.workers.gates.gate import Gate, decode
 from coord.workers.jobs.job import JobId, decode_job, encode_ending
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.rule import Rule, decode_rule
@@ -35,6 +36,8 @@ class JobLog:
         self._play = play
         self._places = play.places
         self._shut: dict[str, set[bytes]] = defaultdict(set)
+        self._batch_gates: set[bytes] = set()
+        """The gates that let jobs pass which were claimed before, named as under `shut`."""
         self._made: dict[str, JobId] = {}
         self._rates: dict[str, _Rate] = {}
 
@@ -106,8 +109,12 @@ class JobLog:
         if job is None:
             raise Violation(f"{kv} is no job")
         self.counts["claims only to be buried"] += job.tries + kv.claims > job.attempts_max
-        if self._shut[queue]:
-            raise Violation(f"{spot.job}: claimed while shut by {self._shut[queue]}: {kv}")
+        shut = self._shut[queue]
+        if len(self.rules.jobs[spot.job].holders) > 1 and shut:
+            self.counts["claims of released jobs from a closed queue"] += 1
+            shut = {key for key in shut if key.rpartition(b"/")[2] not in self._batch_gates}
+        if shut:
+            raise Violation(f"{spot.job}: claimed while shut by {shut}: {kv}")
 
     def _check_rate(self, spot: Spot, now_ms: float) -> None:
         rate = self._rates.get(spot.of)
@@ -121,6 +128,10 @@ class JobLog:
             case ["queue", queue, "shut", _]:
                 (self._shut[queue].add if is_put else self._shut[queue].discard)(event.kv.key)
                 self.counts["times a queue was shut"] += is_put
+            case ["gate", "now", name, "spec"]:
+                gate, reason = decode(event.kv.value, Gate), b"gate-" + name.encode()
+                passes = gate is not None and gate.rearm == "empty" and not gate.hold_returned
+                (self._batch_gates.add if passes else self._batch_gates.discard)(reason)
             case ["limit", limit, "rule"]:
                 self._rates.pop(limit, None)
                 rule = decode_rule(event.kv.value) if is_put else None

@@ -82,7 +82,9 @@ spec:
     - type: prometheus
       metadata:
         serverAddress: {{ $.Values.monitoring.prometheusUrl | quote }}
-        query: {{ printf "sum(max by (queue, state) (coord_jobs{namespace=%q,release=%q,queue=~%q,state=~\"ready|held\"}))" $.Release.Namespace $.Release.Name (join "|" $worker.queues | replace "." "[.]") | quote }}
+        {{- $jobs := printf "coord_jobs{namespace=%q,release=%q,queue=~%q" $.Release.Namespace $.Release.Name (join "|" $worker.queues | replace "." "[.]") }}
+        # Parked jobs count as one: they may be waiting for the first worker of their queue.
+        query: {{ printf "sum(max by (queue, state) (%s,state=~\"ready|held\"}) or clamp_max(max by (queue, state) (%s,state=\"parked\"}), 1))" $jobs $jobs | quote }}
         threshold: {{ quote $worker.slots }}
     {{- else if or $.Values.users.enabled (not $.Values.console.enabled) }}
     {{- fail "autoscaling needs monitoring.prometheusUrl if there are users, or if there is no console" }}
