@@ -18,7 +18,7 @@ from coord.client import client as aio
 from coord.client.credentials import Access
 from coord.client.greenlets import new_caller
 from coord.client.portal import Portal
-from coord.client.settings import ReadFrom
+from coord.client.settings import BLOCKED_MS_MAX, ReadFrom
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -135,10 +135,16 @@ class Lost(threading.Event):
     def __init__(self) -> None:
         super().__init__()
         self.has_ended: Callable[[], bool] = lambda: False
+        self.explain: Callable[[], str] = str
 
     def is_set(self) -> bool:
         """Tell whether the session has ended."""
         return super().is_set() or self.has_ended()
+
+    @property
+    def cause(self) -> str:
+        """If the session has ended while the client's thread could not run, a text about that."""
+        return self.explain()
 
 
 class Session:
@@ -155,6 +161,7 @@ class Session:
         lease: int,
         on_lost: Callable[[], None] | None,
         resume: bool = False,
+        blocked_ms_max: float | None = None,
     ) -> None:
         self.lost = Lost()
         self._portal = portal
@@ -162,10 +169,17 @@ class Session:
         self._call_back = new_caller()
 
         async def started() -> session.Session:
-            return await client.session(ttl_ms, lease=lease, resume=resume, on_lost=self._lose)
+            return await client.session(
+                ttl_ms,
+                lease=lease,
+                resume=resume,
+                on_lost=self._lose,
+                blocked_ms_max=blocked_ms_max,
+            )
 
         self._session = portal.run(started())
         self.lost.has_ended = self._session.lost.is_set
+        self.lost.explain = lambda: self._session.lost.cause
         self.lease = self._session.lease
         self.ttl_ms = self._session.ttl_ms
 
@@ -312,9 +326,10 @@ class Client:
         lease: int = 0,
         resume: bool = False,
         on_lost: Callable[[], None] | None = None,
+        blocked_ms_max: float | None = None,
     ) -> Session:
         """Create or resume a lease and renew it; see `coord.aio.Client.session`."""
-        return Session(self._portal, self._client, ttl_ms, lease, on_lost, resume)
+        return Session(self._portal, self._client, ttl_ms, lease, on_lost, resume, blocked_ms_max)
 
 
 def connect(
@@ -322,6 +337,7 @@ def connect(
     *,
     timeout_ms: float = 10_000.0,
     read_from: ReadFrom = "any",
+    blocked_ms_max: float = BLOCKED_MS_MAX,
     **access: Unpack[Access],
 ) -> Client:
     """Create a client of a cluster; see `coord.aio.connect` for the arguments.
@@ -331,6 +347,12 @@ def connect(
     """
 
     def make() -> aio.Client:
-        return connecting.connect(endpoints, timeout_ms=timeout_ms, read_from=read_from, **access)
+        return connecting.connect(
+            endpoints,
+            timeout_ms=timeout_ms,
+            read_from=read_from,
+            blocked_ms_max=blocked_ms_max,
+            **access,
+        )
 
     return Client(make)

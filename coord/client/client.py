@@ -18,7 +18,7 @@ from coord.client.driver import Driver
 from coord.client.node_calls import NodeCalls
 from coord.client.ops import Text
 from coord.client.session import Session
-from coord.client.settings import Settings
+from coord.client.settings import Settings, check_blocked
 from coord.client.watch import Watch
 from coord.errors import ErrorCode, Refused
 from coord.protocol.frames import WatchCreate
@@ -362,6 +362,7 @@ class Client(NodeCalls):
         lease: int = 0,
         resume: bool = False,
         on_lost: Callable[[], None] | None = None,
+        blocked_ms_max: float | None = None,
     ) -> Session:
         """Create or resume a lease, and renew it in the background.
 
@@ -371,15 +372,21 @@ class Client(NodeCalls):
             resume: continue an existing lease with this id, perhaps of another process, with its
                 keys and its time to live.
             on_lost: called once, on the event loop, if the lease is lost (not after `close`).
+            blocked_ms_max: while code blocks the event loop, another thread renews the lease, for
+                about this many milliseconds. With 0, only the loop renews it; `math.inf` is no
+                limit. None: the value given to `connect`, by default ten minutes.
 
         Returns:
             A session for `await` or `async with`, which start it. If the lease to resume has
             ended, they raise Refused: LEASE_NOT_FOUND.
 
         Raises:
-            Misuse: `resume` without a lease.
+            Misuse: `resume` without a lease, or a negative `blocked_ms_max`.
         """
-        return Session(self, ttl_ms, lease, on_lost, resume)
+        if blocked_ms_max is None:
+            blocked_ms_max = self._driver.settings.blocked_ms_max
+        check_blocked(blocked_ms_max)
+        return Session(self, ttl_ms, lease, on_lost, resume, blocked_ms_max)
 
     # --- users ---
 
@@ -441,7 +448,9 @@ class Client(NodeCalls):
 
     def _keep(self, session: Session, sent_ms: float, lose: Callable[[], None]) -> None:
         self._sessions.add(session)
-        self._driver.keep(session.lease, session.ttl_ms, sent_ms, lose)
+        session._explain = self._driver.keep(
+            session.lease, session.ttl_ms, sent_ms, lose, session.blocked_ms_max
+        )
 
     def _release(self, session: Session) -> None:
         self._sessions.discard(session)

@@ -9,7 +9,14 @@ from typing import Unpack, get_args
 from coord.client.channel import new_dialer
 from coord.client.client import Client
 from coord.client.credentials import Access, credentials_from, tls_from
-from coord.client.settings import ReadFrom, Settings, check_timeout, endpoints_from
+from coord.client.settings import (
+    BLOCKED_MS_MAX,
+    ReadFrom,
+    Settings,
+    check_blocked,
+    check_timeout,
+    endpoints_from,
+)
 from coord.errors import ErrorCode, Misuse
 
 
@@ -18,6 +25,7 @@ def connect(
     *,
     timeout_ms: float = 10_000.0,
     read_from: ReadFrom = "any",
+    blocked_ms_max: float = BLOCKED_MS_MAX,
     **access: Unpack[Access],
 ) -> Client:
     """Create a client of a cluster, for the running event loop.
@@ -29,6 +37,7 @@ def connect(
             if necessary.
         timeout_ms: default timeout of requests.
         read_from: "any" uses one randomly chosen node, "leader" the leader.
+        blocked_ms_max: how long sessions outlast a blocked event loop; see `Client.session`.
         access: `user` and `password`, or `token`, for clusters that require a log-in; `cacert`,
             `cert` and `key`, paths of PEM files, and `verify`, for tls:// addresses. Defaults come
             from the environment: COORD_USER, COORD_PASSWORD or COORD_PASSWORD_FILE, COORD_TOKEN,
@@ -46,11 +55,13 @@ def connect(
         allowed = " or ".join(get_args(ReadFrom))
         raise Misuse(f"read_from {read_from!r}; allowed: {allowed}", ErrorCode.INVALID_OPTION)
     check_timeout(timeout_ms)
+    check_blocked(blocked_ms_max)
     return Client(
         Settings(
             endpoints=endpoints_from(endpoints, os.environ),
             timeout_ms=timeout_ms,
             read_from=read_from,
+            blocked_ms_max=blocked_ms_max,
             credentials=credentials_from(access, os.environ),
             make_dialer=partial(new_dialer, tls_from(access, os.environ)),
             draw=random.SystemRandom().randint,

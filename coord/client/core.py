@@ -7,7 +7,7 @@ requests. The caller provides time and random numbers, so equal inputs give equa
 from collections.abc import Callable
 
 from coord.client.answers import Waiter
-from coord.client.leases import LeaseKeeper, Renewal
+from coord.client.leases import KeptLease, LeaseKeeper, Renewal
 from coord.client.log_ins import LogIns
 from coord.client.packets import NEVER_MS
 from coord.client.reads import LEADER, ReadLane
@@ -62,6 +62,11 @@ class ClientCore:
 
     # --- requests ---
 
+    def inherit(self, other: "ClientCore") -> None:
+        """Before the start: use only the cluster of another core, and its hashed password."""
+        self.routes.settle_on(other.routes.cluster)
+        self.log_ins.inherit(other.log_ins)
+
     def start(self, now_ms: float) -> None:
         """Connect."""
         self.routes.start(now_ms)
@@ -90,9 +95,11 @@ class ClientCore:
         """Note that the application has consumed watch events."""
         self.watches.consumed(receipt)
 
-    def keep(self, lease: int, ttl_ms: float, sent_ms: float, lose: Callable[[], None]) -> None:
+    def keep(
+        self, lease: int, ttl_ms: float, sent_ms: float, lose: Callable[[], None]
+    ) -> KeptLease:
         """Renew a lease regularly; see `LeaseKeeper.keep`."""
-        self.leases.keep(lease, ttl_ms, sent_ms, lose)
+        return self.leases.keep(lease, ttl_ms, sent_ms, lose)
 
     def release(self, lease: int) -> None:
         """Stop renewing a lease."""

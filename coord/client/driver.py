@@ -9,6 +9,7 @@ import contextlib
 import os
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import attrs
@@ -21,11 +22,13 @@ from coord.client.core import TICK_MS, ClientCore
 from coord.client.embedded import EmbeddedPlace, place_of, start_if_gone
 from coord.client.event_loop import open_standard_files
 from coord.client.greenlets import compute_aside
+from coord.client.leases import RENEW_FRACTION, KeptLease
 from coord.client.loop_caller import LoopCaller
 from coord.client.outlasting import outlasting
 from coord.client.packets import NEVER_MS
 from coord.client.settings import Settings, check_timeout
 from coord.client.watch import Watch, WatchFeed
+from coord.client.watchdog import Watchdog
 from coord.client.watches import HeldWatch, Receipt
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.process import forks as process
@@ -41,6 +44,7 @@ _NEEDS_SELECTOR = (
 )
 _RESTART_PAUSE_S = 0.1  # interval for checking whether the embedded store must be started
 _RESTART_PAUSE_S_MAX = 10.0  # the same interval if it cannot start
+_BLOCK_MS = 200.0  # a timer that is later than this shows a blocked loop
 FORKED = "this client belongs to the parent process; create a new one"
 
 
@@ -67,6 +71,8 @@ class Driver:
         self._timer_at_ms = NEVER_MS
         self._alarm: Alarm | None = None
         self._alarm_at_ms = NEVER_MS
+        self._watchdog: Watchdog | None = None
+        self._last_block_ms = (0.0, 0.0)  # from when to when a timer was last overdue for long
         self.is_running = False
 
     # --- life ---
@@ -180,6 +186,8 @@ class Driver:
                 timer.cancel()
         if self._alarm is not None:
             self._alarm.close()
+        if self._watchdog is not None:
+            self._watchdog.close()
         self._core.close()
         self._release_channels()
 
@@ -322,13 +330,61 @@ class Driver:
         self._core.consumed(receipt)
         self._arm(self.now_ms())
 
-    def keep(self, lease: int, ttl_ms: float, sent_ms: float, lose: Callable[[], None]) -> None:
-        """Renew a lease regularly; `lose` is called on the event loop if it is lost."""
+    # --- leases ---
+
+    def keep(
+        self,
+        lease: int,
+        ttl_ms: float,
+        sent_ms: float,
+        lose: Callable[[], None],
+        blocked_ms_max: float = 0.0,
+    ) -> Callable[[], str]:
+        """Renew a lease regularly; `lose` is called on the event loop if it is lost.
+
+        Returns:
+            A function that describes the block of the loop that has just cost the lease, if any.
+        """
         # Called later, so that the program's code cannot enter the core in the middle of a step.
-        self._core.keep(lease, ttl_ms, sent_ms, lambda: self._call_soon(lose))
+        kept = self._core.keep(lease, ttl_ms, sent_ms, lambda: self._call_soon(lose))
         self._arm(self.now_ms())
         if self._clock_s is boot_s and sent_ms + ttl_ms < self._alarm_at_ms:
             self._set_alarm()
+        if blocked_ms_max and self._clock_s is boot_s:  # a simulated time passes on one thread
+            kept.blocked_ms_max = blocked_ms_max
+            self._watchdog = self._watchdog or Watchdog(self)
+            self._watchdog.expect(ttl_ms)
+        return partial(self._explain_loss, kept)
+
+    def _explain_loss(self, kept: KeptLease) -> str:
+        now_ms = self.now_ms()
+        for since_ms, until_ms in ((self._timer_at_ms, now_ms), self._last_block_ms):
+            is_long = until_ms - since_ms >= kept.ttl_ms / RENEW_FRACTION
+            if is_long and now_ms - until_ms < kept.ttl_ms:
+                why = ", or its process was suspended"
+                if self._watchdog is not None and kept.blocked_ms_max:
+                    why = self._watchdog.why_not_renewed(kept, since_ms, until_ms)
+                return (
+                    f"the event loop was blocked for at least {(until_ms - since_ms) / 1000:.1f} s"
+                    f"{why}; the time to live is {kept.ttl_ms / 1000:g} s"
+                )
+        return ""
+
+    def late_ms(self) -> float:
+        """Return by how much the loop's timer is overdue; one is set while leases are kept."""
+        return max(self.now_ms() - self._timer_at_ms, 0.0)
+
+    def kept_leases(self) -> list[KeptLease]:
+        """Return the leases that are being renewed."""
+        return self._core.leases.all()
+
+    def second_connection(self) -> "Driver":
+        """Return a driver for another event loop, with the same cluster and user."""
+        # The members that it was given may have left the cluster since.
+        addresses = tuple(self._channels.copy()) or self._settings.endpoints
+        second = Driver(attrs.evolve(self._settings, endpoints=addresses))
+        second._core.inherit(self._core)
+        return second
 
     def has_ended(self, lease: int) -> bool:
         """Return whether a lease has expired, even if its loss was not reported yet."""
@@ -484,11 +540,13 @@ class Driver:
             self._timer = self._loop.call_later(max(at_ms - now_ms, 0.0) / 1000.0, self._ticked)
 
     def _ticked(self) -> None:
+        now_ms = self.now_ms()
+        if now_ms - self._timer_at_ms > _BLOCK_MS:
+            self._last_block_ms = (self._timer_at_ms, now_ms)
         self._timer = None
         self._timer_at_ms = NEVER_MS
         if self._is_forked():
             return
-        now_ms = self.now_ms()
         self._core.tick(now_ms)
         self._flush_now(now_ms)
         if self._embedded is not None and self._restarting is None and self._core.is_stranded:

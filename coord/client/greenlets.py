@@ -6,6 +6,7 @@ run, and the event loop's thread pool uses greenlets. Eventlet's greenlets canno
 another thread, so the client does not support them.
 """
 
+import _thread
 import asyncio
 import contextlib
 import sys
@@ -125,6 +126,13 @@ def compute_aside(run: Callable[[], None]) -> None:
         start(run, ())
     else:
         threading.Thread(target=run, name="coord-client", daemon=True).start()
+
+
+def thread_id() -> int:
+    """Return the id of the real thread that runs the caller."""
+    if under_gevent():
+        return int(sys.modules["gevent.monkey"].get_original("_thread", "get_ident")())
+    return _thread.get_ident()
 
 
 def new_caller() -> Callable[[Callable[[], None]], None]:

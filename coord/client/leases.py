@@ -30,6 +30,13 @@ class KeptLease:
     lose: Callable[[], None]
     under_way: "Renewal | None" = None  # the newest renewal, until one is answered
     is_over: bool = False  # the holder was told, and a late answer does not change it
+    blocked_ms_max: float = 0.0  # how long the watchdog renews it for a blocked event loop
+    backup_ends_ms: float = 0.0  # like `ends_ms`, from the renewals of the watchdog
+
+    @property
+    def held_until_ms(self) -> float:
+        """When it ends, unless it is renewed."""
+        return max(self.ends_ms, self.backup_ends_ms)
 
 
 class Renewal:
@@ -69,8 +76,10 @@ class LeaseKeeper:
         self.wake_ms = NEVER_MS
         """When something is due next."""
 
-    def keep(self, lease: int, ttl_ms: float, sent_ms: float, lose: Callable[[], None]) -> None:
-        """Start renewing a lease.
+    def keep(
+        self, lease: int, ttl_ms: float, sent_ms: float, lose: Callable[[], None]
+    ) -> KeptLease:
+        """Start renewing a lease, and return its record.
 
         Args:
             lease: its id.
@@ -79,18 +88,23 @@ class LeaseKeeper:
             lose: called once if the lease is lost; not after `release`.
         """
         due_ms = sent_ms + ttl_ms / RENEW_FRACTION
-        self._kept[lease] = KeptLease(lease, ttl_ms, sent_ms + ttl_ms, due_ms, lose)
+        kept = self._kept[lease] = KeptLease(lease, ttl_ms, sent_ms + ttl_ms, due_ms, lose)
         self.wake_ms = min(self.wake_ms, due_ms)
+        return kept
+
+    def all(self) -> list[KeptLease]:
+        """Return the leases that are being renewed. Any thread may call this."""
+        return list(self._kept.copy().values())
 
     @property
     def ends_ms(self) -> float:
         """When the first of them ends, unless it is renewed."""
-        return min((kept.ends_ms for kept in self._kept.values()), default=NEVER_MS)
+        return min((kept.held_until_ms for kept in self._kept.values()), default=NEVER_MS)
 
     def has_ended(self, lease: int, now_ms: float) -> bool:
         """Return whether a lease has expired; after True, it stays so."""
         kept = self._kept.get(lease)
-        if kept is not None and now_ms >= kept.ends_ms:
+        if kept is not None and now_ms >= kept.held_until_ms:
             kept.is_over = True
         return kept is not None and kept.is_over
 
@@ -110,7 +124,7 @@ class LeaseKeeper:
         if now_ms < self.wake_ms:
             return
         for kept in list(self._kept.values()):
-            if now_ms >= kept.ends_ms:
+            if now_ms >= kept.held_until_ms or kept.is_over:
                 self._lose(kept)
             elif kept.due_ms <= now_ms + kept.ttl_ms / EARLY_FRACTION:
                 self._renew(kept, now_ms)
@@ -154,6 +168,6 @@ class LeaseKeeper:
 
     def _plan(self) -> None:
         self.wake_ms = min(
-            (min(kept.due_ms, kept.ends_ms) for kept in self._kept.values()),
+            (min(kept.due_ms, kept.held_until_ms) for kept in self._kept.values()),
             default=NEVER_MS,
         )

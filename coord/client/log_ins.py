@@ -53,6 +53,10 @@ class LogIns:
         self._proven = b""  # the salted password, once a node has accepted it
         self._cluster_time_ms, self._told_ms = -1, 0.0
 
+    def inherit(self, other: "LogIns") -> None:
+        """Reuse the hashes that another client with the same credentials has computed."""
+        self._hashes = {salt: salted for salt, salted in other._hashes.copy().items() if salted}
+
     def token(self, ttl_ms: float, now_ms: float) -> Token:
         """Return a token of the user; see `Client.token`."""
         if not self._proven or self._credentials.token:

@@ -189,7 +189,7 @@ class Routes:
         endpoint.node = reply.node
         endpoint.cluster = reply.cluster
         if reply.term and not self._cluster:
-            self._settle_on(reply.cluster)
+            self.settle_on(reply.cluster)
         endpoint.leaderless_since_ms = (
             None if reply.leader else endpoint.leaderless_since_ms or now_ms
         )
@@ -206,7 +206,7 @@ class Routes:
             self._settle(now_ms)
         return became_ready
 
-    def _settle_on(self, cluster: int) -> None:
+    def settle_on(self, cluster: int) -> None:
         """Use only this cluster from now on.
 
         This does not apply before the first election, because its initial members may still lose a

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable, Generator
 from types import TracebackType
 from typing import Any, Protocol
 
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.protocol.requests import LeaseGrantReply, LeaseKeepAliveReply, LeaseRevokeReply
+
+log = logging.getLogger("coord")
 
 
 class LeaseClient(Protocol):
@@ -46,13 +49,28 @@ class Lost(asyncio.Event):
     returns in the next iteration of the event loop.
     """
 
-    def __init__(self, has_ended: Callable[[], bool]) -> None:
+    def __init__(self, has_ended: Callable[[], bool], explain: Callable[[], str] = str) -> None:
         super().__init__()
+        self._explain = explain
+        self._cause = ""
         self._has_ended = has_ended
 
     def is_set(self) -> bool:
         """Tell whether the session has ended."""
         return super().is_set() or self._has_ended()
+
+    def set(self) -> None:
+        """Note the end of the session, and its cause while that is known."""
+        if not super().is_set():
+            self._cause = self._explain()
+        super().set()
+
+    @property
+    def cause(self) -> str:
+        """If the session has ended during a block of its event loop, a text about that; else ""."""
+        if super().is_set():
+            return self._cause
+        return self._explain() if self._has_ended() else ""
 
 
 class Session:
@@ -63,6 +81,9 @@ class Session:
     the local monotonic clock since the last successful renewal was *sent*. With equal clock rates,
     that is never later than the cluster ends the lease. Code that relies on the session must stop
     then.
+
+    Code that blocks the event loop does not end the session for `blocked_ms_max`: another thread
+    renews the lease meanwhile. If it ends all the same, `lost.cause` names the blocked loop.
 
     Use as `async with client.session() as session`, or `session = await client.session()`.
 
@@ -79,6 +100,7 @@ class Session:
         lease: int,
         on_lost: Callable[[], None] | None,
         resume: bool = False,
+        blocked_ms_max: float = 0.0,
     ) -> None:
         if resume and lease <= 0:
             raise Misuse("to resume a session, give its lease", ErrorCode.INVALID_OPTION)
@@ -88,7 +110,11 @@ class Session:
         self._resume = resume
         self.ttl_ms = ttl_ms
         self.lease = lease
-        self.lost = Lost(lambda: self._open and client._has_ended(self.lease))
+        self.blocked_ms_max = blocked_ms_max
+        self._explain: Callable[[], str] = str  # set by the client that renews the lease
+        self.lost = Lost(
+            lambda: self._open and client._has_ended(self.lease), lambda: self._explain()
+        )
         self.shares: dict[bytes, Any] = {}
         """State that recipes keep about keys shared by tasks of this session."""
 
@@ -157,5 +183,8 @@ class Session:
         self._open = False
         self._client._release(self)
         self.lost.set()
+        # A program that only holds a lock would else never hear why its guard fails.
+        if self.blocked_ms_max and self.lost.cause:
+            log.warning("a session was lost: %s", self.lost.cause)
         if self._on_lost is not None:
             self._on_lost()

@@ -20,6 +20,19 @@ ReadFrom = Literal["any", "leader"]
 ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
 REQUIRED = "required"
 """Value of COORD_ENDPOINTS that forbids connecting without an address."""
+BLOCKED_MS_MAX = 600_000.0
+"""How long sessions outlast a blocked event loop by default; a loop that hangs must lose them."""
+
+
+def check_blocked(blocked_ms_max: object) -> None:
+    """Check a limit for a blocked event loop.
+
+    Raises:
+        Misuse: `blocked_ms_max` is not a number of 0 or more.
+    """
+    if not isinstance(blocked_ms_max, int | float) or not blocked_ms_max >= 0:
+        detail = f"blocked_ms_max {blocked_ms_max!r:.100}; a number of milliseconds, 0 or more"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
 def check_timeout(timeout_ms: object) -> None:
@@ -50,6 +63,8 @@ class Settings:
         silence_ms: a node that owes an answer and is silent for this long counts as lost.
         pending_max: maximum number of waiting requests; more raise Unavailable.
         pending_bytes_max: maximum size of unsent requests; more raise Unavailable.
+        blocked_ms_max: how long another thread renews sessions while the event loop is blocked;
+            0 starts no thread, as a simulator needs it.
         credentials: user and password for nodes that require a log-in.
         always_logs_in: log in even if it is not required, in a cluster that has users.
         make_dialer: creates the transport when the client is first used.
@@ -67,6 +82,7 @@ class Settings:
     silence_ms: float = 3_000.0
     pending_max: int = 1_000_000
     pending_bytes_max: int = 1024 * limits.MIB
+    blocked_ms_max: float = 0.0
     credentials: Credentials = attrs.field(factory=Credentials)
     always_logs_in: bool = False
     make_dialer: Callable[[], LoopDialer] = new_dialer

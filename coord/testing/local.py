@@ -338,8 +338,8 @@ class LocalClient:
         """See Client.keep_alive."""
         return self._write(LeaseKeepAlive(lease), LeaseKeepAliveReply)
 
-    def session(self, ttl_ms: int = 10_000) -> LocalSession:
-        """See Client.session."""
+    def session(self, ttl_ms: int = 10_000, *, blocked_ms_max: float | None = None) -> LocalSession:
+        """See Client.session. Time is manual here, so a blocked loop never costs a lease."""
         return LocalSession(self.cluster, ttl_ms)
 
     def watch(

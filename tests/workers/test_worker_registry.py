@@ -121,7 +121,7 @@ class OutOfReach(LocalClient):
 
     tries = 0
 
-    def session(self, ttl_ms: int = 10_000) -> LocalSession:
+    def session(self, ttl_ms: int = 10_000, **options: object) -> LocalSession:
         self.tries += 1
         raise Unavailable("nobody there", ErrorCode.TIMED_OUT)
 

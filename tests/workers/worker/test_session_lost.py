@@ -29,7 +29,7 @@ class _Kept(LocalSession):
 
 
 class _Client(LocalClient):
-    def session(self, ttl_ms: int = 10_000) -> LocalSession:
+    def session(self, ttl_ms: int = 10_000, **options: object) -> LocalSession:
         return _Kept(self.cluster, ttl_ms)
 
 
