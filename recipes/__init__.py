@@ -12,6 +12,7 @@ __all__, __getattr__ = lazy_names(
     {
         "coord.recipes.balancer": "Balancer Policy",
         "coord.recipes.barrier": "Barrier DoubleBarrier",
+        "coord.recipes.blobs": "BlobStore",
         "coord.recipes.board": "Notice NoticeBoard",
         "coord.recipes.build": "Build Built",
         "coord.recipes.config": "Change Config Setting",
@@ -22,7 +23,7 @@ __all__, __getattr__ = lazy_names(
         "coord.recipes.election": "Election Leader Leadership",
         "coord.recipes.errors": (
             "AlreadyQueued BarrierFull Contended GateDiffers LimitMismatch NeverOpens NotANumber "
-            "NotHolder NotLeader SessionLost StaleClaim StillHeld"
+            "NotHolder NotLeader SessionLost StaleClaim StillHeld StorageUnavailable Undecodable"
         ),
         "coord.recipes.gates.batch_gate": "BatchGate",
         "coord.recipes.gates.conditions": "AllOf AnyOf Opened Present Signal Size Time",

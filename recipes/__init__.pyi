@@ -4,6 +4,7 @@ from coord.recipes.balancer import Balancer as Balancer
 from coord.recipes.balancer import Policy as Policy
 from coord.recipes.barrier import Barrier as Barrier
 from coord.recipes.barrier import DoubleBarrier as DoubleBarrier
+from coord.recipes.blobs import BlobStore as BlobStore
 from coord.recipes.board import Notice as Notice
 from coord.recipes.board import NoticeBoard as NoticeBoard
 from coord.recipes.build import Build as Build
@@ -33,6 +34,8 @@ from coord.recipes.errors import NotLeader as NotLeader
 from coord.recipes.errors import SessionLost as SessionLost
 from coord.recipes.errors import StaleClaim as StaleClaim
 from coord.recipes.errors import StillHeld as StillHeld
+from coord.recipes.errors import StorageUnavailable as StorageUnavailable
+from coord.recipes.errors import Undecodable as Undecodable
 from coord.recipes.gates.batch_gate import BatchGate as BatchGate
 from coord.recipes.gates.conditions import AllOf as AllOf
 from coord.recipes.gates.conditions import AnyOf as AnyOf

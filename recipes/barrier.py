@@ -48,7 +48,7 @@ class Barrier:
             SessionLost: the session has ended; nothing was changed.
         """
         lease = 0 if session is None else session.lease
-        with session_ends():
+        with session_ends(session):
             await self._client.put(self._key, lease=lease)
 
     async def open(self) -> None:

@@ -15,6 +15,7 @@ RECIPES = {
     "BatchGate": "gates.batch_gate",
     "DoubleBarrier": "barrier",
     "NoticeBoard": "board",
+    "Build": "build",
     "Config": "config",
     "Consumer": "consumer",
     "AtomicValue": "counter",

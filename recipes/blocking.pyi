@@ -1,6 +1,7 @@
 """Made by `make api` from the classes behind the faces; not to be edited."""
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from os import PathLike
 from typing import Self, TypeVar
 
 from coord.client.blocking import Client, Session
@@ -8,7 +9,9 @@ from coord.client.ops import Text
 from coord.errors import CoordError
 from coord.protocol.model import Event, KeyValue
 from coord.protocol.requests import Claim, Compare, DeleteRange, Put, TxnOp
+from coord.recipes.blobs import BlobStore
 from coord.recipes.board import Notice
+from coord.recipes.build import Built, Result
 from coord.recipes.config import Change, Setting
 from coord.recipes.consumer import Marker
 from coord.recipes.counter import Versioned
@@ -87,6 +90,30 @@ class Board:
         """The progress of each task, by name. Values that are not reports are left out."""
     def change(self) -> None:
         """Wait until something has changed."""
+
+class Build:
+    """One build and its versions."""
+    def __init__(
+        self, client: Client | Face, /, prefix: Text, *, blobs: BlobStore | None = ...
+    ) -> None: ...
+    @property
+    def key(self) -> bytes: ...
+    def revision(self) -> int:
+        """Return the revision of the newest version without fetching it; 0 if there is none."""
+    def result(self, *, into: str | PathLike[str] | None = ...) -> Built | None:
+        """Return the newest version, if one is published. Arguments and errors as for `wait`."""
+    def wait(self, *, after: int = ..., into: str | PathLike[str] | None = ...) -> Built:
+        """Wait for a result without taking part."""
+    def take_part(
+        self,
+        session: Session,
+        compute: Callable[[Leadership], Result | Awaitable[Result]],
+        name: Text = ...,
+        *,
+        after: int = ...,
+        into: str | PathLike[str] | None = ...,
+    ) -> Built:
+        """Return the result: computed here if this session is elected, else received."""
 
 class Config:
     """The settings under one prefix. Use as `async with Config(client, "config/app/") as config`."""
@@ -358,6 +385,8 @@ class Leadership:
     def key(self) -> bytes: ...
     @property
     def token(self) -> int: ...
+    def has_ended(self) -> bool:
+        """Tell, without a request, whether it is known to have ended. Any thread may ask."""
     def guard(self) -> Compare:
         """Return the condition that makes a transaction fail once this leadership has ended."""
     def proclaim(self, value: Text) -> int:

@@ -1,91 +1,175 @@
 """Elected build: one participant computes a result, and all receive it.
 
-Guarantee: only the elected leader computes. If it fails, the next in line takes over. The result is
-published once, by a transaction with the conditions that its sender still leads and that nothing is
-published yet. So even if two leaders both believe that they lead, only one result is published.
-Everybody who takes part or waits gets that result.
+Guarantee: only the elected leader computes. If it fails, the next in line takes over. Each version
+is published once, by a transaction with the conditions that its sender still leads and that no such
+version is published yet. So even if two leaders both believe that they lead, only one result is
+published. Everybody who takes part or waits gets that result, or a later version.
 
 What breaks it: a computation may be started more than once. The second usually starts after the
 first has failed, but both can run at the same time if a leader was paused for longer than its time
 to live. Side effects must allow for this, or use `Leadership.guard()`.
 
-Cost: an election to take part, two watches while waiting, a read and a transaction to publish.
+Cost: an election to take part, two watches while waiting, a read and a transaction to publish. A
+result above 1 MiB is written to a blob store once, and read from there by everybody.
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine
+import inspect
+import logging
+import threading
+from collections.abc import Awaitable, Callable, Coroutine
+from functools import partial
+from os import PathLike
+from pathlib import Path
 from typing import Any, NoReturn, TypeVar, cast
 
-from attrs import frozen
+from attrs import field, frozen
 
 from coord.client import ops
 from coord.client.ops import Text
+from coord.client.outlasting import outlasting
 from coord.client.racing import unless
-from coord.errors import MaybeDone
+from coord.errors import MaybeDone, Unavailable
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import EventKind, KeyValue
-from coord.protocol.requests import RangeReply
+from coord.protocol.requests import Reply, TxnOp
+from coord.recipes.blobs import Blob, BlobStore
 from coord.recipes.election import Election, Leadership
-from coord.recipes.errors import NotLeader
+from coord.recipes.errors import NotLeader, StorageUnavailable, Undecodable
+from coord.recipes.parts.build_results import BuildResults, decode_blob, encode_blob
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
-from coord.recipes.parts.waiting import while_kept
+from coord.recipes.parts.threads import calls_in_thread, in_thread, is_async
+from coord.recipes.parts.waiting import pause_before_retry, while_kept
 
 T = TypeVar("T")
+RETRY_S = 0.2
+_SHOWN_BYTES = 200
+
+log = logging.getLogger("coord")
+
+
+def _shown(value: bytes) -> str:
+    return repr(value) if len(value) <= _SHOWN_BYTES else f"<{len(value)} bytes>"
 
 
 @frozen
 class Built:
-    """A published result and its revision."""
+    """A published result.
 
-    value: bytes
+    Attributes:
+        value: the result; empty if it was asked for as a file.
+        revision: the revision of its publication. Pass it as `after` for the next version.
+        version: 1 for the first result of the build, 2 for the next, and so on.
+        path: the file with the result, if it was asked for with `into`.
+    """
+
+    value: bytes = field(repr=_shown)
     revision: int
+    version: int = 1
+    path: Path | None = None
 
 
-Compute = Callable[[Leadership], Coroutine[Any, Any, Text]]
+@frozen
+class _Publication:
+    """A version in the store: the key of its result, and its blob if the result is large."""
+
+    kv: KeyValue
+    blob: Blob | None
+
+
+Result = Text | PathLike[str]
+Compute = Callable[[Leadership], Result | Awaitable[Result]]
 
 
 class Build:
-    """One build. Its keys begin with `prefix`, which is its own and should end with a slash."""
+    """One build and its versions.
 
-    def __init__(self, client: KeyStore, prefix: Text) -> None:
+    Args:
+        client: sends the requests.
+        prefix: begins its keys; it is its own and should end with a slash.
+        blobs: keeps results above 1 MiB. All who take part or wait need the same place.
+    """
+
+    def __init__(self, client: KeyStore, prefix: Text, *, blobs: BlobStore | None = None) -> None:
         self._client = client
         prefix = ops.key_bytes(prefix)
-        self.key = prefix + b"result"
-        """The key of the result."""
+        self.key: bytes = prefix + b"result"
+        """The key of the result, or of its location if it is large."""
+        self._blob_key = prefix + b"blob"
         self._election = Election(client, prefix + b"line/")
+        self._has_blobs = blobs is not None
+        self._results = BuildResults(prefix, blobs)
+        self._abandoned: set[asyncio.Future[Any]] = set()  # computations on threads
 
-    async def result(self) -> Built | None:
-        """Return the result if it is published. One read."""
+    async def revision(self) -> int:
+        """Return the revision of the newest version without fetching it; 0 if there is none."""
         found = only(await self._client.get(self.key))
-        return None if found is None else _built(found)
+        return 0 if found is None else found.mod_revision
 
-    async def wait(self) -> Built:
-        """Wait for the result without taking part."""
-        while True:
-            reply = await self._client.get(self.key)
-            found = only(reply)
-            if found is not None:
-                return _built(found)
-            with UntilCompacted():
-                return await self._published(reply.revision + 1)
+    async def result(self, *, into: str | PathLike[str] | None = None) -> Built | None:
+        """Return the newest version, if one is published. Arguments and errors as for `wait`."""
+        found, _ = await self._newest()
+        return None if found is None else await self._fetch(found, into)
 
-    async def take_part(self, session: KeptLease, compute: Compute, name: Text = b"") -> Built:
+    async def wait(self, *, after: int = 0, into: str | PathLike[str] | None = None) -> Built:
+        """Wait for a result without taking part.
+
+        Args:
+            after: wait for a version published after this revision, such as `built.revision`.
+            into: write the result to this file instead of returning it, in constant memory. The
+                file is replaced at once, after the result has been checked.
+
+        Raises:
+            Undecodable: a large result is damaged or has been deleted.
+            StorageUnavailable: the blob store cannot be used now.
+            Misuse: the result is large, and this build has no blob store.
+            OSError: `into` cannot be written.
+        """
+        ops.natural(after=after)
+        return await self._fetch(await self._published(after), into)
+
+    @calls_in_thread
+    async def take_part(
+        self,
+        session: KeptLease,
+        compute: Callable[[Leadership], Result | Awaitable[Result]],
+        name: Text = b"",
+        *,
+        after: int = 0,
+        into: str | PathLike[str] | None = None,
+    ) -> Built:
         """Return the result: computed here if this session is elected, else received.
 
         Args:
             session: the session of this participant.
-            compute: returns the result, at most 1 MiB. Store a larger one elsewhere and return its
-                location. Cancelled if the leadership ends first.
+            compute: returns the result as text, bytes or the `Path` of a file, which it leaves in
+                place; above 1 MiB, the build needs `blobs`. If the leadership ends first, an
+                `async def` is cancelled. A plain `def` runs on a thread of its own and cannot be
+                cancelled: it may ask `leadership.has_ended()`, and its result is then dropped.
             name: shown to others as the one who computes.
+            after: compute a new version unless one was published after this revision.
+            into: see `wait`, also for more errors.
 
         Raises:
             SessionLost: the session ended first.
+            Misuse: the result is too large for a build without `blobs`.
             Exception: any error of `compute`; the next in line then tries.
         """
-        return await while_kept(session, self._race(session, compute, name))
+        ops.natural(after=after)
+        tokens: list[int] = []
+        leading = partial(self._lead, session, compute, name, after, tokens)
+        found = await while_kept(session, self._race(after, leading))
+        if tokens:
+            await self._tidy(tokens[-1])
+        return await self._fetch(found, into)
 
-    async def _race(self, session: KeptLease, compute: Compute, name: Text) -> Built:
-        received = asyncio.ensure_future(self.wait())
-        building = asyncio.ensure_future(self._lead(session, compute, name))
+    # --- leading ---
+
+    async def _race(
+        self, after: int, lead: Callable[[], Coroutine[Any, Any, _Publication]]
+    ) -> _Publication:
+        received = asyncio.ensure_future(_patiently(partial(self._published, after)))
+        building = asyncio.ensure_future(lead())
         try:
             await asyncio.wait((received, building), return_when=asyncio.FIRST_COMPLETED)
             return building.result() if building.done() else received.result()
@@ -94,65 +178,187 @@ class Build:
             building.cancel()
             await asyncio.gather(received, building, return_exceptions=True)
 
-    async def _lead(self, session: KeptLease, compute: Compute, name: Text) -> Built:
+    async def _lead(
+        self, session: KeptLease, compute: Compute, name: Text, after: int, tokens: list[int]
+    ) -> _Publication:
+        """Compute and publish when elected; add the token of each computation to `tokens`."""
         while True:
+            # Two computations of one program would probably write the same files.
+            while self._abandoned:
+                await asyncio.wait(self._abandoned)
             try:
                 hold = await self._election.hold(session, name)
             except MaybeDone:
                 continue  # the next attempt finds the place in line
             leadership = Leadership(self._client, session, hold.key, hold.token)
             try:
-                return await self._result_of(leadership, compute)
+                # The previous leader may have published. This read is later than its end.
+                found, _ = await self._newest()
+                if found is not None and found.kv.mod_revision > after:
+                    return found
+                tokens.append(hold.token)
+                result = await _while_leading(leadership, self._result_of(leadership, compute))
+                return await self._publish(leadership, result, after)
             except NotLeader:
                 continue
             finally:
+                leadership._is_over = True
                 # Not `resign`: another call of this session may lead now.
                 await hold.abandon()
 
-    async def _result_of(self, leadership: Leadership, compute: Compute) -> Built:
-        # The previous leader may have published. This read is later than the end of its leadership.
-        built = await self.result()
-        if built is not None:
-            return built
-        value = await _while_leading(leadership, compute(leadership))
+    async def _result_of(self, leadership: Leadership, compute: Compute) -> bytes | Blob:
+        await self._tidy(leadership.token)  # leaders that die one by one must not fill the store
+        made = compute(leadership) if is_async(compute) else await self._call(compute, leadership)
+        if inspect.isawaitable(made):
+            made = await made
+        result = Path(made) if isinstance(made, PathLike) else ops.text_bytes(made)
+        if isinstance(result, bytes) and len(result) <= VALUE_BYTES_MAX:
+            return result
+        return await _transfer(partial(self._results.store, result, leadership.token))
+
+    async def _call(self, compute: Compute, leadership: Leadership) -> Result | Awaitable[Result]:
+        running = in_thread(partial(compute, leadership))
+        try:
+            return await outlasting(running)
+        except asyncio.CancelledError:
+            self._abandoned.add(running)
+            running.add_done_callback(self._drop)
+            raise
+
+    def _drop(self, running: asyncio.Future[Any]) -> None:
+        self._abandoned.discard(running)
+        has_result = not running.cancelled() and running.exception() is None
+        if has_result and inspect.iscoroutine(running.result()):
+            running.result().close()  # of a lambda around an `async def`
+
+    async def _publish(
+        self, leadership: Leadership, result: bytes | Blob, after: int
+    ) -> _Publication:
+        writes: list[TxnOp]
+        if isinstance(result, Blob):
+            location = self._results.location(result)
+            writes = [ops.put(self.key, location), ops.put(self._blob_key, encode_blob(result))]
+        else:
+            writes = [ops.put(self.key, result), ops.delete(self._blob_key)]
+        compare = [leadership.guard(), ops.modified(self.key, "<", after + 1)]
         while True:
             try:
-                return await self._publish(leadership, value)
+                reply = await self._client.txn(compare, [*writes, *self._reads], self._reads)
+                break
             except MaybeDone:
                 continue  # the next attempt finds the result if it was published
-
-    async def _publish(self, leadership: Leadership, value: Text) -> Built:
-        reply = await self._client.txn(
-            compare=[leadership.guard(), ops.missing(self.key)],
-            success=[ops.put(self.key, value)],
-            failure=[ops.get(self.key)],
-        )
-        if reply.succeeded:
-            return Built(ops.text_bytes(value), reply.revision)
-        answer = reply.replies[0]
-        assert isinstance(answer, RangeReply)
-        found = only(answer)
-        if found is None:
+        found = _publication(*reply.replies[-2:])
+        if isinstance(result, Blob) and (found is None or found.blob != result):
+            await _deleting(partial(self._results.delete, result))
+        if found is None or found.kv.mod_revision <= after:
             raise NotLeader
-        return _built(found)
+        return found
 
-    async def _published(self, start_revision: int) -> Built:
+    async def _tidy(self, token: int) -> None:
+        """Delete the superseded and unpublished blobs of the leaders before one that has led."""
+        if self._has_blobs:
+            try:
+                # None of those can publish after this read.
+                found, _ = await self._newest()
+            except Unavailable as error:
+                log.warning(_NOT_DELETED, error)
+                return
+            await _deleting(partial(self._results.delete_before, token, found and found.blob))
+
+    # --- receiving ---
+
+    @property
+    def _reads(self) -> list[TxnOp]:
+        return [ops.get(self.key), ops.get(self._blob_key)]
+
+    async def _newest(self) -> tuple[_Publication | None, int]:
+        """Return the newest version, and the revision of the read."""
+        reply = await self._client.txn(success=self._reads)
+        return _publication(*reply.replies), reply.revision
+
+    async def _published(self, after: int) -> _Publication:
+        while True:
+            found, revision = await self._newest()
+            if found is not None and found.kv.mod_revision > after:
+                return found
+            with UntilCompacted():
+                kv = await self._next_put(max(revision, after) + 1)
+                # At that revision, because the keys may have been deleted since.
+                reference = await self._client.get(self._blob_key, revision=kv.mod_revision)
+                return _Publication(kv, _blob_of(kv, only(reference)))
+
+    async def _next_put(self, start_revision: int) -> KeyValue:
         async with self._client.watch(self.key, start_revision=start_revision) as watch:
             while True:
                 for event in (await next_batch(watch)).events:
                     if event.kind is EventKind.PUT:
-                        return _built(event.kv)
+                        return event.kv
+
+    async def _fetch(self, found: _Publication, into: str | PathLike[str] | None) -> Built:
+        """Return a version, or a newer one if its blob is deleted because of that one."""
+        path = None if into is None else Path(into)
+        while True:
+            kv, blob = found.kv, found.blob
+            try:
+                if path is not None:
+                    await _transfer(partial(self._results.save, blob or kv.value, path))
+                    return Built(b"", kv.mod_revision, kv.version, path)
+                if blob is None:
+                    return Built(kv.value, kv.mod_revision, kv.version)
+                value = await asyncio.to_thread(self._results.read, blob)
+                return Built(value, kv.mod_revision, kv.version)
+            except (Undecodable, StorageUnavailable):
+                newer, _ = await self._newest()
+                if newer is None or newer.kv.mod_revision == kv.mod_revision:
+                    raise
+                found = newer
 
 
 async def _while_leading(leadership: Leadership, awaited: Coroutine[Any, Any, T]) -> T:
     """Await `awaited`. If the leadership ends first, cancel it and raise NotLeader."""
 
     async def refuse() -> NoReturn:
-        await leadership.ended()
+        await _patiently(leadership.ended)
         raise NotLeader
 
     return cast("T", await unless(refuse(), awaited, None))
 
 
-def _built(kv: KeyValue) -> Built:
-    return Built(kv.value, kv.mod_revision)
+async def _patiently(wait: Callable[[], Awaitable[T]]) -> T:
+    """Repeat a wait whose requests time out, as they do behind a computation that blocks."""
+    while True:
+        try:
+            return await wait()
+        except Unavailable as error:
+            await pause_before_retry(error, RETRY_S)
+
+
+async def _transfer(copy: Callable[[threading.Event], T]) -> T:
+    """Run `copy` on a thread; its argument is set when nobody waits for it any more."""
+    given_up = threading.Event()
+    try:
+        return await asyncio.to_thread(copy, given_up)
+    finally:
+        given_up.set()
+
+
+_NOT_DELETED = "old results of a build were not deleted; its next leader tries again: %s"
+
+
+async def _deleting(delete: Callable[[], None]) -> None:
+    try:
+        await asyncio.to_thread(delete)
+    except StorageUnavailable as error:
+        log.warning(_NOT_DELETED, error)
+
+
+def _publication(result: Reply, reference: Reply) -> _Publication | None:
+    kv = only(result)
+    return None if kv is None else _Publication(kv, _blob_of(kv, only(reference)))
+
+
+def _blob_of(result: KeyValue, reference: KeyValue | None) -> Blob | None:
+    # A reference from another transaction belongs to a result that was replaced by other means.
+    if reference is None or reference.mod_revision != result.mod_revision:
+        return None
+    return decode_blob(reference.value)

@@ -14,7 +14,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, MaybeDone, Misuse, Refused
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compare, DeleteRange, GiveBack, SortOrder, Txn, TxnOp
-from coord.recipes.errors import NotHolder, SessionLost, StaleClaim
+from coord.recipes.errors import NotHolder, StaleClaim, session_lost
 from coord.recipes.gates.condition_tree import refuse_namesakes
 from coord.recipes.parts.claims import Claimer, Shape
 from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
@@ -104,7 +104,7 @@ class Consumer:
             SessionLost: the session has ended.
         """
         if self._session.lost.is_set():
-            raise SessionLost
+            raise session_lost(self._session)
         while found := await self._claimer.try_claim(limit):
             if fit := await self._fit(found):
                 return fit

@@ -48,6 +48,15 @@ class Leadership:
         self._session = session
         self.key = key
         self.token = token
+        self._is_over = False
+
+    def has_ended(self) -> bool:
+        """Tell, without a request, whether it is known to have ended. Any thread may ask.
+
+        It is known after `resign` or `ended`, when the session is lost, and when a build gives it
+        up. False is no proof that it lasts; only the guard is certain.
+        """
+        return self._is_over or self._session.lost.is_set()
 
     def guard(self) -> Compare:
         """Return the condition that makes a transaction fail once this leadership has ended."""
@@ -72,6 +81,7 @@ class Leadership:
     async def resign(self) -> None:
         """End the leadership, so that the next in line leads. No effect if it has already ended."""
         await self._client.txn(compare=[self.guard()], success=[ops.delete(self.key)])
+        self._is_over = True
 
     async def ended(self) -> None:
         """Return when the leadership has ended, for whatever reason."""
@@ -79,6 +89,7 @@ class Leadership:
             await while_kept(
                 self._session, until_gone(self._client, self.key, self.token, self.token)
             )
+        self._is_over = True
 
 
 class Election:

@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from coord.errors import ErrorCode, Misuse, NotDone, Refused, Unavailable
+from coord.errors import CoordError, ErrorCode, Misuse, NotDone, Refused, Unavailable
+from coord.recipes.parts.interfaces import KeptLease
 
 
 class SessionLost(NotDone):
@@ -54,8 +55,25 @@ class BarrierFull(Refused):
     """The barrier already has all its participants; nothing is left behind."""
 
 
+class Undecodable(CoordError):
+    """A value is damaged, was moved from another place, or needs a codec or key that is missing."""
+
+
+class StorageUnavailable(Unavailable):
+    """The storage for large values does not answer.
+
+    Nothing was enqueued or published; a job runs later.
+    """
+
+
+def session_lost(session: KeptLease | None) -> SessionLost:
+    """Return the error for a session that has ended, with the cause if the session knows it."""
+    cause = "" if session is None else getattr(session.lost, "cause", "")
+    return SessionLost(f"{SessionLost()}: {cause}" if cause else "")
+
+
 @contextmanager
-def session_ends() -> Iterator[None]:
+def session_ends(session: KeptLease | None = None) -> Iterator[None]:
     """Raise SessionLost for a write that was refused because its lease has ended.
 
     The store may know of the end of a session before the session does.
@@ -64,5 +82,5 @@ def session_ends() -> Iterator[None]:
         yield
     except Refused as error:
         if error.code is ErrorCode.LEASE_NOT_FOUND:
-            raise SessionLost from error
+            raise session_lost(session) from error
         raise

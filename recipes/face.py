@@ -21,6 +21,7 @@ from typing import Any, TypeVar
 from coord.client.blocking import Client, Session
 from coord.client.portal import Portal
 from coord.recipes import stm
+from coord.recipes.parts.threads import is_async
 
 T = TypeVar("T")
 
@@ -119,11 +120,23 @@ def _make(recipe: type, client: Client | Face, /, *args: Any, **kwargs: Any) -> 
 
 
 def _call(portal: Portal, target: Any, name: str, /, *args: Any, **kwargs: Any) -> Any:
+    method = getattr(target, name)
+    if getattr(method, "calls_in_thread", False):
+        args = tuple(_given_faces(portal, each) for each in args)
+        kwargs = {key: _given_faces(portal, each) for key, each in kwargs.items()}
+
     async def call() -> Any:
-        result = getattr(target, name)(*map(_behind, args), **_all_behind(kwargs))
+        result = method(*map(_behind, args), **_all_behind(kwargs))
         return await result if inspect.iscoroutine(result) else result
 
     return _face(portal, portal.run(call()))
+
+
+def _given_faces(portal: Portal, given: Any) -> Any:
+    """Make a plain function receive faces as its arguments; return anything else as it is."""
+    if not callable(given) or is_async(given):
+        return given
+    return lambda *args: given(*(_face(portal, each) for each in args))
 
 
 def _behind(given: Any) -> Any:

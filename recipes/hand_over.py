@@ -61,7 +61,7 @@ class HandOver:
             SessionLost: the session has ended; nothing was written.
         """
         value = encoded(_Asked(token, message))
-        with session_ends():
+        with session_ends(session):
             await self._client.put(self._key(session), value, lease=session.lease)
 
     async def withdraw(self, session: KeptLease) -> None:

@@ -217,7 +217,7 @@ class Partitioner:
         self._leaving.clear()
         while True:
             try:
-                with session_ends():
+                with session_ends(session):
                     await self._client.put(me, self._name, lease=session.lease)
                 async with Mirror(self._client, self._prefix) as mirror:
                     keys = mirror.keys.values()
@@ -285,7 +285,7 @@ class Partitioner:
     async def _claim(self, session: KeptLease, kv: KeyValue, work: Work) -> None:
         item = item_text(kv.key.removeprefix(self._prefix + ITEMS + b"/"))
         key = item_key(self._prefix, CLAIMS, item)
-        with session_ends():
+        with session_ends(session):
             reply = await self._client.txn(
                 compare=[ops.missing(key), ops.exists(kv.key)],
                 success=[ops.put(key, self._name, lease=session.lease)],

@@ -5,9 +5,9 @@ the lease is lost, the key is written again under a new one; if the key is delet
 When the owner stops, the key is deleted at once; when it dies, within the time to live. With
 `exclusive`, the key never has two owners: a later one waits until the key is free.
 
-What breaks it: the key of an owner that is paused for longer than the time to live is missing until
-the owner continues. Without `exclusive`, the last owner to write has the key. An owner that may not
-read its key does not notice a deletion.
+What breaks it: the key of an owner that is paused, or whose event loop is blocked, for longer than
+the time to live is missing until the owner continues. Without `exclusive`, the last owner to write
+has the key. An owner that may not read its key does not notice a deletion.
 
 Cost: a lease, a put and a watch at the start, and a renewal every third of the time to live.
 """
@@ -21,8 +21,9 @@ from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
 from coord.protocol.requests import RangeReply
-from coord.recipes.errors import SessionLost, session_ends
+from coord.recipes.errors import SessionLost, session_ends, session_lost
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
+from coord.recipes.parts.liveness import liveness_session
 from coord.recipes.parts.waiting import pause_before_retry, until_gone, while_kept
 
 RETRY_S = 0.2
@@ -125,7 +126,7 @@ class Presence:
     async def _stay(self) -> None:
         while True:
             try:
-                async with self._client.session(self._ttl_ms) as session:
+                async with liveness_session(self._client, self._ttl_ms) as session:
                     written = await self._appear(session, overwrites=not self._exclusive)
                     with suppress(SessionLost):
                         await while_kept(session, self._restore(session, written))
@@ -160,12 +161,12 @@ class Presence:
         while True:
             value = self._value
             try:
-                with session_ends():
+                with session_ends(session):
                     written = await self._put(session, value, overwrites)
             except MaybeDone:
                 # Writing it twice does no harm while the session has its lease.
                 if session.lost.is_set():
-                    raise SessionLost from None
+                    raise session_lost(session) from None
                 continue
             if value == self._value:
                 break

@@ -120,7 +120,7 @@ class Reporter:
             await self._news.wait()
             self._news.clear()
             try:
-                with session_ends():
+                with session_ends(self._session):
                     await self._send()
             except SessionLost:
                 return

@@ -23,7 +23,7 @@ from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.protocol.requests import RangeReply, Reply, SortOrder, SortTarget, TxnOp
-from coord.recipes.errors import LimitMismatch, SessionLost
+from coord.recipes.errors import LimitMismatch, SessionLost, session_lost
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.line import Entered, Place, lease_name, line_of
@@ -191,5 +191,5 @@ class Semaphore:
                 await asyncio.sleep(0)
                 continue
             if not reply.succeeded:
-                raise SessionLost
+                raise session_lost(session)
             return

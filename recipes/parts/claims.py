@@ -22,7 +22,7 @@ from coord.client.outlasting import outlasting
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, ClaimReply, Compare, RangeReply, Reply, TxnOp, TxnReply
-from coord.recipes.errors import SessionLost, session_ends
+from coord.recipes.errors import session_ends, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
 
 RETRY_S = 0.2
@@ -163,12 +163,12 @@ class Claimer:
         try:
             while not fresh:
                 if self.session.lost.is_set():
-                    raise SessionLost
+                    raise session_lost(self.session)
                 try:
                     await self._stop_undoing()
                     self.answers = ()
                     self._asking = asyncio.ensure_future(ask())
-                    with session_ends():
+                    with session_ends(self.session):
                         fresh = self.taken(await outlasting(self._asking))
                         if self._in_doubt:
                             # An earlier claim in doubt may have been carried out late, but not

@@ -19,7 +19,7 @@ from coord.client import ops
 from coord.client.outlasting import outlasting
 from coord.errors import CoordError, ErrorCode, MaybeDone, NotDone, Unavailable
 from coord.protocol.requests import Compare, TxnOp
-from coord.recipes.errors import NotHolder, SessionLost, StillHeld
+from coord.recipes.errors import NotHolder, SessionLost, StillHeld, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.line import Entered, Place, enter
 from coord.recipes.parts.waiting import until_gone, while_kept
@@ -168,7 +168,7 @@ class Holds:
             if await turn_come(entered):
                 # The turn may have come long ago, if this process was paused since.
                 if session.lost.is_set():
-                    raise SessionLost
+                    raise session_lost(session)
                 return Hold(self, session, entered.place)
         except asyncio.CancelledError as error:
             was_in_line = entering.done()  # asked first, because `_give_up` waits for `entering`
@@ -235,7 +235,7 @@ class Holds:
             share.users -= 1
             self._forget(session, place.key, share)
         if not known or share.token != place.token:
-            raise SessionLost if session.lost.is_set() else NotHolder
+            raise session_lost(session) if session.lost.is_set() else NotHolder
 
     async def _released(
         self, session: KeptLease, share: _Share, key: bytes, releasing: asyncio.Future[None]

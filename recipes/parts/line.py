@@ -25,7 +25,7 @@ from coord.protocol.requests import (
     SortTarget,
     TxnOp,
 )
-from coord.recipes.errors import SessionLost, session_ends
+from coord.recipes.errors import SessionLost, session_ends, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.waiting import until_gone, while_kept
 
@@ -116,7 +116,7 @@ async def enter(
     asked = tuple(reads)
     while True:
         if session.lost.is_set():
-            raise SessionLost
+            raise session_lost(session)
         try:
             return await try_enter(client, session, key, value, asked)
         except MaybeDone:
@@ -135,7 +135,7 @@ async def try_enter(
     """
     asked = tuple(reads)
     put = ops.put(key, value, lease=session.lease)
-    with session_ends():
+    with session_ends(session):
         reply = await client.txn(
             compare=[ops.missing(key)],
             success=[put, *asked],

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from coord.client.racing import first_of as first_of
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.protocol.model import EventKind
-from coord.recipes.errors import SessionLost, StillHeld
+from coord.recipes.errors import StillHeld, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 
@@ -39,7 +39,7 @@ async def while_kept(session: KeptLease, awaited: Coroutine[Any, Any, T]) -> T:
         await asyncio.wait((work, lost), return_when=asyncio.FIRST_COMPLETED)
         if work.done():
             return work.result()
-        raise SessionLost
+        raise session_lost(session)
     finally:
         lost.cancel()
         if not work.done():

@@ -164,3 +164,16 @@ def test_every_name_is_a_recipe(name: str) -> None:
 def test_other_names_are_not_there() -> None:
     with pytest.raises(AttributeError):
         blocking.__getattr__("NoSuchRecipe")
+
+
+def test_a_plain_builder_gets_a_blocking_leadership_and_may_use_the_client(client: Client) -> None:
+    def compute(leadership: "blocking.Leadership") -> str:
+        leadership.proclaim("half way")
+        return str(client.txn([leadership.guard()], [ops.put("effect")]).succeeded)
+
+    build = blocking.Build(client, "b/")
+    with client.session() as session:
+        first = build.take_part(session, compute, "n1")
+        second = build.take_part(session, compute=lambda _: "two", after=first.revision)
+    assert (first.value, second.version) == (b"True", 2)
+    assert build.wait(after=first.revision) == second

@@ -2,17 +2,10 @@
 
 from collections.abc import Callable, Mapping
 
-from coord.errors import CoordError, Unavailable
+from coord.recipes.errors import StorageUnavailable as StorageUnavailable
+from coord.recipes.errors import Undecodable as Undecodable
 
 Decode = Callable[[bytes, bytes], bytes]
-
-
-class Undecodable(CoordError):
-    """A value is damaged, was moved from another place, or needs a codec or key that is missing."""
-
-
-class StorageUnavailable(Unavailable):
-    """The storage for large values does not answer. Nothing was enqueued; a job runs later."""
 
 
 class Codec:

@@ -202,10 +202,10 @@ def test_a_gate_that_opens_too_soon_is_noticed(monkeypatch: pytest.MonkeyPatch) 
 
 def test_a_result_published_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     async def publish(
-        self: coord.recipes.build.Build, _: object, value: str
-    ) -> coord.recipes.build.Built:
-        reply = await self._client.put(self.key, value)
-        return coord.recipes.build.Built(ops.text_bytes(value), reply.revision)
+        self: coord.recipes.build.Build, _: object, value: bytes, after: int
+    ) -> object:
+        await self._client.put(self.key, value)
+        return await self._published(after)
 
     monkeypatch.setattr(coord.recipes.build.Build, "_publish", publish)
     monkeypatch.setattr(coord.recipes.election, "wait_in_line", _at_once)

@@ -1,0 +1,243 @@
+"""Blob store: values too large for the cluster, in a shared folder or an object store.
+
+Guarantee: a blob is durable before `put` returns, and is read only if it has the size and the
+SHA-256 of its reference. Files pass through in chunks, so their size does not matter for memory.
+
+What breaks it: whoever stores a blob must also delete it; the cluster only keeps references.
+
+Cost: every method waits for a disk or a network, so coroutines call them in a thread.
+"""
+
+import hashlib
+import os
+import secrets
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+from typing import Any, BinaryIO
+
+from attrs import frozen
+
+from coord.errors import ErrorCode, Misuse
+from coord.process.file_sync import sync_file
+from coord.protocol.limits import MIB
+from coord.recipes.errors import StorageUnavailable, Undecodable
+
+CHUNK_BYTES = 4 * MIB
+_THERE = "coord-values"
+"""A file beside the blobs. Without it, a missing blob means that the storage is not mounted."""
+
+
+@frozen
+class Blob:
+    """The reference to a stored value: its name in the store, its size, and its SHA-256 in hex."""
+
+    name: str
+    size_bytes: int
+    sha256: str
+
+
+class BlobStore:
+    """A folder that all programs see, or a place in an object store."""
+
+    def __init__(self, place: str | os.PathLike[str], **options: Any) -> None:
+        """Prepare; nothing is opened.
+
+        Args:
+            place: an existing folder, or a URL for fsspec, such as "s3://bucket/jobs".
+            options: for the file system of fsspec, such as `endpoint_url`.
+
+        Raises:
+            Misuse: a URL needs a package that is not installed.
+        """
+        self._place = os.fspath(place)
+        self._objects = _Remote(self._place, options) if "://" in self._place else _Folder(place)
+        self._is_marked = False
+
+    def location(self, name: str) -> str:
+        """Return the path or URL of a blob."""
+        return f"{self._place}/{name}"
+
+    def put(self, name: str, chunks: Iterable[bytes | memoryview]) -> Blob:
+        """Store a value like `write`, and return its reference."""
+        digest, sizes = hashlib.sha256(), []
+
+        def measured() -> Iterator[bytes | memoryview]:
+            for chunk in chunks:
+                digest.update(chunk)
+                sizes.append(len(chunk))
+                yield chunk
+
+        self.write(name, measured())
+        return Blob(name, sum(sizes), digest.hexdigest())
+
+    def write(self, name: str, chunks: Iterable[bytes | memoryview]) -> None:
+        """Store a value durably, replacing one of the same name.
+
+        Raises:
+            StorageUnavailable: it may be stored or not. An error of `chunks` is its cause.
+        """
+        with self._reaching():
+            if not self._is_marked:
+                with self._objects.create(_THERE):
+                    pass
+                self._is_marked = True
+            elif not self._objects.has(_THERE):
+                raise FileNotFoundError(f"{_THERE} is gone from it")
+            with self._objects.create(name) as file:
+                for chunk in chunks:
+                    file.write(chunk)
+
+    def read(self, blob: Blob) -> bytes:
+        """Return a value.
+
+        Raises:
+            Undecodable: it is damaged or has been deleted.
+            StorageUnavailable: it may work later.
+        """
+        with self._opened(blob) as file:
+            # Before reading, because the size in a damaged reference may exceed all memory.
+            if file.seek(0, os.SEEK_END) != blob.size_bytes:
+                raise self._damaged(blob)
+            file.seek(0)
+            found = file.read(blob.size_bytes)
+        if hashlib.sha256(found).hexdigest() != blob.sha256:
+            raise self._damaged(blob)
+        return found
+
+    def chunks(self, blob: Blob) -> Iterator[bytes]:
+        """Yield a value in parts. They are checked only at the end; errors as for `read`."""
+        digest = hashlib.sha256()
+        with self._opened(blob) as file:
+            while chunk := file.read(CHUNK_BYTES):
+                digest.update(chunk)
+                yield chunk
+        if digest.hexdigest() != blob.sha256:
+            raise self._damaged(blob)
+
+    def delete_where(
+        self, is_unwanted: Callable[[str], bool], *, before_unix_s: float | None = None
+    ) -> int:
+        """Delete blobs, and the drafts that killed writers left; return their number.
+
+        Args:
+            is_unwanted: asked for each name. That of a draft is the blob's, a dot and a suffix.
+            before_unix_s: delete only what was last stored before this time.
+
+        Raises:
+            StorageUnavailable: some may have been deleted.
+        """
+        deleted = 0
+        with self._reaching():
+            for name in filter(is_unwanted, self._objects.names()):
+                try:
+                    if before_unix_s is None or self._objects.stored_s(name) < before_unix_s:
+                        self._objects.delete(name)
+                        deleted += 1
+                except FileNotFoundError:
+                    continue  # another process was faster
+        return deleted
+
+    @contextmanager
+    def _opened(self, blob: Blob) -> Iterator[BinaryIO]:
+        if "/" in blob.name or "\\" in blob.name:
+            raise Undecodable(f"{blob.name!r:.200} is not the name of a blob")
+        with self._reaching():
+            try:
+                with self._objects.open(blob.name) as file:
+                    yield file
+            except FileNotFoundError:
+                if self._objects.has(_THERE):
+                    raise Undecodable(f"{self.location(blob.name)} has been deleted") from None
+                raise
+
+    def _damaged(self, blob: Blob) -> Undecodable:
+        return Undecodable(f"{self.location(blob.name)} is damaged")
+
+    @contextmanager
+    def _reaching(self) -> Iterator[None]:
+        try:
+            yield
+        except Undecodable:
+            raise
+        except Exception as error:  # each file system has errors of its own
+            raise StorageUnavailable(f"{self._place} cannot be used: {error}") from error
+
+
+@contextmanager
+def replacing(path: Path) -> Iterator[BinaryIO]:
+    """Open a draft that durably replaces `path` at the end of the block, unless that raises."""
+    draft = path.with_name(f"{path.name}.{secrets.token_hex(4)}")
+    try:
+        with draft.open("xb") as file:
+            yield file
+            file.flush()
+            sync_file(file.fileno())
+        draft.replace(path)
+    finally:
+        draft.unlink(missing_ok=True)
+    if os.name == "posix":
+        folder = os.open(path.parent, os.O_RDONLY)
+        try:
+            sync_file(folder)
+        finally:
+            os.close(folder)
+
+
+class _Folder:
+    """Files that appear whole and durably."""
+
+    def __init__(self, path: str | os.PathLike[str]) -> None:
+        self._path = Path(path).expanduser().absolute()  # jobs may change the current folder
+
+    def has(self, name: str) -> bool:
+        return (self._path / name).exists()
+
+    def open(self, name: str) -> BinaryIO:
+        return (self._path / name).open("rb")
+
+    def create(self, name: str) -> AbstractContextManager[BinaryIO]:
+        return replacing(self._path / name)
+
+    def names(self) -> Iterator[str]:
+        with os.scandir(self._path) as entries:
+            yield from (each.name for each in entries)
+
+    def stored_s(self, name: str) -> float:
+        return (self._path / name).stat().st_mtime
+
+    def delete(self, name: str) -> None:
+        (self._path / name).unlink()
+
+
+class _Remote:
+    """Objects behind fsspec."""
+
+    def __init__(self, url: str, options: dict[str, Any]) -> None:
+        try:
+            import fsspec
+
+            self._system, self._root = fsspec.url_to_fs(url, use_listings_cache=False, **options)
+        except (ImportError, ValueError) as error:
+            detail = f"{url}: {error}; URLs need fsspec, and s3:// also s3fs"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+
+    def has(self, name: str) -> bool:
+        return bool(self._system.exists(f"{self._root}/{name}"))
+
+    def open(self, name: str) -> BinaryIO:
+        file: BinaryIO = self._system.open(f"{self._root}/{name}", "rb")
+        return file
+
+    def create(self, name: str) -> AbstractContextManager[BinaryIO]:
+        file: BinaryIO = self._system.open(f"{self._root}/{name}", "wb")
+        return file
+
+    def names(self) -> Iterator[str]:
+        return (path.rpartition("/")[2] for path in self._system.find(self._root, maxdepth=1))
+
+    def stored_s(self, name: str) -> float:
+        return float(self._system.modified(f"{self._root}/{name}").timestamp())
+
+    def delete(self, name: str) -> None:
+        self._system.rm_file(f"{self._root}/{name}")

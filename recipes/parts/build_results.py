@@ -1,0 +1,113 @@
+"""The result of an elected build on its way: as bytes, a file or a blob. All of it may block.
+
+The name of a blob contains the fencing token of the leader that stored it. A leader can therefore
+tell which blobs will never be published: those with a smaller token than its own.
+"""
+
+import hashlib
+import os
+import secrets
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from coord.errors import ErrorCode, Misuse, error_from
+from coord.protocol.limits import VALUE_BYTES_MAX
+from coord.recipes.blobs import CHUNK_BYTES, Blob, BlobStore, replacing
+from coord.recipes.errors import Undecodable
+
+
+class BuildResults:
+    """The results of the build with the key prefix `prefix`."""
+
+    def __init__(self, prefix: bytes, blobs: BlobStore | None) -> None:
+        self._blobs = blobs
+        self._stem = f"build-{hashlib.sha256(prefix).hexdigest()[:24]}-"
+
+    def store(self, result: bytes | Path, token: int, given_up: threading.Event) -> bytes | Blob:
+        """Return a result that fits into a key, or store it as a blob.
+
+        Raises:
+            Misuse: it is too large, and there is no blob store.
+            OSError: its file cannot be opened.
+            StorageUnavailable: it could not be stored, or `given_up` was set meanwhile.
+        """
+        size_bytes = result.stat().st_size if isinstance(result, Path) else len(result)
+        if size_bytes <= VALUE_BYTES_MAX:
+            return result.read_bytes() if isinstance(result, Path) else result
+        if self._blobs is None:
+            detail = f"{size_bytes} bytes; above {VALUE_BYTES_MAX}, give Build a BlobStore as blobs"
+            raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
+        name = f"{self._stem}{token}-{secrets.token_hex(8)}"
+        return self._blobs.put(name, _until(given_up, _chunks(result)))
+
+    def location(self, blob: Blob) -> bytes:
+        """Return the path or URL of a blob."""
+        return os.fsencode(self._store.location(blob.name))
+
+    def read(self, blob: Blob) -> bytes:
+        """Return a large result; see `BlobStore.read`."""
+        return self._store.read(blob)
+
+    def save(self, result: bytes | Blob, path: Path, given_up: threading.Event) -> None:
+        """Replace a file by a result, after that has been checked."""
+        chunks = self._store.chunks(result) if isinstance(result, Blob) else iter((result,))
+        with replacing(path) as file:
+            for chunk in _until(given_up, chunks):
+                file.write(chunk)
+
+    def delete(self, blob: Blob) -> None:
+        """Delete a blob that will never be published."""
+        self._store.delete_where(lambda name: name == blob.name)
+
+    def delete_before(self, token: int, published: Blob | None) -> None:
+        """Delete the blobs of leaders before the one with `token`, except the published one."""
+
+        def is_unwanted(name: str) -> bool:
+            if not name.startswith(self._stem) or (published and name == published.name):
+                return False
+            stored_by = name.removeprefix(self._stem).partition("-")[0]
+            return stored_by.isdecimal() and int(stored_by) < token
+
+        self._store.delete_where(is_unwanted)
+
+    @property
+    def _store(self) -> BlobStore:
+        if self._blobs is None:
+            detail = "the result of this build is in a blob store; give Build that one as blobs"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        return self._blobs
+
+
+def encode_blob(blob: Blob) -> bytes:
+    """Return a reference as it is stored."""
+    return msgspec.json.encode(blob)
+
+
+def decode_blob(value: bytes) -> Blob:
+    """Return a stored reference; Undecodable if it is damaged."""
+    try:
+        return msgspec.json.decode(value, type=Blob)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise Undecodable(f"the reference to a result is damaged: {error}") from None
+
+
+def _chunks(result: bytes | Path) -> Iterator[bytes | memoryview]:
+    if isinstance(result, Path):
+        with result.open("rb") as file:
+            while chunk := file.read(CHUNK_BYTES):
+                yield chunk
+    else:
+        for start in range(0, len(result), CHUNK_BYTES):
+            yield memoryview(result)[start : start + CHUNK_BYTES]
+
+
+def _until(
+    given_up: threading.Event, chunks: Iterator[bytes | memoryview]
+) -> Iterator[bytes | memoryview]:
+    for chunk in chunks:
+        yield chunk
+        if given_up.is_set():
+            raise InterruptedError("nobody waits for this result any more")

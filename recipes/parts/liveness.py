@@ -1,0 +1,13 @@
+"""Sessions that tell others that an event loop is alive, and so must end when it hangs."""
+
+from contextlib import AbstractAsyncContextManager
+
+from coord.client.client import Client
+from coord.recipes.parts.interfaces import KeptLease, SessionStore
+
+
+def liveness_session(client: SessionStore, ttl_ms: int) -> AbstractAsyncContextManager[KeptLease]:
+    """Return a session that no other thread renews while the event loop is blocked."""
+    if isinstance(client, Client):
+        return client.session(ttl_ms, blocked_ms_max=0)
+    return client.session(ttl_ms=ttl_ms)  # other stores need not know the option

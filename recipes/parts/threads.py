@@ -1,0 +1,59 @@
+"""Calls the blocking functions of programs from a recipe, without stopping its event loop."""
+
+import asyncio
+import contextvars
+import inspect
+import threading
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from coord.client.greenlets import under_gevent
+from coord.client.loop_caller import LoopCaller
+
+T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def is_async(function: Callable[..., object]) -> bool:
+    """Tell whether a function, or the `__call__` of an object, is an `async def`."""
+    return any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
+
+
+def calls_in_thread(method: F) -> F:
+    """Mark a method that calls the plain functions it is given with `in_thread`.
+
+    Such functions may wait, so a blocking face gives them blocking arguments.
+    """
+    vars(method)["calls_in_thread"] = True
+    return method
+
+
+def in_thread(function: Callable[[], T]) -> asyncio.Future[T]:
+    """Call a function on a new thread, for which the program does not wait when it ends.
+
+    A thread cannot be cancelled, so await the future with `outlasting`.
+    """
+
+    def call() -> T:
+        try:
+            return function()
+        except StopIteration as error:  # a future cannot hold it
+            raise RuntimeError("the function raised StopIteration") from error
+
+    if under_gevent():  # the executor of a blocking client runs it among the program's greenlets
+        return asyncio.ensure_future(asyncio.to_thread(call))
+    loop = asyncio.get_running_loop()
+    outcome: asyncio.Future[T] = loop.create_future()
+    caller = LoopCaller(loop)
+
+    def run() -> None:
+        try:
+            result = call()
+        except BaseException as error:  # noqa: BLE001 - whatever it is, the caller is told
+            caller.call_soon(outcome.set_exception, error)
+        else:
+            caller.call_soon(outcome.set_result, result)
+
+    context = contextvars.copy_context()
+    threading.Thread(target=context.run, args=(run,), name="coord-compute", daemon=True).start()
+    return outcome

@@ -1,0 +1,249 @@
+"""Elected build: plain functions, versions, and results too large for a key."""
+
+import asyncio
+import json
+import os
+import threading
+import tracemalloc
+from pathlib import Path
+
+import pytest
+
+from coord import ops
+from coord.errors import Misuse
+from coord.recipes import BlobStore, Build, Leadership, StorageUnavailable, Undecodable
+from coord.recipes.blobs import CHUNK_BYTES
+from coord.testing.local import LocalCluster, in_loop, settle
+from coord.workers import LargeValues
+
+LARGE = os.urandom(CHUNK_BYTES + 1)
+WAIT_S = 10.0
+GOLDEN = Path(__file__).parents[1] / "golden" / "build-blob-1.json"
+
+
+def blobs_in(folder: Path) -> list[Path]:
+    return sorted(folder.glob("build-*"))
+
+
+async def publish(cluster: LocalCluster, build: Build, result, **options):
+    async with cluster.client().session() as session:
+        return await build.take_part(session, lambda _: result, **options)
+
+
+@in_loop
+async def test_a_plain_function_computes_while_the_loop_goes_on() -> None:
+    client, loop = LocalCluster().client(), asyncio.get_running_loop()
+
+    def compute(leadership: Leadership) -> str:
+        turned = threading.Event()
+        loop.call_soon_threadsafe(turned.set)
+        return f"{turned.wait(WAIT_S)} {leadership.has_ended()}"
+
+    async with client.session() as session:
+        assert (await Build(client, "b/").take_part(session, compute)).value == b"True False"
+
+
+@pytest.mark.parametrize(
+    ("raised", "seen"), [(LookupError, LookupError), (StopIteration, RuntimeError)]
+)
+@in_loop
+async def test_the_error_of_a_plain_function_is_raised(raised, seen) -> None:
+    def compute(leadership: Leadership) -> str:
+        raise raised
+
+    client = LocalCluster().client()
+    async with client.session() as session:
+        with pytest.raises(seen):
+            await Build(client, "b/").take_part(session, compute)
+
+
+@in_loop
+async def test_a_deposed_plain_function_is_told_and_ends_before_the_next_begins() -> None:
+    client, begun, let = LocalCluster().client(), threading.Event(), threading.Event()
+    offices: list[Leadership] = []
+
+    def compute(leadership: Leadership) -> str:
+        offices.append(leadership)
+        number = len(offices)
+        begun.set()
+        let.wait(WAIT_S)
+        return f"computation {number}"
+
+    async with client.session() as session:
+        building = asyncio.create_task(Build(client, "b/").take_part(session, compute))
+        await asyncio.to_thread(begun.wait, WAIT_S)
+        await client.delete("b/line/", prefix=True)
+        await settle(200)
+        assert [office.has_ended() for office in offices] == [True]
+        assert (await client.get("b/line/", prefix=True)).count == 0
+        let.set()
+        assert (await building).value == b"computation 2"
+
+
+@in_loop
+async def test_followers_wait_for_the_next_version_which_is_computed_once() -> None:
+    cluster = LocalCluster()
+    build = Build(cluster.client(), "b/")
+    assert await build.revision() == 0
+    first = await publish(cluster, build, "one")
+    following = asyncio.create_task(build.wait(after=first.revision))
+    await settle()
+    assert not following.done()
+    racing = (publish(cluster, build, text, after=first.revision) for text in ("two", "three"))
+    (second,) = {*await asyncio.gather(*racing, following)}
+    assert (first.version, second.version, second.value) == (1, 2, b"two")
+    assert await publish(cluster, build, "late", after=first.revision) == second
+    assert await build.revision() == second.revision
+
+
+@pytest.mark.parametrize("place", ["folder", "codec", "url"])
+@in_loop
+async def test_a_large_result_reaches_followers_and_is_deleted_when_superseded(
+    tmp_path, place
+) -> None:
+    if place == "url":
+        pytest.importorskip("fsspec")
+    kind = LargeValues if place == "codec" else BlobStore
+    cluster, blobs = LocalCluster(), kind(f"file://{tmp_path}" if place == "url" else tmp_path)
+    other, build = (Build(cluster.client(), prefix, blobs=blobs) for prefix in ("a/", "b/"))
+    await publish(cluster, other, LARGE)
+    following = asyncio.create_task(build.wait())
+    first = await publish(cluster, build, LARGE)
+    assert await following == first
+    assert first.value == LARGE
+    second = await publish(cluster, build, LARGE + b"2", after=first.revision)
+    assert (await build.result(), len(blobs_in(tmp_path))) == (second, 2)
+    third = await publish(cluster, build, "small", after=second.revision)
+    assert (third.value, len(blobs_in(tmp_path))) == (b"small", 1)
+    assert (await other.wait()).value == LARGE
+
+
+@in_loop
+async def test_files_are_handed_over_in_constant_memory(tmp_path) -> None:
+    cluster, source, copy = LocalCluster(), tmp_path / "source", tmp_path / "copy"
+    with source.open("wb") as file:
+        file.writelines([LARGE] * 16)
+    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path))
+    tracemalloc.start()
+    try:
+        built = await publish(cluster, build, source, into=copy)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < 4 * CHUNK_BYTES
+    assert built.path == copy
+    assert copy.read_bytes() == LARGE * 16
+
+
+@in_loop
+async def test_a_damaged_or_missing_result_is_an_error_and_replaces_no_file(tmp_path) -> None:
+    cluster, copy = LocalCluster(), tmp_path / "copy"
+    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path))
+    await publish(cluster, build, LARGE)
+    copy.write_bytes(b"old")
+    (blob,) = blobs_in(tmp_path)
+    for damaged in (LARGE[:-1], LARGE[::-1]):
+        blob.write_bytes(damaged)
+        for into in (None, copy):
+            with pytest.raises(Undecodable, match="is damaged"):
+                await build.wait(into=into)
+    assert [file.read_bytes() for file in tmp_path.glob("copy*")] == [b"old"]
+    blob.unlink()
+    with pytest.raises(Undecodable, match="has been deleted"):
+        await build.wait()
+    (tmp_path / "coord-values").unlink()  # as when it is not mounted
+    with pytest.raises(StorageUnavailable):
+        await build.wait()
+
+
+@in_loop
+async def test_without_a_blob_store_a_large_result_is_refused_by_name(tmp_path) -> None:
+    cluster = LocalCluster()
+    bare = Build(cluster.client(), "b/")
+    with pytest.raises(Misuse, match="BlobStore"):
+        await publish(cluster, bare, LARGE)
+    await publish(cluster, Build(cluster.client(), "b/", blobs=BlobStore(tmp_path)), LARGE)
+    with pytest.raises(Misuse, match="blob store"):
+        await bare.wait()
+
+
+@in_loop
+async def test_the_blob_of_a_leader_that_could_not_publish_is_deleted(tmp_path) -> None:
+    cluster = LocalCluster()
+    client = cluster.client()
+    build = Build(client, "b/", blobs=BlobStore(tmp_path))
+    found: list[int] = []
+
+    async def compute(leadership: Leadership) -> bytes:
+        found.append(len(blobs_in(tmp_path)))
+        if len(found) == 1:
+            await settle()
+            cluster.cut_watches()  # it does not hear of the end of its leadership
+            await leadership.resign()
+        return LARGE + bytes([len(found)])
+
+    async with client.session() as session:
+        assert (await build.take_part(session, compute)).value == LARGE + b"\2"
+    assert (found, len(blobs_in(tmp_path))) == ([0, 0], 1)
+
+
+@in_loop
+async def test_the_next_leader_deletes_what_dead_leaders_left_but_not_later_ones(tmp_path) -> None:
+    cluster = LocalCluster()
+    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path))
+    first = await publish(cluster, build, LARGE)
+    (blob,) = blobs_in(tmp_path)
+    stem = blob.name.rsplit("-", 2)[0]
+    dead, draft, later = (tmp_path / f"{stem}-{end}" for end in ("1-aa", "1-bb.cc", "999-dd"))
+    for file in (dead, draft, later):
+        file.touch()
+
+    def compute(leadership: Leadership) -> str:
+        return str([file.exists() for file in (blob, dead, draft, later)])
+
+    async with cluster.client().session() as session:
+        built = await build.take_part(session, compute, after=first.revision)
+    assert (built.value, blobs_in(tmp_path)) == (b"[True, False, False, True]", [later])
+
+
+@in_loop
+async def test_a_lost_answer_does_not_cost_the_published_blob(tmp_path) -> None:
+    client = LocalCluster().client()
+
+    async def compute(leadership: Leadership) -> bytes:
+        client.lose_answers()
+        return LARGE
+
+    async with client.session() as session:
+        built = await Build(client, "b/", blobs=BlobStore(tmp_path)).take_part(session, compute)
+    assert (built.version, built.value) == (1, LARGE)
+
+
+@in_loop
+async def test_a_slow_follower_gets_the_version_that_superseded_its_own(tmp_path) -> None:
+    cluster, reading, let = LocalCluster(), threading.Event(), threading.Event()
+
+    class Slow(BlobStore):
+        def read(self, blob):
+            reading.set()
+            let.wait(WAIT_S)
+            return super().read(blob)
+
+    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path))
+    first = await publish(cluster, build, LARGE)
+    following = asyncio.create_task(Build(cluster.client(), "b/", blobs=Slow(tmp_path)).wait())
+    await asyncio.to_thread(reading.wait, WAIT_S)
+    second = await publish(cluster, build, LARGE + b"2", after=first.revision)
+    let.set()
+    assert await following == second
+
+
+@in_loop
+async def test_a_stored_reference_of_the_first_format_is_read(tmp_path) -> None:
+    client, reference = LocalCluster().client(), GOLDEN.read_bytes()
+    (tmp_path / json.loads(reference)["name"]).write_bytes(b"the index")
+    await client.txn(success=[ops.put("b/result", "its location"), ops.put("b/blob", reference)])
+    build = Build(client, "b/", blobs=BlobStore(tmp_path))
+    assert (await build.wait()).value == b"the index"
+    await client.put("b/result", "by hand")
+    assert (await build.wait()).value == b"by hand"
