@@ -19,6 +19,10 @@ from coord.recipes import Build, Leadership, Lock, Presence, SessionLost
 from coord.testing.local import in_loop
 from coord.testing.local_cluster import started_cluster, wait_for
 from coord.testing.users import apply_change, user_ops, users_on
+from coord.workers.jobs.keys import Places
+from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.shutdown import Urgency
+from coord.workers.worker.worker import Worker
 
 pytestmark = pytest.mark.integration
 
@@ -121,6 +125,22 @@ async def test_a_presence_ends_with_a_loop_that_hangs(endpoints) -> None:
     async with aio.connect(endpoints) as client, Presence(client, "present", ttl_ms=TTL_MS):
         assert (await client.get("present")).count == 1
         wait_until_gone()
+
+
+@in_loop
+async def test_a_worker_whose_loop_hangs_loses_its_lease(endpoints) -> None:
+    crew = CrewSettings("coord.cli.demo.index.app:app")
+    settings = WorkerSettings(name="w1", crew=crew, ttl_ms=TTL_MS, places=Places())
+    async with aio.connect(endpoints) as client:
+        worker = Worker(client, settings)
+        async with client.watch(settings.places.workers, prefix=True) as watch:
+            running = asyncio.create_task(worker.run())
+            lease = (await anext(watch)).events[0].kv.lease
+        with coord.connect(endpoints) as other:
+            assert lease in other.leases().leases
+            wait_for(lambda: lease not in other.leases().leases, 15, lambda: "still renewed")
+        worker.shutdown.request(Urgency.NOW)
+        await running
 
 
 def test_the_session_of_a_stopped_loop_ends(endpoints) -> None:

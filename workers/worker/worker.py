@@ -19,6 +19,7 @@ from coord.client.racing import unless
 from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
+from coord.recipes.parts.liveness import liveness_session
 from coord.recipes.parts.timer import SteadyTimer, Timer, WallTimer
 from coord.version import VERSION
 from coord.workers.interfaces import JobClient
@@ -212,14 +213,14 @@ class Worker:
         settings = self._settings
         try:
             async with contextlib.AsyncExitStack() as stack:
-                making = self._client.session(ttl_ms=settings.ttl_ms)
+                making = liveness_session(self._client, settings.ttl_ms)
                 session = await self._unless_told_to_end(stack.enter_async_context(making))
                 if session is not None:
                     await self._work_under(session)
-        except SessionLost:
+        except SessionLost as error:
             _go_on_unless_cancelled()
             self.tally.sessions_lost += 1
-            log.warning("session lost; starting over", worker=settings.name)
+            log.warning("session lost; starting over", worker=settings.name, error=str(error))
         except (Unavailable, MaybeDone) as error:
             _go_on_unless_cancelled()
             log.warning("cluster unavailable", worker=settings.name, error=str(error))
