@@ -15,6 +15,7 @@ from coord.recipes.testing.truth import lives
 from coord.testing.violation import Violation
 from coord.workers.gates.gate import Gate, decode
 from coord.workers.jobs.job import JobId, decode_job, encode_ending
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.rule import Rule, decode_rule
 from coord.workers.testing.job_keys import Kind, Spot, spot_of
@@ -27,14 +28,13 @@ _FASTEST, _SLOWEST = 1.0501, 0.9499  # clocks
 
 
 class JobLog:
-    """The jobs of one play, as in the log."""
+    """The jobs of one space, as in the log."""
 
-    def __init__(self, told: Told, play: Play) -> None:
-        self.rules = JobRules(play.places)
+    def __init__(self, told: Told, places: Places) -> None:
+        self.rules = JobRules(places)
         self.counts: Counter[str] = Counter()
         self._told = told
-        self._play = play
-        self._places = play.places
+        self._places = places
         self._shut: dict[str, set[bytes]] = defaultdict(set)
         self._batch_gates: set[bytes] = set()
         """The gates that let jobs pass which were claimed before, named as under `shut`."""
@@ -51,7 +51,7 @@ class JobLog:
             events = [
                 event
                 for event in self._told.events[revision]
-                if event.kv.key.startswith(self._play.space)
+                if event.kv.key.startswith(self._places.space)
             ]
             if events:
                 self._take(revision, events)
@@ -158,6 +158,14 @@ class JobLog:
         leftovers = self.rules.leftovers()
         if leftovers:
             raise Violation(f"left over: {leftovers}")
+        self.check_told()
+
+    def check_told(self) -> None:
+        """Check that programs were told the truth.
+
+        Raises:
+            Violation: one was not.
+        """
         self._check_orders()
         self._check_receipts()
         self._check_attempts()
@@ -167,7 +175,7 @@ class JobLog:
 
     def _check_orders(self) -> None:
         for order in self._told.journal.orders:
-            if order.queue != self._play.space:
+            if order.queue != self._places.space:
                 continue
             body = order.body.decode()
             if order.id is None:
@@ -184,9 +192,9 @@ class JobLog:
 
     def _check_receipts(self) -> None:
         for receipt in self._told.journal.receipts:
-            if not receipt.key.startswith(self._play.space):
+            if not receipt.key.startswith(self._places.space):
                 continue
-            job_id = JobId.parse(receipt.key.removeprefix(self._play.space).decode())
+            job_id = JobId.parse(receipt.key.removeprefix(self._places.space).decode())
             if receipt.value not in map(encode_ending, self.rules.jobs[job_id].endings):
                 raise Violation(f"{receipt}, and the log says {self.rules.jobs[job_id]}")
             self.counts["endings told"] += 1
@@ -194,7 +202,7 @@ class JobLog:
     def _check_attempts(self) -> None:
         """Check that all jobs that ran are in the log, and had no more attempts than allowed."""
         for run in self._told.journal.deliveries:
-            if run.queue != self._play.space:
+            if run.queue != self._places.space:
                 continue
             entry = self.rules.jobs.get(JobId.parse(run.id))
             if entry is None or run.attempt > entry.job.attempts_max:
@@ -238,7 +246,7 @@ def check_jobs(told: Told, play: Play) -> Counter[str]:
 
 def judged(told: Told, play: Play) -> JobLog:
     """Return the checked log of a play's jobs."""
-    log = JobLog(told, play)
+    log = JobLog(told, play.places)
     log.read()
     log.check_end()
     return log

@@ -19,6 +19,7 @@ from coord.workers.errors import (
 )
 from coord.workers.gates.conditions import AnyOf, Signal, Time
 from coord.workers.jobs.job import Backoff, decode_ending
+from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, decode_pipeline, decode_run
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
@@ -190,11 +191,8 @@ def check_pipelines(told: Told, play: Play) -> Counter[str]:
         Violation: a rule does not hold.
     """
     counts = judged(told, play).counts
-    log = _PipelineLog(play)
-    for event in in_order(told.events):
-        if event.kv.key.startswith(play.space):
-            log.take(event)
-    log.check_end(told)
+    log = read_pipelines(told, play.places)
+    log.check_end(told, _orders(play))
     counts["pipelines started"] = len(log.started)
     counts["pipelines started by a schedule"] = len(log.dues)
     counts["claims after a stop"] = log.dropped
@@ -203,18 +201,32 @@ def check_pipelines(told: Told, play: Play) -> Counter[str]:
     return Counter({f"{play.name}: {what}": number for what, number in counts.items()})
 
 
-class _PipelineLog:
+def read_pipelines(told: Told, places: Places, *, may_overlap: bool = False) -> "PipelineLog":
+    """Return the pipelines in the log; those of a schedule must not overlap unless they may.
+
+    Raises:
+        Violation: a rule does not hold.
+    """
+    log = PipelineLog(places, may_overlap=may_overlap)
+    for event in in_order(told.events):
+        if event.kv.key.startswith(places.space):
+            log.take(event)
+    return log
+
+
+class PipelineLog:
     """The pipelines in the log."""
 
-    def __init__(self, play: Play) -> None:
+    def __init__(self, places: Places, *, may_overlap: bool) -> None:
         self.started: dict[str, str] = {}
         self.ends: dict[str, RunState] = {}
         self.dues: dict[tuple[str, ...], str] = {}
         self.dropped = 0
         self._stops: dict[str, list[tuple[Stop, int]]] = defaultdict(list)
-        self._play = play
-        self._places = PipelinePlaces(play.places)
-        self._once = play.places.pipelines + b"once/"
+        self._may_overlap = may_overlap
+        self._space = places
+        self._places = PipelinePlaces(places)
+        self._once = places.pipelines + b"once/"
         self._specs: dict[str, Pipeline] = {}
         self._open: dict[str, set[str]] = defaultdict(set)
 
@@ -225,9 +237,7 @@ class _PipelineLog:
             Violation: it must not have happened.
         """
         kv, places = event.kv, self._places
-        if kv.key.startswith(self._play.places.groups) and not kv.key.startswith(
-            self._play.places.errors
-        ):
+        if kv.key.startswith(self._space.groups) and not kv.key.startswith(self._space.errors):
             self._take_job(event)
         if event.kind is not EventKind.PUT:
             return
@@ -254,7 +264,8 @@ class _PipelineLog:
         """Check that a schedule starts one pipeline for a due time, after the previous one."""
         self._stops.pop(made, None)
         if run is not None and run.schedule:
-            if run.tags in self.dues or not set(self.dues.values()) <= set(self.ends):
+            overlaps = not set(self.dues.values()) <= set(self.ends)
+            if run.tags in self.dues or (overlaps and not self._may_overlap):
                 raise Violation(f"pipeline {made} {run.tags} repeats or overlaps {self.dues}")
             self.dues[run.tags] = made
 
@@ -272,7 +283,7 @@ class _PipelineLog:
                 self.dropped += 1
 
     def _take_job(self, event: Event) -> None:
-        prefix = self._play.places.groups
+        prefix = self._space.groups
         group, kind, job = event.kv.key.removeprefix(prefix).decode().split("/")
         if kind == "ended" and event.kind is EventKind.PUT:
             self._check_stop(group, event.kv)
@@ -293,14 +304,14 @@ class _PipelineLog:
             if self._open[f"pipeline.{pipeline_id}.{awaited}"]:
                 raise Violation(f"{job} of {group} is there before {awaited} has ended")
 
-    def check_end(self, told: Told) -> None:
+    def check_end(self, told: Told, orders: bytes) -> None:
         """Check that all pipelines have ended, and that programs were told the right ids.
 
         Raises:
             Violation: a rule does not hold.
         """
         for order in told.journal.orders:
-            if order.queue == _orders(self._play):
+            if order.queue == orders:
                 is_known = self.started.get(order.body.decode()) == order.id
                 if not is_known:
                     raise Violation(f"{order}, and the log says {self.started}")

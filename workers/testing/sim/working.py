@@ -5,16 +5,18 @@ They run for a while, are told to stop in different ways, and start again, some 
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from random import Random
 
 import attrs
 import msgspec
 
 from coord.recipes.testing.actor import Actor
+from coord.workers.interfaces import JobClient
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.scheduling import LoopTimer
 from coord.workers.testing.sim.functions import SimFunctions
 from coord.workers.testing.sim.play import NAMES, QUEUES, Play
-from coord.workers.worker.child_pool import Pace
+from coord.workers.worker.child_pool import ChildPool, Pace
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.telemetry import Tally
@@ -41,35 +43,39 @@ class SimWorker(Worker):
     """A worker whose registry entry does not depend on the machine, and with a fixed pace."""
 
     def __init__(
-        self, actor: Actor, play: Play, name: str, functions: tuple[str, ...] = NAMES
+        self, client: JobClient, settings: WorkerSettings, pool: ChildPool, luck: Random, ahead: int
     ) -> None:
-        luck, timer = actor.luck, LoopTimer()
-        crew = CrewSettings(
-            "inline:app",
-            slots=luck.choice((1, 3)),
-            jobs_per_child_max=luck.choice((0, 0, 5)),
-            cancel_grace_ms=150,
-        )
-        settings = WorkerSettings(
-            name,
-            crew,
-            tuple(luck.sample(QUEUES, len(QUEUES))),
-            fair=luck.random() < 0.5,
-            ttl_ms=actor.ttl_ms,
-            grace_s=0.1,
-            places=play.places,
-            hand_back_s=0.5,
-        )
-        usual = SimFunctions(actor, play, names=functions)
-        hands = InlineChildPool(
-            crew, timer, play.functions(actor) if play.functions else usual, None
-        )
-        super().__init__(actor.client, settings, timer, crew=hands, draw=luck.random)
-        self._pace = _Ahead(luck.choice((0, 0, 3)))
+        """Prepare a worker that claims `ahead` jobs beyond its slots."""
+        super().__init__(client, settings, LoopTimer(), crew=pool, draw=luck.random)
+        self._pace = _Ahead(ahead)
 
     def entry(self) -> WorkerEntry:
         """Return the current registry entry of this worker."""
         return msgspec.structs.replace(super().entry(), host="simulated", pid=1)
+
+
+def _worker(actor: Actor, play: Play, name: str, functions: tuple[str, ...]) -> SimWorker:
+    luck = actor.luck
+    crew = CrewSettings(
+        "inline:app",
+        slots=luck.choice((1, 3)),
+        jobs_per_child_max=luck.choice((0, 0, 5)),
+        cancel_grace_ms=150,
+    )
+    settings = WorkerSettings(
+        name,
+        crew,
+        tuple(luck.sample(QUEUES, len(QUEUES))),
+        fair=luck.random() < 0.5,
+        ttl_ms=actor.ttl_ms,
+        grace_s=0.1,
+        places=play.places,
+        hand_back_s=0.5,
+    )
+    usual = SimFunctions(actor, play, names=functions)
+    known = play.functions(actor) if play.functions else usual
+    pool = InlineChildPool(crew, LoopTimer(), known, None)
+    return SimWorker(actor.client, settings, pool, luck, luck.choice((0, 0, 3)))
 
 
 def working(play: Play) -> Callable[[Actor], Awaitable[None]]:
@@ -97,7 +103,7 @@ async def _live(actor: Actor, play: Play, number: int, over: asyncio.Future[None
     # A worker that stays until the end must know all functions, as no other one might.
     is_partial = play.releases and patience_s is not None
     functions = (luck.choice(NAMES),) if is_partial else NAMES
-    worker = SimWorker(actor, play, name, functions)
+    worker = _worker(actor, play, name, functions)
     running = asyncio.create_task(worker.run(), name=f"worker {name}")
     try:
         await asyncio.wait((running, over), timeout=patience_s, return_when=asyncio.FIRST_COMPLETED)
