@@ -39,7 +39,9 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.flows.errors": "Cancelled NotMendable StepFailed",
         "coord.workers.flows.flow": "Flow",
         "coord.workers.flows.store": "FlowStore FlowView",
-        "coord.workers.gates.conditions": "AllOf AnyOf Ended JobThere QueueSize Signal Size Time",
+        "coord.workers.gates.conditions": (
+            "AllOf AnyOf Drained Ended JobThere PipelineDone QueueSize Signal Size Time Waited"
+        ),
         "coord.workers.gates.gate": "Gate GateState",
         "coord.workers.gates.store": "GateStore",
         "coord.workers.jobs.finding": "Found",

@@ -17,6 +17,8 @@ from coord.workers.jobs.keys import Places
 class Feature(Enum):
     """Something that workers of the previous release would get wrong."""
 
+    CONDITIONS = "conditions"  #: gates and stages wait for the same, including new conditions
+    SOFT_CANCEL = "soft-cancel"  #: a cancelled pipeline still runs its stages with when="always"
     ORDER = "order"  #: jobs with one order key run one at a time, oldest first
     METERED_STARTS = "metered-starts"  #: workers report the start of a job under a rate
 

@@ -11,7 +11,9 @@ __all__, __getattr__ = lazy_names(
     __name__,
     {
         "coord.workers.errors": "UnknownGate",
-        "coord.workers.gates.conditions": "AllOf AnyOf JobThere QueueSize Signal Time",
+        "coord.workers.gates.conditions": (
+            "AllOf AnyOf Drained JobThere PipelineDone QueueSize Signal Time Waited"
+        ),
         "coord.workers.gates.gate": "Gate GateState",
         "coord.workers.gates.store": "GateStore",
     },

@@ -1,9 +1,9 @@
 """Conditions of gates and pipelines, and the signals they wait for: stored, and evaluated.
 
-Leaves are about queues, jobs, signals and times, and in a pipeline also about its stages. Unlike a
-condition of `coord.recipes`, one that holds may cease to hold. Evaluation is pure, because the
-caller provides the state of each leaf. The same tree therefore serves to decide, to explain, and to
-find the time at which the clock alone can change the result.
+Leaves are about queues, jobs, pipelines, signals and times, and in a pipeline also about its
+stages. Unlike a condition of `coord.recipes`, one that holds may cease to hold. Evaluation is pure,
+because the caller provides the state of each leaf; see `condition_reads`. The same tree therefore
+serves to decide, to explain, and to find the time at which the clock alone can change the result.
 """
 
 import datetime
@@ -17,12 +17,12 @@ from coord.recipes.gates.condition_tree import DEPTH_MAX as DEPTH_MAX
 from coord.recipes.gates.condition_tree import Combination, shape_error
 from coord.recipes.gates.condition_tree import leaves as leaves
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.checks import UNIX_MS_MAX
+from coord.workers.jobs.checks import TIME_MS_MAX, UNIX_MS_MAX
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
 
 PARTS_MAX = 100  # leaves per condition
-QueuePlace = Literal["ready", "held", "later", "parked", "dead", "done"]
+QueuePlace = Literal["ready", "held", "later", "parked", "dead", "done", "claimable"]
 
 
 # --- conditions -----------------------------------------------------------------------------------
@@ -43,11 +43,43 @@ class Size(msgspec.Struct, frozen=True, tag="size", forbid_unknown_fields=True):
 
 
 class QueueSize(msgspec.Struct, frozen=True, tag="queue", forbid_unknown_fields=True):
-    """At least so many jobs of a queue are in a place."""
+    """At least so many jobs of a queue are in a place.
+
+    "ready" counts every job that waits for its turn, including parked ones; "claimable" leaves the
+    parked ones out. The other places are the states of jobs.
+    """
 
     queue: str
     at_least: int
     place: QueuePlace = "ready"
+
+
+class Waited(msgspec.Struct, frozen=True, tag="waited", forbid_unknown_fields=True):
+    """A job has been ready or parked in a queue for so many milliseconds, since it was due."""
+
+    queue: str
+    for_ms: int
+
+
+class Drained(msgspec.Struct, frozen=True, tag="drained", forbid_unknown_fields=True):
+    """All jobs of a queue have ended: none waits, runs, is delayed or awaits a retry."""
+
+    queue: str
+
+
+class PipelineDone(msgspec.Struct, frozen=True, tag="pipeline", forbid_unknown_fields=True):
+    """Another pipeline has ended.
+
+    Attributes:
+        pipeline: its id, or a name. A name means the pipeline of that name that was started last,
+            once none of that name is running.
+        well: whether it must have succeeded.
+        within_ms: it counts only for so long after its end; 0 for as long as it is stored.
+    """
+
+    pipeline: str
+    well: bool = True
+    within_ms: int = 0
 
 
 class JobThere(msgspec.Struct, frozen=True, tag="job", forbid_unknown_fields=True):
@@ -81,7 +113,9 @@ class AllOf(Combination, frozen=True, tag="all", forbid_unknown_fields=True):
     of: tuple["Condition", ...]
 
 
-Leaf: TypeAlias = Ended | Size | QueueSize | JobThere | Signal | Time
+StoreLeaf: TypeAlias = QueueSize | Waited | Drained | JobThere | PipelineDone
+"""A leaf that means the same for every gate and stage, and is read from the store."""
+Leaf: TypeAlias = Ended | Size | StoreLeaf | Signal | Time
 Condition: TypeAlias = Leaf | AnyOf | AllOf
 
 
@@ -94,6 +128,13 @@ def words(condition: Condition) -> str:
             return f"at least {at_least} jobs of stage {stage} ended{' well' if well else ''}"
         case QueueSize(queue, at_least, place):
             return f"at least {at_least} jobs {place} in queue {queue}"
+        case Waited(queue, for_ms):
+            return f"a job has waited {duration_text(for_ms)} in queue {queue}"
+        case Drained(queue):
+            return f"queue {queue} is drained"
+        case PipelineDone(pipeline, well, within_ms):
+            within = f" within the last {duration_text(within_ms)}" if within_ms else ""
+            return f"pipeline {pipeline} has ended{' well' if well else ''}{within}"
         case JobThere(job, ended):
             return f"job {job} {'has ended' if ended else 'is there'}"
         case Signal(name):
@@ -110,6 +151,32 @@ def signal_names_of(condition: Condition | None) -> list[str]:
         return []
     found = [leaf.name for leaf in leaves(condition) if isinstance(leaf, Signal)]
     return list(dict.fromkeys(found))
+
+
+def store_leaves(condition: Condition | None) -> list[StoreLeaf]:
+    """Return the leaves that are read from the store, without duplicates; none for None."""
+    return list(dict.fromkeys(leaf for leaf in leaves(condition) if isinstance(leaf, StoreLeaf)))
+
+
+def sufficient_leaves(condition: Condition | None) -> list[Leaf]:
+    """Return the leaves of which each alone makes a condition hold; none for None."""
+    if condition is None:
+        return []
+    found: tuple[Leaf, ...] = leaves(condition)
+    return [leaf for leaf in found if holds_if(condition, {leaf}.__contains__)]
+
+
+def holds_if(condition: Condition, is_true: Callable[[Leaf], bool]) -> bool:
+    """Tell whether a condition holds if just those leaves do for which `is_true` says so."""
+    if not isinstance(condition, Combination):
+        return is_true(condition)
+    return sum(holds_if(part, is_true) for part in condition.of) >= condition.needed
+
+
+def is_new(leaf: Leaf) -> bool:
+    """Tell whether a steward without `Feature.CONDITIONS` cannot decode a leaf."""
+    is_claimable = isinstance(leaf, QueueSize) and leaf.place == "claimable"
+    return is_claimable or isinstance(leaf, Waited | Drained | PipelineDone)
 
 
 def next_time(condition: Condition, now_unix_ms: int) -> int | None:
@@ -136,14 +203,42 @@ def check(what: str, condition: Condition, allowed: tuple[type, ...]) -> None:
         if not isinstance(leaf, allowed):
             raise _wrong(what, f"{words(leaf)!r} has no meaning here")
         _check_leaf(what, leaf)
+    for drained in (leaf for leaf in found if isinstance(leaf, Drained)):
+        _check_drained(what, condition, drained)
+
+
+def _check_drained(what: str, condition: Condition, drained: Drained) -> None:
+    """Refuse a condition that needs a queue to be drained, and to have jobs at the same time."""
+    is_needed = not holds_if(condition, lambda leaf: leaf != drained)
+    if is_needed and not holds_if(condition, lambda leaf: _needs_job_in(leaf) != drained.queue):
+        raise _wrong(what, f"queue {drained.queue} cannot be drained and have jobs at once")
+
+
+def _needs_job_in(leaf: Leaf) -> str:
+    """Return the queue in which a leaf needs a job that has not ended; "" for none."""
+    match leaf:
+        case QueueSize(place="done" | "dead"):
+            return ""
+        case QueueSize() | Waited():
+            return leaf.queue
+        case JobThere(job, ended=False):
+            return JobId.parse(job).queue
+        case _:
+            return ""
 
 
 def _check_leaf(what: str, leaf: Leaf) -> None:
     match leaf:
         case Size(at_least=at_least) | QueueSize(at_least=at_least) if at_least < 1:
             raise _wrong(what, f"{words(leaf)!r} asks for nothing; at least 1 is")
-        case QueueSize(queue=queue):
-            check_name("queue", queue)
+        case Waited(for_ms=for_ms) if not 1 <= for_ms <= TIME_MS_MAX:
+            raise _wrong(what, f"for_ms {for_ms}; 1 to {TIME_MS_MAX}")
+        case PipelineDone(within_ms=within_ms) if not 0 <= within_ms <= TIME_MS_MAX:
+            raise _wrong(what, f"within_ms {within_ms}; 0 to {TIME_MS_MAX}")
+        case QueueSize() | Waited() | Drained():
+            check_name("queue", leaf.queue)
+        case PipelineDone(pipeline):
+            check_name("pipeline", pipeline)
         case Signal(name):
             check_name("signal", name)
         case JobThere(job=job):
@@ -251,6 +346,16 @@ class Evaluation(msgspec.Struct, frozen=True, omit_defaults=True):
             return (self.condition,)
         return tuple(text for part in self.parts for text in part.missing())
 
+    def missing_text(self) -> str:
+        """Return what does not hold yet as one phrase, with "and" and "or"; "" if it holds."""
+        if not self.parts:
+            return "" if self.holds else self.condition
+        parts = [] if self.holds else [part for part in self.parts if not part.holds]
+        texts = [part.missing_text() for part in parts]
+        if len(parts) > 1:
+            texts = [f"({text})" if " or " in text or " and " in text else text for text in texts]
+        return (" or " if self.target < len(self.parts) else " and ").join(texts)
+
     def evidence(self) -> tuple[str, ...]:
         """Return the leaves that hold, and who made them hold."""
         return tuple(
@@ -291,6 +396,11 @@ def time_state(time: Time, now_unix_ms: int) -> LeafState:
     if now_unix_ms < time.at_unix_ms:
         return LeafState(0, 1, by=f"now {time_text(now_unix_ms)}")
     return LeafState(1, 1, time.at_unix_ms)
+
+
+def duration_text(duration_ms: int) -> str:
+    """Return a duration as text, in seconds."""
+    return f"{duration_ms / 1000:.3f}".rstrip("0").removesuffix(".") + " s"
 
 
 def time_text(unix_ms: int) -> str:

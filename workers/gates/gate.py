@@ -7,7 +7,7 @@ gate/history/NAME/SEQ        its history, oldest event first              value:
 queue/Q/shut/gate-NAME       exists while the gate keeps queue Q closed
 """
 
-from typing import Literal, TypeVar
+from typing import Literal, TypeVar, get_args
 
 import msgspec
 from attrs import frozen
@@ -15,12 +15,20 @@ from attrs import frozen
 from coord.errors import ErrorCode, error_from
 from coord.recipes.gates.condition_tree import refuse_namesakes
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.gates.conditions import Condition, JobThere, QueueSize, Signal, Time, check
+from coord.workers.gates.conditions import (
+    Condition,
+    Drained,
+    Signal,
+    StoreLeaf,
+    Time,
+    check,
+    leaves,
+)
 from coord.workers.jobs.checks import check_types
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 
-ALLOWED = (QueueSize, JobThere, Signal, Time)
+ALLOWED = (*get_args(StoreLeaf), Signal, Time)
 NOTE_CHARS_MAX = 1000
 V = TypeVar("V")
 
@@ -97,6 +105,9 @@ def check_gate(gate: Gate) -> None:
     check(what, gate.condition, ALLOWED)
     if gate.queue:
         check_name("queue", gate.queue)
+    if Drained(gate.queue) in leaves(gate.condition):
+        detail = f"{what}: queue {gate.queue} cannot drain while this gate keeps it closed"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
     if gate.rearm == "empty" and not gate.queue:
         detail = f"{what}: rearm 'empty' needs the queue that is to be empty"
         raise error_from(ErrorCode.INVALID_OPTION, detail)

@@ -3,17 +3,19 @@
 An explanation has each part of the condition, with its value, target, time and user.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.protocol.requests import RangeReply, Reply, TxnOp
+from coord.protocol.requests import Compare
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.gates.condition_reads import observe
+from coord.workers.gates.condition_reads import queue_place as queue_place
+from coord.workers.gates.condition_watches import triggers
 from coord.workers.gates.conditions import (
     Evaluation,
-    JobThere,
     Leaf,
     LeafState,
     QueueSize,
@@ -22,14 +24,14 @@ from coord.workers.gates.conditions import (
     decode_given,
     evaluate,
     leaves,
+    next_time,
+    signal_names_of,
     signal_state,
+    store_leaves,
     time_state,
     time_text,
 )
 from coord.workers.gates.gate import Gate, GatePlaces, GateState
-from coord.workers.jobs.finding import held_keys, held_reads
-from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import Places
 
 # --- evaluating -----------------------------------------------------------------------------------
 
@@ -40,35 +42,45 @@ class GateReading:
 
     Attributes:
         verdict: whether it holds.
-        ready: number of ready jobs in the gate's queue; 0 if it has none.
+        ready: number of jobs that wait in the gate's queue, ready or parked; 0 if it has none.
         revision: the revision.
+        parked: number of the parked ones among them.
+        wake_unix_ms: when the clock alone may change the verdict; None for never.
+        guards: conditions for the transaction that opens the gate.
     """
 
     verdict: Evaluation
     ready: int
     revision: int
+    parked: int = 0
+    wake_unix_ms: int | None = None
+    guards: tuple[Compare, ...] = ()
 
 
 async def read_gate(
     client: KeyStore, places: GatePlaces, gate: Gate, now_unix_ms: int
 ) -> GateReading:
-    """Evaluate a gate's condition, in one round trip."""
-    found = dict.fromkeys(leaves(gate.condition))
-    reads = {leaf: _reads(places, gate, leaf) for leaf in found}
-    queue = places.space.queue(gate.queue)
-    own = [ops.get(queue.ready, prefix=True, count_only=True)] if gate.queue else []
-    reply = await client.txn(success=[*own, *(op for leaf in reads for op in reads[leaf])])
-    replies = iter(reply.replies)
-    ready = sum(_count(next(replies)) for _ in own)
-    answers = {leaf: [next(replies) for _ in reads[leaf]] for leaf in found}
-    states = {leaf: _state(leaf, answers[leaf], now_unix_ms) for leaf in found}
-    for leaf in found:
-        if isinstance(leaf, JobThere) and not leaf.ended and not states[leaf].value:
-            job = JobId.parse(leaf.job)
-            at, item = places.space.queue(job.queue), job.item.encode()
-            held = await held_keys(client, at, [item], answers[leaf][3:], reply.revision)
-            states[leaf] = LeafState(len(held), 1)
-    return GateReading(evaluate(gate.condition, states.__getitem__), ready, reply.revision)
+    """Evaluate a gate's condition at one revision."""
+    own = [QueueSize(gate.queue, 1, "claimable"), QueueSize(gate.queue, 1, "parked")]
+    wanted = [*store_leaves(gate.condition), *(own if gate.queue else ())]
+    names = signal_names_of(gate.condition)
+    reads = [ops.get(places.signals(gate.name) + name.encode()) for name in names]
+    found, replies = await observe(client, places.space, wanted, now_unix_ms, reads)
+    states = dict(found.states)
+    for name, kv in zip(names, map(only, replies), strict=True):
+        states[Signal(name)] = signal_state(None if kv is None else decode_given(kv.value))
+
+    def state(leaf: Leaf) -> LeafState:
+        if isinstance(leaf, Time):
+            return time_state(leaf, now_unix_ms)
+        return states.get(leaf, LeafState(0, 1, by="has no meaning here"))
+
+    claimable, parked = (state(leaf).value for leaf in own)
+    wakes = (found.wake_unix_ms, next_time(gate.condition, now_unix_ms))
+    wake_unix_ms = min((each for each in wakes if each is not None), default=None)
+    verdict = evaluate(gate.condition, state)
+    ready = claimable + parked
+    return GateReading(verdict, ready, found.revision, parked, wake_unix_ms, found.guards)
 
 
 def watched(places: GatePlaces, gate: Gate) -> dict[bytes, bool]:
@@ -76,73 +88,13 @@ def watched(places: GatePlaces, gate: Gate) -> dict[bytes, bool]:
 
     The signals of the gate are not included.
     """
-    space, found = places.space, dict[bytes, bool]()
-    for leaf in leaves(gate.condition):
-        match leaf:
-            case QueueSize(queue, _, place):
-                found[queue_place(space, queue, place)] = True
-            case JobThere(job, ended):
-                job_id = JobId.parse(job)
-                found.update(dict.fromkeys(_job_keys(space, job_id), False))
-                if gate.rearm == "unmet" and not ended:
-                    # A job whose ending is not stored leaves no trace but the end of its claim.
-                    found[space.queue(job_id.queue).held] = True
-            case _:
-                pass
-    if gate.rearm == "empty":
-        found[space.queue(gate.queue).ready] = True
-    return found
-
-
-def queue_place(places: Places, queue: str, place: str) -> bytes:
-    """Return the prefix of one place in a queue."""
-    return places.queue(queue).prefix + place.encode() + b"/"
-
-
-def _reads(places: GatePlaces, gate: Gate, leaf: Leaf) -> list[TxnOp]:
-    space = places.space
-    match leaf:
-        case QueueSize(queue, _, place):
-            return [ops.get(queue_place(space, queue, place), prefix=True, count_only=True)]
-        case JobThere(job, ended):
-            job_id = JobId.parse(job)
-            keys = _job_keys(space, job_id)
-            if ended:
-                return [ops.get(key, count_only=True) for key in keys[3:]]
-            held = held_reads(space.queue(job_id.queue), job_id.item.encode())
-            return [*(ops.get(key, count_only=True) for key in keys[:3]), *held]
-        case Signal(name):
-            return [ops.get(places.signals(gate.name) + name.encode())]
-        case _:
-            return []
-
-
-def _job_keys(places: Places, job: JobId) -> list[bytes]:
-    """Return the three keys where a job may wait, and the two where its ending may be."""
-    at, item = places.queue(job.queue), job.item.encode()
-    return [place + item for place in (at.ready, at.later, at.parked, at.done, at.dead)]
-
-
-def _state(leaf: Leaf, own: Sequence[Reply], now_unix_ms: int) -> LeafState:
-    """Return the state of a leaf from the replies, without regard to running jobs."""
-    match leaf:
-        case QueueSize(at_least=at_least):
-            return LeafState(_count(own[0]), at_least)
-        case JobThere(ended=ended):
-            counted = own if ended else own[:3]
-            return LeafState(int(any(_count(answer) for answer in counted)), 1)
-        case Signal():
-            kv = only(own[0])
-            return signal_state(None if kv is None else decode_given(kv.value))
-        case Time():
-            return time_state(leaf, now_unix_ms)
-        case _:
-            return LeafState(0, 1, by="has no meaning here")
-
-
-def _count(answer: Reply) -> int:
-    assert isinstance(answer, RangeReply), answer
-    return answer.count
+    own = [QueueSize(gate.queue, 1)] if gate.rearm == "empty" else []
+    return {
+        prefix: True
+        for leaf in (*store_leaves(gate.condition), *own)
+        for trigger in triggers(places.space, leaf, ceasing=gate.rearm == "unmet")
+        for prefix in trigger.prefixes
+    }
 
 
 # --- explaining -----------------------------------------------------------------------------------
@@ -155,8 +107,9 @@ class GateExplanation(msgspec.Struct, frozen=True):
         gate: its definition.
         state: its last recorded state.
         verdict: whether its condition holds now, and why.
-        ready: number of jobs in its queue that could be claimed if it were open.
+        ready: number of jobs that wait in its queue, ready or parked.
         others: what else keeps its queue closed.
+        parked: number of the parked ones among the waiting jobs.
     """
 
     gate: Gate
@@ -164,6 +117,7 @@ class GateExplanation(msgspec.Struct, frozen=True):
     verdict: Evaluation
     ready: int
     others: tuple[str, ...]
+    parked: int = 0
 
     @property
     def signals(self) -> tuple[str, ...]:
@@ -184,7 +138,8 @@ class GateExplanation(msgspec.Struct, frozen=True):
         if self.gate.queue:
             holds = "lets queue" if self.state.is_open else "holds queue"
             end = "pass" if self.state.is_open else "shut"
-            yield f"it {holds} {self.gate.queue} {end}, {self.ready} jobs ready"
+            parked = f" ({self.parked} of them parked)" if self.parked else ""
+            yield f"it {holds} {self.gate.queue} {end}, {self.ready} jobs ready{parked}"
         for other in self.others:
             yield f"queue {self.gate.queue} is also held shut by {other}"
         yield self._next_change()
@@ -216,4 +171,4 @@ async def explain(
             for kv in reply.kvs
             if kv.key != own
         )
-    return GateExplanation(gate, state, reading.verdict, reading.ready, others)
+    return GateExplanation(gate, state, reading.verdict, reading.ready, others, reading.parked)

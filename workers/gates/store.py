@@ -13,8 +13,10 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.errors import UnknownGate
+from coord.workers.features import Feature, Features
 from coord.workers.gates.chore import changing, forgetting, noting
-from coord.workers.gates.conditions import Given, encode_given, signal_names_of
+from coord.workers.gates.condition_reads import check_pipelines_exist
+from coord.workers.gates.conditions import Given, encode_given, is_new, leaves, signal_names_of
 from coord.workers.gates.gate import Gate, GatePlaces, GateState, Note, check_gate, decode, encode
 from coord.workers.gates.reading import GateExplanation, explain
 from coord.workers.interfaces import user_of
@@ -63,9 +65,16 @@ class GateStore:
 
         Raises:
             Misuse: the gate is invalid or can never open; the message says what is wrong.
+            UnknownPipeline: it waits for the id of a pipeline that does not exist.
+            Refused: its condition needs all workers to be upgraded first.
             Contended: there were too many concurrent changes.
         """
         check_gate(gate)
+        space, parts = self._places.space, leaves(gate.condition)
+        if any(map(is_new, parts)):
+            what = f"the condition of gate {gate.name!r}"
+            await Features(self._client, space).require(Feature.CONDITIONS, what)
+            await check_pipelines_exist(self._client, space, parts)
         places, now_unix_ms = self._places, self._timer.now_unix_ms()
         user = await user_of(self._client)
         for _ in range(TRIES_MAX):

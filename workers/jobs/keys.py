@@ -55,6 +55,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     schedule/, pipeline/, gate/  see `schedules`, `pipelines`, `gates` in `coord.workers`
 """
 
+import re
 from functools import lru_cache
 from typing import Any
 
@@ -372,9 +373,24 @@ class Places:
         return self.space + b"pipeline/"
 
     @property
+    def live_pipelines(self) -> bytes:
+        """The prefix of the runs of pipelines that have not ended."""
+        return self.pipelines + b"live/"
+
+    @property
+    def ended_pipelines(self) -> bytes:
+        """The prefix of the runs of pipelines that have ended."""
+        return self.pipelines + b"ended/"
+
+    @property
     def gates(self) -> bytes:
         """The prefix of gates."""
         return self.space + b"gate/"
+
+
+def is_pipeline_id(text: str) -> bool:
+    """Tell whether a text has the form of a pipeline's id, which no job's id has."""
+    return re.fullmatch(r"[0-9a-f]{20}", text) is not None
 
 
 def unique_of(name: str) -> str:

@@ -14,7 +14,9 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.errors": (
             "NothingToRetry PipelineEnded PipelineFailed PipelineRuns UnknownPipeline"
         ),
-        "coord.workers.gates.conditions": "AllOf AnyOf Ended Signal Size Time",
+        "coord.workers.gates.conditions": (
+            "AllOf AnyOf Drained Ended JobThere PipelineDone QueueSize Signal Size Time Waited"
+        ),
         "coord.workers.pipelines.job_explaining": "explain_job",
         "coord.workers.pipelines.progress": "GroupProgress PipelineProgress",
         "coord.workers.pipelines.results": "Failure",

@@ -4,11 +4,12 @@ Every error names the faulty part of the pipeline, and what is allowed.
 """
 
 from collections.abc import Collection
+from typing import get_args
 
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.recipes.gates.condition_tree import refuse_namesakes
-from coord.workers.gates.conditions import Ended, Signal, Size, Time, leaves
+from coord.workers.gates.conditions import PARTS_MAX, Ended, Leaf, PipelineDone, Size, leaves
 from coord.workers.gates.conditions import check as check_condition
 from coord.workers.jobs.checks import TIME_MS_MAX, check_job, check_types, check_whole
 from coord.workers.jobs.job import encode_job, rank
@@ -20,7 +21,7 @@ STAGES_MAX = 200  # all are in one value, which every step rewrites
 JOBS_MAX = 100_000  # jobs listed in the pipeline
 JOB_BYTES_MAX = 512 * 1024  # several are enqueued in one transaction
 JOB_NAME_CHARS_MAX = 200
-ALLOWED = (Ended, Size, Signal, Time)
+ALLOWED = get_args(Leaf)
 
 
 def check(pipeline: Pipeline) -> None:
@@ -50,6 +51,7 @@ def check(pipeline: Pipeline) -> None:
         _check_stage(stage, stage.name in fed)
         _check_when(stage, pipeline)
     _check_order(pipeline)
+    _check_store_leaves(pipeline)
 
 
 def check_call(what: str, call: Call, awaited: Collection[str] = ()) -> None:
@@ -137,7 +139,16 @@ def _check_when(stage: Stage, pipeline: Pipeline) -> None:
         raise _wrong(f"{what} cannot feed other stages")
     gate = () if stage.gate is None else tuple(leaves(stage.gate))
     if any(isinstance(leaf, Ended | Size) for leaf in gate):
-        raise _wrong(f"{what}: its gate can wait for signals and times; name stages in `after`")
+        raise _wrong(f"{what}: its gate cannot wait for stages; name them in `after`")
+
+
+def _check_store_leaves(pipeline: Pipeline) -> None:
+    found = pipeline.store_leaves
+    if len(found) > PARTS_MAX:  # one transaction reads them
+        detail = f"{len(found)} conditions on queues, jobs and pipelines; {PARTS_MAX} are allowed"
+        raise _wrong(detail)
+    if any(isinstance(leaf, PipelineDone) and leaf.pipeline == pipeline.name for leaf in found):
+        raise _wrong(f"pipeline {pipeline.name!r} waits for its own end")
 
 
 def _check_order(pipeline: Pipeline) -> None:

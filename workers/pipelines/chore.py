@@ -1,6 +1,6 @@
 """The steward's chore for pipelines: advances each one as soon as something it waits for happens.
 
-Two watches and one timer report what has happened; see `stepping`. All state can be read from the
+Watches and one timer report what has happened; see `stepping`. All state can be read from the
 store again, so a new steward continues where the last one stopped.
 """
 
@@ -42,6 +42,7 @@ class PipelineChore:
             await first_of(
                 view.follow_runs(),
                 view.follow_groups(runs.revision),
+                view.gates.follow(),
                 self._work(Stepper(term, site, view), view),
                 forget_for_ever(term, self._timer),
             )

@@ -1,7 +1,7 @@
 """Explains what a pipeline waits for, and counts its jobs: as text and as values for JSON.
 
 An enqueued job waits for its time, its limits, a gate of its queue, or a worker. Jobs not enqueued
-yet wait for their stage, which waits for other stages, signals and times. All data is read when it
+yet wait for their stage, which waits for other stages and for its gate. All data is read when it
 is asked for. Jobs that wait or have succeeded are counted by the store, without reading them.
 """
 
@@ -14,6 +14,7 @@ from attrs import field, frozen
 from coord.client import ops
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
+from coord.workers.gates.condition_reads import observe
 from coord.workers.gates.conditions import (
     Evaluation,
     Size,
@@ -176,14 +177,12 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
     def waits_for(self) -> str:
         """What the stage with the fewest unmet conditions waits for, as text; "" if none waits."""
         lacks = [
-            (stage.name, stage.waits_for.missing())
-            for stage in self.stages
-            if stage.waits_for is not None
+            (stage.name, stage.waits_for) for stage in self.stages if stage.waits_for is not None
         ]
         if not lacks:
             return ""
-        name, missing = min(lacks, key=lambda each: len(each[1]))
-        return f"{name} opens when {' and '.join(missing)}"
+        name, found = min(lacks, key=lambda each: len(each[1].missing()))
+        return f"{name} opens when {found.missing_text()}"
 
     def stage(self, name: str) -> StageExplanation:
         """Return the stage with this name, which must exist."""
@@ -246,13 +245,15 @@ async def _facts(
     site: Site, places: PipelinePlaces, pipeline: str, spec: Pipeline, counts: Mapping[str, Counts]
 ) -> _CountedFacts:
     reads = [ops.get(places.signal(pipeline, name)) for name in spec.signal_names]
-    reply = await site.client.txn(success=reads)
+    now_unix_ms = site.timer.now_unix_ms()
+    found, replies = await observe(site.client, site.places, spec.store_leaves, now_unix_ms, reads)
     given = {}
-    for name, answer in zip(spec.signal_names, reply.replies, strict=True):
+    for name, answer in zip(spec.signal_names, replies, strict=True):
         kv = only(answer)
         if kv is not None:
             given[name] = decode_given(kv.value)
-    return _CountedFacts(lambda _: EMPTY, given, None, site.timer.now_unix_ms(), counts)
+    observed = dict.fromkeys(counts, found)
+    return _CountedFacts(lambda _: EMPTY, given, None, now_unix_ms, counts, observed=observed)
 
 
 def _stage(

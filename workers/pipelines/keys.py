@@ -15,11 +15,10 @@
 Its jobs are in the groups "pipeline.ID.STAGE", see `coord.workers.jobs.keys`.
 """
 
-import re
-
 from attrs import frozen
 
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import is_pipeline_id as is_pipeline_id
 from coord.workers.jobs.names import PIPELINE_GROUPS
 
 INLINE_PAGE = "a0000"  # the page of the jobs in the spec itself
@@ -39,12 +38,12 @@ class PipelinePlaces:
     @property
     def live(self) -> bytes:
         """The prefix of pipelines that have not ended."""
-        return self.space.pipelines + b"live/"
+        return self.space.live_pipelines
 
     @property
     def ended(self) -> bytes:
         """The prefix of pipelines that have ended."""
-        return self.space.pipelines + b"ended/"
+        return self.space.ended_pipelines
 
     @property
     def drafts(self) -> bytes:
@@ -109,11 +108,6 @@ class PipelinePlaces:
 def group_of(pipeline: str, stage: str) -> str:
     """Return the group of a stage's jobs."""
     return f"{PIPELINE_GROUPS}{pipeline}.{stage}"
-
-
-def is_pipeline_id(text: str) -> bool:
-    """Tell whether a text has the form of a pipeline's id, which no job's id has."""
-    return re.fullmatch(r"[0-9a-f]{20}", text) is not None
 
 
 def stage_of(group: str) -> tuple[str, str] | None:

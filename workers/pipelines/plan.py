@@ -20,6 +20,7 @@ from attrs import define, field, frozen
 from coord.errors import ErrorCode, Refused, error_from
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.workers.errors import NothingToRetry
+from coord.workers.gates.condition_reads import Observation
 from coord.workers.gates.conditions import (
     AllOf,
     Condition,
@@ -32,9 +33,12 @@ from coord.workers.gates.conditions import (
     Size,
     Time,
     evaluate,
+    holds_if,
     next_time,
     signal_state,
+    store_leaves,
     time_state,
+    words,
 )
 from coord.workers.jobs.job import decode_ending
 from coord.workers.jobs.states import State
@@ -180,6 +184,7 @@ class Facts:
         cancel: why it is to be cancelled; None if that was not requested.
         now_unix_ms: the current time.
         reviving: for each stage that is stored as reviving, the revision of that run.
+        observed: by stage, what its gate waits for outside of the pipeline, if that was read.
     """
 
     tally: Callable[[str], Tally]
@@ -187,6 +192,7 @@ class Facts:
     cancel: str | None
     now_unix_ms: int
     reviving: Mapping[str, int] = field(factory=dict, kw_only=True)
+    observed: Mapping[str, Observation] = field(factory=dict, kw_only=True)
 
     def to_revive(self, stage: str) -> list[str]:
         """Return the failed jobs of a stage, without those that have failed again in this round."""
@@ -289,6 +295,16 @@ def next_look(spec: Pipeline, run: Run, now_unix_ms: int) -> int | None:
     return min((time for time in times if time is not None), default=None)
 
 
+def at_their_gates(spec: Pipeline, run: Run) -> list[Stage]:
+    """Return the waiting stages that nothing but their gates holds back."""
+    return [
+        stage
+        for stage in spec.stages
+        if stage.gate is not None and _waits(run, stage)
+        if all(run.stages[name].state in _endings(stage) for name in stage.awaits)
+    ]
+
+
 def gate_of(stage: Stage) -> Condition:
     """Return everything a stage waits for as one condition."""
     awaited = tuple(Ended(name) for name in stage.awaits)
@@ -297,8 +313,7 @@ def gate_of(stage: Stage) -> Condition:
 
 def verdict(stage: Stage, run: Run, facts: Facts) -> Evaluation:
     """Return whether a stage may open, and what it waits for."""
-    endings = STAGE_ENDED_WELL if stage.when == "success" else STAGE_ENDED
-    found = evaluate(gate_of(stage), lambda leaf: _state(leaf, run, facts, endings))
+    found = evaluate(gate_of(stage), lambda leaf: _state(leaf, stage, run, facts))
     if stage.when == "success":
         return found
     awaited = [
@@ -308,11 +323,16 @@ def verdict(stage: Stage, run: Run, facts: Facts) -> Evaluation:
     return msgspec.structs.replace(found, parts=(*awaited, *found.parts[len(awaited) :]))
 
 
-def _state(leaf: Leaf, run: Run, facts: Facts, endings: frozenset[StageState]) -> LeafState:
+def _endings(stage: Stage) -> frozenset[StageState]:
+    """Return the states in which the stages that a stage waits for let it open."""
+    return STAGE_ENDED_WELL if stage.when == "success" else STAGE_ENDED
+
+
+def _state(leaf: Leaf, stage: Stage, run: Run, facts: Facts) -> LeafState:
     match leaf:
-        case Ended(stage):
-            found = run.stages[stage]
-            ended = found.state in endings
+        case Ended(name):
+            found = run.stages[name]
+            ended = found.state in _endings(stage)
             return LeafState(int(ended), 1, found.since_unix_ms if ended else 0)
         case Size():
             return LeafState(facts.size(leaf), leaf.at_least)
@@ -321,7 +341,8 @@ def _state(leaf: Leaf, run: Run, facts: Facts, endings: frozenset[StageState]) -
         case Time():
             return time_state(leaf, facts.now_unix_ms)
         case _:
-            return LeafState(0, 1, by="has no meaning in a pipeline")
+            observed = facts.observed.get(stage.name)
+            return LeafState(0, 1) if observed is None else observed.states[leaf]
 
 
 def _waits(run: Run, stage: Stage) -> bool:
@@ -430,13 +451,23 @@ def _open_stage(stage: Stage, at: StageRun, run: Run, facts: Facts) -> StageRun:
         return msgspec.structs.replace(at, state=StageState.SKIPPED)
     found = verdict(stage, run, facts)
     if not found.holds:
-        return at
+        cause = _why_never(stage, facts)
+        return msgspec.structs.replace(at, state=StageState.FAILED, cause=cause) if cause else at
     return msgspec.structs.replace(
         at,
         state=StageState.OPEN,
         opened_unix_ms=facts.now_unix_ms,
         opened_by=found.evidence() if found.parts else (),
     )
+
+
+def _why_never(stage: Stage, facts: Facts) -> str:
+    """Return why the gate of a stage cannot open any more; "" if it can."""
+    observed = facts.observed.get(stage.name)
+    if observed is None or holds_if(gate_of(stage), lambda leaf: leaf not in observed.impossible):
+        return ""
+    leaf = next(leaf for leaf in store_leaves(stage.gate) if leaf in observed.impossible)
+    return f"it waits until {words(leaf)}, but {observed.states[leaf].by}"
 
 
 def _run_stage(stage: Stage, at: StageRun, facts: Facts) -> StageRun:

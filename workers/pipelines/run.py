@@ -103,7 +103,7 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
     """The progress of a pipeline.
 
     Attributes:
-        name: the name of the pipeline.
+        name: the name of the pipeline; it comes first, so that the store can find runs by it.
         stages: its stages by name, in the order of the definition.
         started_unix_ms, ended_unix_ms: by the clocks of the program that started it, and of the
             steward.

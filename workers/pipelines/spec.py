@@ -11,7 +11,15 @@ from typing import Literal, Self
 import msgspec
 from msgspec.structs import astuple
 
-from coord.workers.gates.conditions import Condition, Ended, Size, leaves, signal_names_of
+from coord.workers.gates.conditions import (
+    Condition,
+    Ended,
+    Size,
+    StoreLeaf,
+    leaves,
+    signal_names_of,
+    store_leaves,
+)
 from coord.workers.jobs.headers import tags_apart, tags_with
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
 from coord.workers.jobs.order import Order, skips_dead, split_order, with_order
@@ -157,7 +165,7 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         jobs, for_each, collect: the source of its jobs; at most one of them.
         after: stages that must succeed before it opens, in addition to those of `for_each` and
             `collect`.
-        gate: a further condition.
+        gate: a further condition: any that a `Gate` can have, or one on other stages.
         on_failure: what a failed job means. "stop": the stage and the pipeline have failed, and all
             other jobs are cancelled at once. "continue": the failure is ignored. "retry": once all
             jobs have ended, the failed ones are run again, in up to `retries` rounds; after that,
@@ -237,6 +245,12 @@ class Pipeline(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     def stage(self, name: str) -> Stage:
         """Return the stage with this name, which must exist."""
         return next(stage for stage in self.stages if stage.name == name)
+
+    @property
+    def store_leaves(self) -> list[StoreLeaf]:
+        """What its gates wait for outside of the pipeline, without duplicates."""
+        found = (leaf for stage in self.stages for leaf in store_leaves(stage.gate))
+        return list(dict.fromkeys(found))
 
     @property
     def signal_names(self) -> list[str]:

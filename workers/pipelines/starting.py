@@ -13,8 +13,11 @@ from coord.client import ops
 from coord.errors import ErrorCode, Unavailable, error_from
 from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Compare, PutReply, RangeReply, TxnOp
-from coord.recipes.parts.interfaces import KeptLease, only
+from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
+from coord.workers.features import Feature, Features
+from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.checks import check
@@ -34,6 +37,7 @@ async def start(site: Site, pipeline: Pipeline, once: str = "", *, hooked: bool 
     check(pipeline)
     if once:
         check_name("once", once)
+    await check_gates(site.client, site.places, pipeline)
     places = PipelinePlaces(site.places)
     run = first_run(pipeline, site.timer.now_unix_ms(), hooked=hooked)
     run = msgspec.structs.replace(run, once=once, user=await user_of(site.client))
@@ -42,6 +46,19 @@ async def start(site: Site, pipeline: Pipeline, once: str = "", *, hooked: bool 
         return await _start_small(site, places, encoded, run)
     async with site.client.session(ttl_ms=DRAFT_TTL_MS) as session:
         return await _start_large(site, places, pipeline, run, session)
+
+
+async def check_gates(client: KeyStore, places: Places, pipeline: Pipeline) -> None:
+    """Refuse a valid pipeline whose gates could not open in this space.
+
+    Raises:
+        Refused: a worker of an older version is running, which could not read a condition.
+        UnknownPipeline: a gate waits for the id of a pipeline that does not exist.
+    """
+    if leaves := pipeline.store_leaves:
+        what = "a stage that waits for a queue, a job or another pipeline"
+        await Features(client, places).require(Feature.CONDITIONS, what)
+        await check_pipelines_exist(client, places, leaves)
 
 
 def first_run(pipeline: Pipeline, now_unix_ms: int, *, hooked: bool = False) -> Run:

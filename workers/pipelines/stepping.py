@@ -6,11 +6,11 @@ act at once, or a step is sent twice, only one of them takes effect.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import msgspec
 import structlog
-from attrs import evolve, frozen
+from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.errors import Misuse
@@ -18,6 +18,7 @@ from coord.protocol.model import Event, KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
+from coord.workers.gates.condition_reads import Observation
 from coord.workers.gates.conditions import Given, decode_given
 from coord.workers.jobs.cancelling import cancelled
 from coord.workers.jobs.finding import Found, find
@@ -54,6 +55,7 @@ from coord.workers.pipelines.run import (
     encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.pipelines.stage_gates import StageGates
 from coord.workers.pipelines.stops import STOPPED, failed_stages
 from coord.workers.steward.chore import Tenure, make_moves
 
@@ -87,6 +89,8 @@ class View:
         self._specs: dict[str, Pipeline] = {}
         self._changed: set[str] = {self._id_of(key) for key in runs.keys}
         self.news = asyncio.Event()
+        self.gates = StageGates(client, places.space, self.look_again)
+        """What stages wait for outside of their pipelines; run its `follow` as a task too."""
 
     def take_changed(self) -> list[str]:
         """Return the pipelines that have changed since the last call."""
@@ -139,6 +143,7 @@ class View:
         """Forget a pipeline that has ended."""
         self._tallies.pop(pipeline, None)
         self._specs.pop(pipeline, None)
+        self.gates.forget(pipeline)
 
     async def follow_runs(self) -> None:
         """Follow changes of the runs, until cancelled."""
@@ -181,12 +186,16 @@ class View:
 
 @frozen
 class _At:
-    """A pipeline as known to the view: its id, key, run, and whether a cancel is known."""
+    """A pipeline as known to the view: its id, key, run, and whether a cancel is known.
+
+    `observed` has what the gates of its stages wait for outside of it, once that is read.
+    """
 
     id: str
     kv: KeyValue
     run: Run
     is_cancelled: bool
+    observed: Mapping[str, Observation] = field(factory=dict, kw_only=True)
 
 
 class Stepper:
@@ -229,16 +238,19 @@ class Stepper:
             return
         tallies = await self._view.tallies(at.id)
         now_unix_ms = self._site.timer.now_unix_ms()
+        observed = await self._view.gates.read(at.id, spec, at.run, at.kv.mod_revision, now_unix_ms)
+        at = evolve(at, observed=observed)
         reviving = {
             name: at.kv.mod_revision for name, each in at.run.stages.items() if each.reviving
         }
-        facts = evolve(self._view.facts(at.id, spec, tallies, now_unix_ms), reviving=reviving)
+        facts = self._view.facts(at.id, spec, tallies, now_unix_ms)
+        facts = evolve(facts, reviving=reviving, observed=observed)
         after = advance(spec, at.run, facts)
         if at.run.state is RunState.RUNNING:
             self.ask_again(at.id)  # those asked before the pipeline was retried
-        look = next_look(spec, after, now_unix_ms)
-        if look is not None:
-            self.looks[at.id] = look
+        self._look_at(at.id, next_look(spec, after, now_unix_ms))
+        for each in observed.values():
+            self._look_at(at.id, each.wake_unix_ms)
         match next_work(after, facts):
             case Release(stage):
                 await self._release(at, spec, after, stage)
@@ -254,6 +266,10 @@ class Stepper:
                 await self._clear(at, spec, facts, stage)
             case None:
                 pass
+
+    def _look_at(self, pipeline: str, unix_ms: int | None) -> None:
+        if unix_ms is not None:
+            self.looks[pipeline] = min(unix_ms, self.looks.get(pipeline, unix_ms))
 
     async def _release(self, at: _At, spec: Pipeline, after: Run, name: str) -> None:
         is_fed = any(name in stage.feeds for stage in spec.stages)
@@ -296,7 +312,7 @@ class Stepper:
             if len(jobs) > JOBS_A_STEP:
                 self._view.look_again(at.id)
         if asked:
-            self.looks[at.id] = facts.now_unix_ms + ASK_AGAIN_MS
+            self._look_at(at.id, facts.now_unix_ms + ASK_AGAIN_MS)
 
     async def _clear(self, at: _At, spec: Pipeline, facts: Facts, name: str) -> None:
         """Delete a slice of what a stage has left; once nothing is left, let it wait."""
@@ -331,11 +347,13 @@ class Stepper:
         """
         # The counts may lack a job that has just become open, so the store checks them again.
         ended = [open_jobs(self._places, at.id, name) for name in newly_ended(at.run, after)]
+        opened = (each for name, each in at.observed.items() if after.stages[name].opened_unix_ms)
+        drained = dict.fromkeys(guard for each in opened for guard in each.guards)
         known = failed_stages(at.id, at.run)
         stops = [] if after.state in RUN_ENDED else failed_stages(at.id, after)
         notices = [stop.notice(self._places) for stop in stops if stop not in known]
         reply = await self._site.client.txn(
-            [*self._guards(at), *ended, *compare],
+            [*self._guards(at), *ended, *drained, *compare],
             [*noting(self._places, at.id, after), *notices, *steps],
             otherwise,
         )

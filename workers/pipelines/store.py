@@ -84,6 +84,8 @@ class PipelineStore:
 
         Raises:
             Misuse: it cannot run; the message says what is wrong. Nothing was started or stored.
+            UnknownPipeline: a stage waits for the id of a pipeline that does not exist.
+            Refused: a gate needs all workers to be upgraded first.
             MaybeDone: it may have been started; with `once`, call again.
             Exception: whatever a hook raises; nothing was started.
         """

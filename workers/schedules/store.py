@@ -22,6 +22,7 @@ from coord.workers.errors import UnknownSchedule
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
+from coord.workers.pipelines.starting import check_gates
 from coord.workers.schedules import editing
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.editing import Desk, Signed, Version, read_history, there
@@ -109,6 +110,8 @@ class ScheduleStore:
             ScheduleChanged: the current schedule has another revision.
         """
         check_schedule(schedule)
+        if schedule.pipeline is not None:
+            await check_gates(self.client, self.places.space, schedule.pipeline)
         schedule = as_meant(schedule)
 
         def change(old: Schedule | None) -> Schedule:

@@ -27,5 +27,6 @@ def explanation_json(found: GateExplanation) -> dict[str, Any]:
         **gate_json(found.gate, found.state),
         "verdict": as_json(found.verdict),
         "ready": found.ready,
+        "parked": found.parked,
         "shut_by_others": list(found.others),
     }

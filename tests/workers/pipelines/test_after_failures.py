@@ -157,7 +157,7 @@ def test_stages_that_could_never_run_are_refused(shop: Shop) -> None:
     for last, words in (
         (shop.stage("x", "alert"), "runs only after a failure"),
         (shop.stage("x", when="always"), "waits for no stage"),
-        (shop.stage("x", "load", when="always", gate=Size("load", 1)), "signals and times"),
+        (shop.stage("x", "load", when="always", gate=Size("load", 1)), "cannot wait for stages"),
     ):
         with pytest.raises(Misuse, match=words):
             shop.start(load, alert, last)

@@ -1,0 +1,271 @@
+"""Reads the leaves of a condition that are about queues, jobs and other pipelines, at one revision.
+
+Gates and stages both use this, to decide and to explain. Their signals, and the stages of a
+pipeline, are their own business.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+import msgspec
+from attrs import field, frozen
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Compare, Range, RangeReply, SortOrder, SortTarget, TxnOpReply
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
+from coord.workers.errors import UnknownPipeline
+from coord.workers.gates.conditions import (
+    Drained,
+    JobThere,
+    Leaf,
+    LeafState,
+    PipelineDone,
+    QueueSize,
+    StoreLeaf,
+    Waited,
+    duration_text,
+    time_text,
+)
+from coord.workers.jobs.finding import held_keys, held_reads, range_replies
+from coord.workers.jobs.job import PRIORITY_MAX, JobId, decode_job
+from coord.workers.jobs.keys import Places, is_pipeline_id
+
+_UNFINISHED = ("ready", "parked", "running", "delayed or awaiting a retry")
+
+
+@frozen
+class Observation:
+    """Some leaves at one revision.
+
+    Attributes:
+        states: the state of each.
+        revision: the revision.
+        wake_unix_ms: when the clock alone changes one of them; None for never.
+        impossible: those that cannot hold any more, whatever happens.
+        guards: the conditions that the drained queues among them are still drained.
+    """
+
+    states: Mapping[Leaf, LeafState]
+    revision: int
+    wake_unix_ms: int | None = None
+    impossible: frozenset[Leaf] = field(factory=frozenset)
+    guards: tuple[Compare, ...] = ()
+
+
+async def observe(
+    client: KeyStore,
+    places: Places,
+    leaves: Iterable[StoreLeaf],
+    now_unix_ms: int,
+    beside: Sequence[Range] = (),
+) -> tuple[Observation, Sequence[TxnOpReply]]:
+    """Read leaves in one round trip, and one more for each `Waited` on a queue with jobs.
+
+    Returns:
+        The leaves, and the replies to the reads `beside`, all at one revision.
+    """
+    reads = {leaf: _reads(places, leaf) for leaf in leaves}
+    while True:
+        reply = await client.txn(success=[*beside, *(op for own in reads.values() for op in own)])
+        replies = iter(reply.replies[len(beside) :])
+        reader = _Reader(client, places, reply.revision, now_unix_ms)
+        with UntilCompacted():
+            states: dict[Leaf, LeafState] = {
+                leaf: await reader.state(leaf, [next(replies) for _ in own])
+                for leaf, own in reads.items()
+            }
+            return reader.observation(states), reply.replies[: len(beside)]
+
+
+async def check_pipelines_exist(client: KeyStore, places: Places, leaves: Iterable[Leaf]) -> None:
+    """Refuse leaves that wait for the id of a pipeline that does not exist.
+
+    Raises:
+        UnknownPipeline: there is no such pipeline, or it was deleted.
+    """
+    awaited = [leaf for leaf in leaves if isinstance(leaf, PipelineDone)]
+    if by_id := [leaf for leaf in awaited if is_pipeline_id(leaf.pipeline)]:
+        found, _ = await observe(client, places, by_id, 0)
+        for leaf in by_id:
+            if leaf in found.impossible:
+                raise UnknownPipeline(f"no pipeline {leaf.pipeline!r} to wait for")
+
+
+# --- the keys of each leaf ------------------------------------------------------------------------
+
+
+def queue_place(places: Places, queue: str, place: str) -> bytes:
+    """Return the prefix of one place in a queue."""
+    return places.queue(queue).prefix + place.encode() + b"/"
+
+
+def counted_prefixes(places: Places, leaf: QueueSize | Waited | Drained) -> tuple[bytes, ...]:
+    """Return the prefixes of the jobs that count for a leaf."""
+    at = places.queue(leaf.queue)
+    match leaf:
+        case Drained():
+            return at.ready, at.parked, at.held, at.later
+        case QueueSize(place="claimable"):
+            return (at.ready,)
+        case QueueSize(place=place) if place != "ready":
+            return (queue_place(places, leaf.queue, place),)
+        case _:
+            return at.ready, at.parked
+
+
+def job_keys(places: Places, job: JobId) -> list[bytes]:
+    """Return the three keys where a job may wait, and the two where its ending may be."""
+    at, item = places.queue(job.queue), job.item.encode()
+    return [place + item for place in (at.ready, at.later, at.parked, at.done, at.dead)]
+
+
+def run_prefix(name: str) -> bytes:
+    """Return how the stored run of each pipeline with a name begins."""
+    return msgspec.json.encode({"name": name}).removesuffix(b"}") + b","
+
+
+def _reads(places: Places, leaf: StoreLeaf) -> list[Range]:
+    match leaf:
+        case QueueSize() | Drained():
+            counted = counted_prefixes(places, leaf)
+            return [ops.get(prefix, prefix=True, count_only=True) for prefix in counted]
+        case Waited():
+            return [_first_arrival(prefix) for prefix in counted_prefixes(places, leaf)]
+        case JobThere(job, ended):
+            job_id = JobId.parse(job)
+            there = [ops.get(key, count_only=True) for key in job_keys(places, job_id)]
+            held = held_reads(places.queue(job_id.queue), job_id.item.encode())
+            return there[3:] if ended else [*there[:3], *held]
+        case PipelineDone(pipeline):
+            prefixes = (places.live_pipelines, places.ended_pipelines)
+            if is_pipeline_id(pipeline):
+                return [ops.get(prefix + pipeline.encode()) for prefix in prefixes]
+            return [_newest_run(prefix, pipeline) for prefix in prefixes]
+
+
+def _first_arrival(prefix: bytes) -> Range:
+    order, target = SortOrder.ASCEND, SortTarget.CREATE
+    return ops.get(
+        prefix, prefix=True, limit=1, sort_order=order, sort_target=target, keys_only=True
+    )
+
+
+def _newest_run(prefix: bytes, name: str) -> Range:
+    order = SortOrder.DESCEND
+    return ops.get(prefix, prefix=True, limit=1, sort_order=order, value_prefix=run_prefix(name))
+
+
+# --- the state of each leaf -----------------------------------------------------------------------
+
+
+class _Outcome(msgspec.Struct, frozen=True):
+    """What a condition needs of the run of a pipeline."""
+
+    state: str = "unreadable"
+    ended_unix_ms: int = 0
+
+
+class _Reader:
+    """Turns the replies of one revision into the states of leaves."""
+
+    def __init__(self, client: KeyStore, places: Places, revision: int, now_unix_ms: int) -> None:
+        self._client = client
+        self._places = places
+        self._revision = revision
+        self._now_unix_ms = now_unix_ms
+        self._wakes_unix_ms: list[int] = []
+        self._impossible: set[Leaf] = set()
+        self._guards: list[Compare] = []
+
+    def observation(self, states: Mapping[Leaf, LeafState]) -> Observation:
+        """Return the states with all that was found on the way."""
+        wake = min((at for at in self._wakes_unix_ms if at > self._now_unix_ms), default=None)
+        impossible = frozenset(self._impossible)
+        return Observation(states, self._revision, wake, impossible, tuple(self._guards))
+
+    async def state(self, leaf: StoreLeaf, replies: Sequence[TxnOpReply]) -> LeafState:
+        """Return the state of a leaf from the replies to its reads."""
+        match leaf:
+            case QueueSize():
+                counts = _counts(replies)
+                parked = sum(counts[1:])
+                by = f"{parked} of them parked" if parked else ""
+                return LeafState(sum(counts), leaf.at_least, by=by)
+            case Drained():
+                return self._drained(leaf, _counts(replies))
+            case Waited():
+                return await self._waited(leaf, [kv for kv in map(only, replies) if kv])
+            case JobThere():
+                return LeafState(int(await self._is_there(leaf, replies)), 1)
+            case PipelineDone():
+                return self._done(leaf, *map(only, replies))
+
+    def _drained(self, leaf: Drained, counts: Sequence[int]) -> LeafState:
+        left = [f"{count} {what}" for count, what in zip(counts, _UNFINISHED, strict=True) if count]
+        if left:
+            return LeafState(0, 1, by=f"jobs left: {', '.join(left)}")
+        prefixes = counted_prefixes(self._places, leaf)
+        self._guards += (ops.missing(prefix, prefix=True) for prefix in prefixes)
+        return LeafState(1, 1)
+
+    async def _waited(self, leaf: Waited, first_arrivals: Sequence[KeyValue]) -> LeafState:
+        if not first_arrivals:
+            return LeafState(0, 1, by="no job waits")
+        # The oldest job is the first of its priority, unless a delayed job is before it. Then it
+        # has arrived first. Reading only these keeps the cost independent of the queue's length.
+        reads = [ops.get(kv.key, revision=self._revision) for kv in first_arrivals]
+        reads += [
+            ops.get(prefix + b"%d" % rank, prefix=True, limit=1, revision=self._revision)
+            for prefix in counted_prefixes(self._places, leaf)
+            if any(kv.key.startswith(prefix) for kv in first_arrivals)
+            for rank in range(PRIORITY_MAX + 1)
+        ]
+        found = range_replies(await self._client.txn(success=reads))
+        since_unix_ms = min(_waiting_since_unix_ms(kv) for each in found for kv in each.kvs)
+        at_unix_ms = since_unix_ms + leaf.for_ms
+        if at_unix_ms <= self._now_unix_ms:
+            return LeafState(1, 1, at_unix_ms)
+        self._wakes_unix_ms.append(at_unix_ms)
+        waited = duration_text(max(0, self._now_unix_ms - since_unix_ms))
+        return LeafState(0, 1, by=f"the oldest has waited {waited}; due {time_text(at_unix_ms)}")
+
+    async def _is_there(self, leaf: JobThere, replies: Sequence[TxnOpReply]) -> bool:
+        is_stored = any(_counts(replies[:3]))
+        if is_stored or leaf.ended:
+            return is_stored
+        job = JobId.parse(leaf.job)
+        at, items = self._places.queue(job.queue), [job.item.encode()]
+        return bool(await held_keys(self._client, at, items, replies[3:], self._revision))
+
+    def _done(self, leaf: PipelineDone, live: KeyValue | None, ended: KeyValue | None) -> LeafState:
+        if live is not None:
+            return LeafState(0, 1, by=f"{_id_of(live)} has not ended")
+        if ended is None:
+            if is_pipeline_id(leaf.pipeline):
+                self._impossible.add(leaf)
+            return LeafState(0, 1, by="there is no such pipeline, or it was deleted")
+        try:
+            outcome = msgspec.json.decode(ended.value, type=_Outcome)
+        except UNREADABLE:
+            outcome = _Outcome()
+        told, at_unix_ms = f"{_id_of(ended)} is {outcome.state}", outcome.ended_unix_ms
+        is_stale = 0 < leaf.within_ms < self._now_unix_ms - at_unix_ms
+        if is_stale or (leaf.well and outcome.state != "done"):
+            return LeafState(0, 1, by=f"{told} since {time_text(at_unix_ms)}")
+        if leaf.within_ms:
+            self._wakes_unix_ms.append(at_unix_ms + leaf.within_ms + 1)
+        return LeafState(1, 1, at_unix_ms, told)
+
+
+def _waiting_since_unix_ms(kv: KeyValue) -> int:
+    job = decode_job(kv.value)
+    return 0 if job is None else max(job.created_unix_ms, job.due_unix_ms)
+
+
+def _id_of(kv: KeyValue) -> str:
+    return kv.key.rpartition(b"/")[2].decode(errors="replace")
+
+
+def _counts(replies: Sequence[TxnOpReply]) -> list[int]:
+    return [reply.count for reply in replies if isinstance(reply, RangeReply)]

@@ -1,0 +1,237 @@
+"""Tells those who wait for conditions when to read them again, with watches that they share.
+
+There is one watch for each set of prefixes, however many wait for it. It counts their keys, so a
+waiter is woken only when the count crosses the number that it waits for. A busy queue thus costs
+no reads, and a size that lasts for a single revision is not missed.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Callable, Collection, Sequence
+from itertools import groupby
+
+from attrs import frozen
+
+from coord.client import ops
+from coord.client.racing import first_of
+from coord.protocol.model import Event, EventKind
+from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
+from coord.workers.gates.condition_reads import counted_prefixes, job_keys, run_prefix
+from coord.workers.gates.conditions import (
+    Drained,
+    JobThere,
+    PipelineDone,
+    QueueSize,
+    StoreLeaf,
+    Waited,
+)
+from coord.workers.jobs.finding import range_replies
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import Places, is_pipeline_id
+
+
+@frozen
+class Trigger:
+    """The changes of some keys that may change a leaf.
+
+    Attributes:
+        prefixes: the prefixes of the keys.
+        level: only changes that take their number across this; 0 for all that pass the filters.
+        key: only changes of this key; empty for all.
+        value_prefix: of the writes, only those of values that begin so.
+    """
+
+    prefixes: tuple[bytes, ...]
+    level: int = 0
+    key: bytes = b""
+    value_prefix: bytes = b""
+
+    def passes(self, event: Event) -> bool:
+        """Tell whether a change passes the filters."""
+        is_wanted = event.kind is EventKind.DELETE or event.kv.value.startswith(self.value_prefix)
+        return is_wanted and self.key in (b"", event.kv.key)
+
+
+def triggers(places: Places, leaf: StoreLeaf, *, ceasing: bool = False) -> list[Trigger]:
+    """Return the changes that may make a leaf hold; with `ceasing`, also those that may end it."""
+    match leaf:
+        case QueueSize():
+            return [Trigger(counted_prefixes(places, leaf), leaf.at_least)]
+        case Drained():
+            return [Trigger(counted_prefixes(places, leaf), 1)]
+        case Waited():
+            # While any job waits, the reader knows a time at which to read again.
+            return [Trigger(counted_prefixes(places, leaf), 0 if ceasing else 1)]
+        case JobThere(job, ended):
+            job_id = JobId.parse(job)
+            # A job whose ending is not stored leaves no trace but the end of its claim.
+            claims = [places.queue(job_id.queue).held] if ceasing and not ended else []
+            return [Trigger((key,)) for key in (*job_keys(places, job_id), *claims)]
+        case PipelineDone(pipeline) if is_pipeline_id(pipeline):
+            ended_runs = places.ended_pipelines
+            return [Trigger((ended_runs,), key=ended_runs + pipeline.encode())]
+        case PipelineDone(name):
+            prefixes = (places.ended_pipelines, *([places.live_pipelines] if ceasing else []))
+            return [Trigger((prefix,), value_prefix=run_prefix(name)) for prefix in prefixes]
+
+
+class ConditionWatches:
+    """The watches of one chore; run `run` as a task.
+
+    Call `follow` before reading a condition: every change after the read then wakes the waiter.
+    """
+
+    def __init__(self, client: KeyStore, wake: Callable[[str], None]) -> None:
+        """Prepare; `wake` is called with each waiter that should read its condition again."""
+        self._client = client
+        self._wake = wake
+        self._watches: dict[tuple[bytes, ...], _SharedWatch] = {}
+        self._followed: dict[str, frozenset[Trigger]] = {}
+        self._news = asyncio.Event()
+
+    def follow(self, waiter: str, wanted: Collection[Trigger]) -> None:
+        """Replace what a waiter follows; with nothing, forget the waiter."""
+        before, after = self._followed.pop(waiter, frozenset()), frozenset(wanted)
+        if after:
+            self._followed[waiter] = after
+        for trigger in (each for each in dict.fromkeys(wanted) if each not in before):
+            if trigger.prefixes not in self._watches:
+                shared = _SharedWatch(self._client, trigger.prefixes, self._wake)
+                self._watches[trigger.prefixes] = shared
+                self._news.set()
+            self._watches[trigger.prefixes].add(trigger, waiter)
+        for trigger in before - after:
+            if not self._watches[trigger.prefixes].remove(trigger, waiter):
+                del self._watches[trigger.prefixes]
+                self._news.set()
+
+    def was_reached(self, trigger: Trigger, revision: int) -> bool:
+        """Tell whether a followed level is known to have been reached, and left, since a revision.
+
+        What lies before the start of the watch is looked up in the history, as far as that is not
+        compacted. If that changes the answer, the waiters are woken.
+        """
+        return self._watches[trigger.prefixes].was_reached(trigger.level, revision)
+
+    async def run(self) -> None:
+        """Run the watches that are needed, until cancelled.
+
+        Raises:
+            Unavailable: the cluster cannot be reached.
+        """
+        tasks: dict[_SharedWatch, asyncio.Task[None]] = {}
+        try:
+            while True:
+                self._news.clear()
+                needed = dict.fromkeys(self._watches.values())
+                for shared in (each for each in needed if each not in tasks):
+                    tasks[shared] = asyncio.create_task(shared.run(), name="condition watch")
+                    tasks[shared].add_done_callback(lambda _: self._news.set())
+                for shared, task in list(tasks.items()):
+                    if task.done():
+                        del tasks[shared]
+                        if not task.cancelled():
+                            task.result()
+                    elif shared not in needed and not task.cancelling():
+                        task.cancel()
+                await self._news.wait()
+        finally:
+            for task in tasks.values():
+                task.cancel()
+            await asyncio.gather(*tasks.values(), return_exceptions=True)
+
+
+class _SharedWatch:
+    """One watch of some prefixes, with the number of their keys, and those who wait for them."""
+
+    def __init__(
+        self, client: KeyStore, prefixes: tuple[bytes, ...], wake: Callable[[str], None]
+    ) -> None:
+        self._client = client
+        self._prefixes = prefixes
+        self._wake = wake
+        self._waiters: defaultdict[Trigger, dict[str, None]] = defaultdict(dict)
+        self._count = 0
+        self._left_at: dict[int, int] = {}
+        """For each level, the last revision that took the count below it."""
+        self._known_from: dict[int, int] = {}
+        """For each level, the revision from which `_left_at` is, or soon will be, complete."""
+        self._position = 0
+        """The revision of `_count`; 0 to start at the present."""
+        self._rewind_to: int | None = None
+        self._rewound = asyncio.Event()
+
+    def add(self, trigger: Trigger, waiter: str) -> None:
+        """Add a waiter."""
+        self._waiters[trigger][waiter] = None
+
+    def remove(self, trigger: Trigger, waiter: str) -> bool:
+        """Remove a waiter; return whether others are left."""
+        del self._waiters[trigger][waiter]
+        if not self._waiters[trigger]:
+            del self._waiters[trigger]
+            self._left_at.pop(trigger.level, None)
+            self._known_from.pop(trigger.level, None)
+        return bool(self._waiters)
+
+    def was_reached(self, level: int, revision: int) -> bool:
+        """See ConditionWatches."""
+        if revision < self._known_from.get(level, revision + 1):
+            self._known_from[level] = revision
+            self._rewind_to = min(revision, self._rewind_to or revision)
+            self._rewound.set()
+        return self._left_at.get(level, 0) > revision
+
+    async def run(self) -> None:
+        """Follow the keys until cancelled."""
+        while True:
+            self._rewound.clear()
+            if self._rewind_to is not None:
+                self._position = min(self._rewind_to, self._position or self._rewind_to)
+                self._rewind_to = None
+            await first_of(self._follow(), self._rewound.wait())
+
+    async def _follow(self) -> None:
+        """Follow the keys from `_position` on; return if that is compacted."""
+        start, end = min(self._prefixes), ops.prefix_end(max(self._prefixes))
+        reads = [
+            ops.get(prefix, prefix=True, count_only=True, revision=self._position)
+            for prefix in self._prefixes
+        ]
+        with UntilCompacted():
+            reply = await self._client.txn(success=reads)
+            self._count = sum(each.count for each in range_replies(reply))
+            if not self._position:
+                self._position = reply.revision
+                self._wake_all(list(self._waiters))  # they may have read at an earlier revision
+            after = self._position + 1
+            async with self._client.watch(start, range_end=end, start_revision=after) as watch:
+                while True:
+                    batch = await next_batch(watch)
+                    events = batch.events
+                    self._take([each for each in events if each.kv.key.startswith(self._prefixes)])
+                    self._position = batch.revision
+        self._position = 0
+
+    def _take(self, events: Sequence[Event]) -> None:
+        fired = [each for each in self._waiters if not each.level and any(map(each.passes, events))]
+        levels = {each.level: each for each in self._waiters if each.level}
+        # By whole revisions: a job that moves between two of the prefixes changes nothing.
+        for revision, changes in groupby(events, lambda event: event.kv.mod_revision):
+            before = self._count
+            self._count += sum(map(_growth, changes))
+            for level in range(min(before, self._count) + 1, max(before, self._count) + 1):
+                if level in levels:
+                    fired.append(levels[level])
+                    if self._count < before:
+                        self._left_at[level] = max(revision, self._left_at.get(level, 0))
+        self._wake_all(fired)
+
+    def _wake_all(self, fired: Sequence[Trigger]) -> None:
+        for trigger in dict.fromkeys(fired):
+            for waiter in self._waiters[trigger]:
+                self._wake(waiter)
+
+
+def _growth(event: Event) -> int:
+    return -1 if event.kind is EventKind.DELETE else int(event.is_create)

@@ -1,0 +1,73 @@
+"""Reads and follows what the gates of stages wait for outside of their pipeline, for the steward.
+
+A gate is read only once the stored run says that all stages before it have ended. What their jobs
+have enqueued is thus there, and a queue cannot seem drained because they have not yet begun.
+"""
+
+from collections.abc import Callable
+
+from attrs import evolve
+
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.gates.condition_reads import Observation, observe
+from coord.workers.gates.condition_watches import ConditionWatches, triggers
+from coord.workers.gates.conditions import LeafState, QueueSize, store_leaves, sufficient_leaves
+from coord.workers.jobs.keys import Places
+from coord.workers.pipelines.plan import at_their_gates
+from coord.workers.pipelines.run import Run
+from coord.workers.pipelines.spec import Pipeline
+
+
+class StageGates:
+    """The gates of the stages of all living pipelines; run `follow` as a task."""
+
+    def __init__(self, client: KeyStore, places: Places, wake: Callable[[str], None]) -> None:
+        """Prepare; `wake` is called with the id of each pipeline that may advance."""
+        self._client = client
+        self._places = places
+        self._watches = ConditionWatches(client, wake)
+        self._since: dict[str, dict[str, int]] = {}
+        """By pipeline and stage, the revision since which the stage waits only for its gate."""
+
+    async def follow(self) -> None:
+        """Follow the keys that the gates depend on, until cancelled."""
+        await self._watches.run()
+
+    async def read(
+        self, pipeline: str, spec: Pipeline, run: Run, revision: int, now_unix_ms: int
+    ) -> dict[str, Observation]:
+        """Return what the gates of a run wait for, by stage, and follow it from now on.
+
+        Args:
+            pipeline: the id of the pipeline.
+            spec: its definition.
+            run: its run as stored.
+            revision: the revision that stored the run.
+            now_unix_ms: the current time.
+        """
+        stages = [stage for stage in at_their_gates(spec, run) if store_leaves(stage.gate)]
+        if not stages:
+            self.forget(pipeline)
+            return {}
+        leaves = [leaf for stage in stages for leaf in store_leaves(stage.gate)]
+        wanted = [each for leaf in leaves for each in triggers(self._places, leaf)]
+        self._watches.follow(pipeline, wanted)
+        known = self._since.get(pipeline, {})
+        since = self._since[pipeline] = {at.name: known.get(at.name, revision) for at in stages}
+        found, _ = await observe(self._client, self._places, leaves, now_unix_ms)
+        observed = {}
+        for stage in stages:
+            # Workers empty a queue while it fills, so a size may have been there only for a moment.
+            peaks = {
+                leaf: LeafState(leaf.at_least, leaf.at_least, by="for a moment")
+                for leaf in sufficient_leaves(stage.gate)
+                if isinstance(leaf, QueueSize) and not found.states[leaf].holds
+                if self._watches.was_reached(triggers(self._places, leaf)[0], since[stage.name])
+            }
+            observed[stage.name] = evolve(found, states={**found.states, **peaks})
+        return observed
+
+    def forget(self, pipeline: str) -> None:
+        """Stop following the gates of a pipeline."""
+        if self._since.pop(pipeline, None) is not None:
+            self._watches.follow(pipeline, ())
