@@ -17,7 +17,7 @@ from coord.workers.overview.finding import Finding, Severity
 from coord.workers.overview.findings import findings
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explaining import GATE
-from coord.workers.pipelines.run import RunState
+from coord.workers.pipelines.run import RUN_ENDED
 from coord.workers.views.pipeline_text import at_work
 
 EXPLAINED_MAX = 20  # gates, and pipelines, checked for missing approvals
@@ -126,7 +126,7 @@ async def _pipelines(console: Console, overview: Overview) -> AsyncIterator[Need
     waiting = [
         (pipeline_id, run)
         for pipeline_id, run in overview.pipelines
-        if run.state is RunState.RUNNING and not at_work(run)
+        if run.state not in RUN_ENDED and not at_work(run)
     ]
     for pipeline_id, run in waiting[:EXPLAINED_MAX]:
         try:

@@ -21,9 +21,10 @@ class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class CancelBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Why a pipeline is cancelled."""
+    """Why and how a pipeline is cancelled; see `PipelineStore.cancel`."""
 
     reason: str = ""
+    hard: bool = False
 
 
 class RetryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -63,10 +64,10 @@ async def signal(request: Request) -> dict[str, Any]:
 
 
 async def cancel(request: Request) -> dict[str, Any]:
-    """Cancel a pipeline; it ends when its running jobs have ended."""
+    """Cancel a pipeline; it ends when its running jobs and its clean-up have ended."""
     console, pipeline_id = console_of(request), request.path_params["id"]
-    reason = (await read_body(request, CancelBody)).reason
-    await console.pipelines.cancel(pipeline_id, reason or f"by {console.user}")
+    body = await read_body(request, CancelBody)
+    await console.pipelines.cancel(pipeline_id, body.reason or f"by {console.user}", hard=body.hard)
     return {"id": pipeline_id}
 
 

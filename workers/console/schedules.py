@@ -68,6 +68,7 @@ class SetBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     revision: int | None = None
     why: str = ""
     total_limit_ms: int | UnsetType = UNSET
+    hard_cancel: bool | UnsetType = UNSET
 
     def schedule(self, name: str, old: Schedule | None) -> Schedule:
         """Return the changed schedule.

@@ -33,6 +33,7 @@ from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.worker_registry import Knowing, knowing_workers, left_unrun, unrun_text
 
 FAILED_TOLD = 10  # failed jobs listed
+_WHEN = {"failure": "only after a failure", "always": "also after a failure or a cancel"}
 
 
 # --- counting -------------------------------------------------------------------------------------
@@ -138,7 +139,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
         for text in at.opened_by if at.state is not StageState.WAITING else ():
             yield f"  it opened because {text}"
         if at.when != "success":
-            yield f"  it runs {'only' if at.when == 'failure' else 'also'} after a failure"
+            yield f"  it runs {_WHEN[at.when]}"
         for job, state in list(self.failed.items())[:FAILED_TOLD]:
             yield f"  job {job} is {state}"
         for text in self.unrun:

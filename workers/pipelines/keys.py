@@ -4,7 +4,8 @@
     pipeline/jobs/ID/STAGE/aNNNN   listed jobs that are too many for the spec     value: Calls
     pipeline/jobs/ID/STAGE/sSEQ    jobs added by other jobs                       value: Calls
     pipeline/live/ID               its progress, until it has ended               value: Run
-    pipeline/live/ID/cancel        a request to cancel it, with the reason
+    pipeline/live/ID/cancel        a request to cancel all its stages, with the reason
+    pipeline/live/ID/soft-cancel   the same, except for stages with when="always"
     pipeline/live/ID/signal/NAME   a signal for its gates                         value: Given
     pipeline/stop/ID/STAGE/JOB     tells workers that it stops, with the cause; see `stops`
     pipeline/ended/ID              how it ended                                   value: Run
@@ -73,8 +74,12 @@ class PipelinePlaces:
         return self.live + pipeline.encode()
 
     def cancel(self, pipeline: str) -> bytes:
-        """Return the key that requests its cancellation."""
+        """Return the key that requests a hard cancel."""
         return self.run(pipeline) + b"/cancel"
+
+    def soft_cancel(self, pipeline: str) -> bytes:
+        """Return the key that requests a cancel after which it still cleans up."""
+        return self.run(pipeline) + b"/soft-cancel"
 
     def signal(self, pipeline: str, name: str) -> bytes:
         """Return the key of one signal."""

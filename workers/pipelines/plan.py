@@ -52,7 +52,7 @@ from coord.workers.pipelines.run import (
     StageRun,
     StageState,
 )
-from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.pipelines.spec import Pipeline, Stage, StageWhen
 from coord.workers.pipelines.stops import failure_cause
 
 _IN_HAND = frozenset({StageState.OPEN, StageState.RUNNING})
@@ -181,9 +181,10 @@ class Facts:
     Attributes:
         tally: returns the job counts of a stage.
         signals: the given signals, by name.
-        cancel: why it is to be cancelled; None if that was not requested.
+        cancel: why all its stages are to be cancelled; None if that was not requested.
         now_unix_ms: the current time.
         reviving: for each stage that is stored as reviving, the revision of that run.
+        soft_cancel: like `cancel`, but except for the stages with when="always".
         observed: by stage, what its gate waits for outside of the pipeline, if that was read.
     """
 
@@ -192,6 +193,7 @@ class Facts:
     cancel: str | None
     now_unix_ms: int
     reviving: Mapping[str, int] = field(factory=dict, kw_only=True)
+    soft_cancel: str | None = field(default=None, kw_only=True)
     observed: Mapping[str, Observation] = field(factory=dict, kw_only=True)
 
     def to_revive(self, stage: str) -> list[str]:
@@ -263,14 +265,18 @@ def next_work(run: Run, facts: Facts) -> Work | None:
 
 
 def stopped_stages(run: Run, facts: Facts) -> list[str]:
-    """Return the stages whose jobs must not run; a failure spares those meant to follow one."""
+    """Return the stages whose jobs must not run; only a hard cancel spares none."""
     if run.state is RunState.RUNNING:
         return []
-    is_cancelled = facts.cancel is not None or not run.failed
+    spared: tuple[StageWhen, ...] = ()
+    if facts.cancel is None and facts.soft_cancel is not None:
+        spared = ("always",)
+    elif facts.cancel is None and run.failed:
+        spared = ("always", "failure")
     return [
         name
         for name, stage in run.stages.items()
-        if is_cancelled or stage.when == "success" or stage.state is StageState.FAILED
+        if stage.when not in spared or stage.state is StageState.FAILED
     ]
 
 
@@ -386,14 +392,17 @@ def with_failure(run: Run, stage: str, cause: str, now_unix_ms: int) -> Run:
 
 def _stop(run: Run, facts: Facts) -> Run:
     """Return the run; it is stopping if it is cancelled or a stage has failed."""
-    if run.state is not RunState.RUNNING:
+    if run.failed or run.state in RUN_ENDED:
         return run
-    for name, stage in run.stages.items():
-        if stage.state is StageState.FAILED:
-            cause = failure_cause(name, stage.cause)
-            return msgspec.structs.replace(run, state=RunState.STOPPING, cause=cause, failed=True)
-    if facts.cancel is not None:
-        return msgspec.structs.replace(run, state=RunState.STOPPING, cause=facts.cancel)
+    for name, why in run.causes.items():
+        # After a cancel, this is a clean-up that has failed.
+        cause = (f"{run.cause}; then " if run.cause else "") + failure_cause(name, why)
+        return msgspec.structs.replace(run, state=RunState.STOPPING, cause=cause, failed=True)
+    if run.state is RunState.STOPPING:
+        return run
+    for reason in (facts.cancel, facts.soft_cancel):
+        if reason is not None:
+            return msgspec.structs.replace(run, state=RunState.STOPPING, cause=reason)
     return run
 
 
@@ -429,7 +438,7 @@ def _end(run: Run, facts: Facts) -> Run:
     if all(stage.state in STAGE_ENDED_WELL for stage in run.stages.values()):
         # If it was cancelled when nothing was left to cancel, it has still succeeded.
         state, cause = RunState.DONE, ""
-    elif run.state is RunState.RUNNING:
+    elif run.state is RunState.RUNNING or (run.causes and not run.failed):
         return run  # a stage has failed, so the run must stop first
     else:
         state, cause = RunState.FAILED if run.failed else RunState.CANCELLED, run.cause

@@ -175,7 +175,8 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         id_arg: the name of an argument that gives each listed or collecting job the pipeline's id.
         when: how the stages that it waits for must end. "success": all succeed. "failure": one of
             them fails or is stopped by a failure; otherwise this stage is skipped. "always": in any
-            way. The last two are not stopped by failures of other stages, only by a cancel.
+            way. The last two are not stopped by failures of other stages, and "always" only by a
+            hard cancel.
     """
 
     name: str

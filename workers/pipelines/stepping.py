@@ -132,12 +132,14 @@ class View:
 
     def facts(self, pipeline: str, spec: Pipeline, tallies: Tallies, now_unix_ms: int) -> Facts:
         """Return what is known about a pipeline besides its run."""
-        return Facts(tallies.of, self._signals(pipeline, spec), self.cancel(pipeline), now_unix_ms)
+        hard = self._reason(self._places.cancel(pipeline))
+        soft = self._reason(self._places.soft_cancel(pipeline))
+        return Facts(tallies.of, self._signals(pipeline, spec), hard, now_unix_ms, soft_cancel=soft)
 
-    def cancel(self, pipeline: str) -> str | None:
-        """Return why a pipeline is to be cancelled; None if that was not requested."""
-        kv = self._runs.keys.get(self._places.cancel(pipeline))
-        return None if kv is None else kv.value.decode(errors="replace")
+    def absent_cancels(self, pipeline: str) -> tuple[bytes, ...]:
+        """Return the keys of the kinds of cancel that are not known to be requested."""
+        keys = (self._places.cancel(pipeline), self._places.soft_cancel(pipeline))
+        return tuple(key for key in keys if key not in self._runs.keys)
 
     def forget(self, pipeline: str) -> None:
         """Forget a pipeline that has ended."""
@@ -167,6 +169,10 @@ class View:
                         self._changed.add(pipeline)
                         self.news.set()
 
+    def _reason(self, key: bytes) -> str | None:
+        kv = self._runs.keys.get(key)
+        return None if kv is None else kv.value.decode(errors="replace")
+
     def _signals(self, pipeline: str, spec: Pipeline) -> dict[str, Given]:
         given = {}
         for name in spec.signal_names:
@@ -186,7 +192,7 @@ class View:
 
 @frozen
 class _At:
-    """A pipeline as known to the view: its id, key, run, and whether a cancel is known.
+    """A pipeline as known to the view: its id, key, run, and the keys of absent cancels.
 
     `observed` has what the gates of its stages wait for outside of it, once that is read.
     """
@@ -194,7 +200,7 @@ class _At:
     id: str
     kv: KeyValue
     run: Run
-    is_cancelled: bool
+    absent_cancels: tuple[bytes, ...]
     observed: Mapping[str, Observation] = field(factory=dict, kw_only=True)
 
 
@@ -225,7 +231,7 @@ class Stepper:
         elif run is None:
             log.error("invalid pipeline in the store", pipeline=pipeline)
         else:
-            await self._step(_At(pipeline, kv, run, self._view.cancel(pipeline) is not None))
+            await self._step(_At(pipeline, kv, run, self._view.absent_cancels(pipeline)))
 
     def ask_again(self, pipeline: str) -> None:
         """Forget which workers were asked to cancel jobs, because they may have died since."""
@@ -362,11 +368,9 @@ class Stepper:
         return [found for found in reply.replies if isinstance(found, RangeReply)]
 
     def _guards(self, at: _At) -> list[Compare]:
-        guards = [self._term.guard(), ops.modified(at.kv.key, "==", at.kv.mod_revision)]
-        if not at.is_cancelled:
-            # Workers may hear of a cancel first; the jobs they drop for it are no failures.
-            guards.append(ops.missing(self._places.cancel(at.id)))
-        return guards
+        unchanged = ops.modified(at.kv.key, "==", at.kv.mod_revision)
+        # Workers may hear of a cancel first; the jobs they drop for it are no failures.
+        return [self._term.guard(), unchanged, *map(ops.missing, at.absent_cancels)]
 
     def _forget(self, pipeline: str) -> None:
         self._view.forget(pipeline)

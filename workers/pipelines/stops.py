@@ -18,6 +18,7 @@ from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import Run, StageRun, decode_run
 
 STOPPED = "its pipeline was stopped: "  # begins the cause of each job that is cancelled for it
+_SOFT = "soft"  # in the notice of a soft cancel, in the place of the job
 
 
 @frozen
@@ -28,24 +29,32 @@ class Stop:
         pipeline: the id of the pipeline.
         cause: the reason, for people.
         stage: the stage that failed; "" for a cancel.
+        is_soft: whether it is a cancel that spares the stages with when="always".
     """
 
     pipeline: str
     cause: str
     stage: str = ""
+    is_soft: bool = False
 
     def applies_to(self, stage: str, at: StageRun) -> bool:
         """Tell whether it stops the jobs of a stage of its pipeline."""
+        if self.is_soft:
+            return at.when != "always"
         return at.when == "success" or self.stage in ("", stage)
 
     def notice(self, places: PipelinePlaces, job: str = "") -> Put:
         """Return the operation that tells the workers; `job` keeps simultaneous failures apart."""
-        return ops.put(places.stops_of(self.pipeline) + f"{self.stage}/{job}".encode(), self.cause)
+        name = f"{self.stage}/{_SOFT if self.is_soft else job}"
+        return ops.put(places.stops_of(self.pipeline) + name.encode(), self.cause)
 
 
-def cancel_steps(places: PipelinePlaces, pipeline: str, reason: str) -> tuple[Put, ...]:
+def cancel_steps(
+    places: PipelinePlaces, pipeline: str, reason: str, *, hard: bool = True
+) -> tuple[Put, ...]:
     """Return the operations that cancel a pipeline; they need the condition that it lives."""
-    return ops.put(places.cancel(pipeline), reason), Stop(pipeline, reason).notice(places)
+    key = places.cancel(pipeline) if hard else places.soft_cancel(pipeline)
+    return ops.put(key, reason), Stop(pipeline, reason, is_soft=not hard).notice(places)
 
 
 def failure_cause(stage: str, why: str) -> str:
@@ -61,7 +70,9 @@ def failed_stages(pipeline: str, run: Run) -> list[Stop]:
 def read_notice(places: PipelinePlaces, kv: KeyValue) -> Stop:
     """Return the stop in a key under `places.stops`."""
     pipeline, _, rest = kv.key.removeprefix(places.stops).decode(errors="replace").partition("/")
-    return Stop(pipeline, kv.value.decode(errors="replace"), rest.partition("/")[0])
+    return Stop(
+        pipeline, kv.value.decode(errors="replace"), rest.partition("/")[0], rest == f"/{_SOFT}"
+    )
 
 
 def stop_reads(places: PipelinePlaces, pipeline: str) -> tuple[Range, ...]:

@@ -31,6 +31,7 @@ from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.waiting import time_limit
 from coord.workers.pipelines import explaining, starting
 from coord.workers.pipelines import results as reading
+from coord.workers.pipelines.cancelling import cancelling
 from coord.workers.pipelines.explaining import PipelineExplanation
 from coord.workers.pipelines.forgetting import clear, removal
 from coord.workers.pipelines.keys import PipelinePlaces
@@ -46,7 +47,6 @@ from coord.workers.pipelines.run import (
     encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.pipelines.stops import cancel_steps
 
 LIST_PIPELINES = 100
 
@@ -190,11 +190,18 @@ class PipelineStore:
         )
 
     @recorded("pipeline", is_rare=True)
-    async def cancel(self, pipeline: str, reason: str = "") -> None:
+    async def cancel(self, pipeline: str, reason: str = "", *, hard: bool = False) -> None:
         """Request the cancellation of a pipeline.
 
         No job of it begins that a worker claims from now on. Workers drop those that they have
         claimed ahead as soon as their watch reports the cancel, and ask running ones to end.
+        Stages with when="always" are spared, and run once the others have stopped.
+
+        Args:
+            pipeline: the id of the pipeline.
+            reason: a text for people.
+            hard: stop the stages with when="always" too; this can follow a cancel without it.
+                While a worker of an older version runs, every cancel is hard; its reason says so.
 
         Raises:
             PipelineEnded: it has already ended.
@@ -202,7 +209,8 @@ class PipelineStore:
         """
         user = await user_of(self.site.client)
         said = (reason or "cancelled") + (f", by {user}" if user else "")
-        await self._tell(pipeline, *cancel_steps(self.places, pipeline, said))
+        steps = await cancelling(self.site.client, self.places, _checked(pipeline), said, hard=hard)
+        await self._tell(pipeline, *steps)
 
     @recorded("pipeline", is_rare=True)
     async def signal(self, pipeline: str, name: str, message: str = "", by: str = "") -> None:

@@ -21,7 +21,7 @@ from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.run import encode_run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.starting import first_run
-from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule, decode
+from coord.workers.schedules.schedule import Cron, Every, Once, Overlap, Rule, Schedule, decode
 from coord.workers.schedules.times import check_line, find_zone
 
 INTERVAL_MS_MIN = 100
@@ -64,6 +64,9 @@ def check_schedule(schedule: Schedule) -> None:
     _within("expires_ms", schedule.expires_ms, 0, 10 * YEAR_MS)
     for field in ("note", "edited_by"):
         _within(f"characters of {field}", len(getattr(schedule, field)), 0, NOTE_CHARS_MAX)
+    if schedule.hard_cancel and not (schedule.pipeline and schedule.overlap is Overlap.CANCEL_OLD):
+        detail = "hard_cancel of a schedule needs a pipeline, and the overlap policy cancel_old"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
     if schedule.pipeline is None:
         _check_job(schedule)
     else:

@@ -32,8 +32,8 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State as JobState
 from coord.workers.jobs.transitions import Move, ask_to_end
+from coord.workers.pipelines.cancelling import replacing
 from coord.workers.pipelines.keys import PipelinePlaces, is_pipeline_id
-from coord.workers.pipelines.stops import cancel_steps
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.firing import Known, read_schedules, standing_job, take
 from coord.workers.schedules.keys import SchedulePlaces
@@ -185,7 +185,14 @@ class _Desk:
             move, state = take(self._places, known, made, now)
         if made.cancel:
             assert standing is not None
-            move = await cancel_standing(self._term, self._timer, self._leases, standing, move)
+            move = await cancel_standing(
+                self._term,
+                self._timer,
+                self._leases,
+                standing,
+                move,
+                hard=known.schedule.hard_cancel,
+            )
         return evolve(known, state=state), move
 
     async def _make(self, moves: Sequence[Move]) -> list[bool]:
@@ -224,16 +231,15 @@ class _Desk:
 
 
 async def cancel_standing(
-    term: Tenure, timer: Timer, leases: ExpiryLeases, job_id: str, move: Move
+    term: Tenure, timer: Timer, leases: ExpiryLeases, job_id: str, move: Move, *, hard: bool = False
 ) -> Move:
     """Return `move` with the cancellation of the previous job or pipeline added.
 
     A job that is missing or unreadable is left alone, and the next one waits for it.
     """
     if not isinstance(job_id, JobId):
-        places = PipelinePlaces(term.places)
-        lives = ops.exists(places.run(job_id))
-        return Move((*move.compare, lives), (*move.ops, *cancel_steps(places, job_id, WHY)))
+        more = await replacing(term.client, PipelinePlaces(term.places), job_id, WHY, hard=hard)
+        return Move((*move.compare, *more.compare), (*move.ops, *more.ops))
     site = Site(term.client, term.places, timer, leases)
     found = await find(site, job_id)
     if found is None or found.job is None:

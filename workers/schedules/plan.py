@@ -67,11 +67,13 @@ def plan(
         return Plan(after, (Fire(state.buffered_unix_ms, Cause.BUFFERED),))
     decided = _decide(schedule, _put_right(state, now_unix_ms), standing, now_unix_ms)
     after = decided.state
+    # A pipeline is asked again at each due time, as its clean-up may be waiting for ever.
+    is_asked_again = bool(schedule.pipeline) and after.buffered_unix_ms != state.buffered_unix_ms
     cancel = (
         standing is not None
         and schedule.overlap is Overlap.CANCEL_OLD
         and after.buffered_unix_ms > 0
-        and after.asked_to_end != str(standing)
+        and (after.asked_to_end != str(standing) or is_asked_again)
     )
     if cancel:
         after = msgspec.structs.replace(after, asked_to_end=str(standing))

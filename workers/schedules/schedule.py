@@ -132,6 +132,7 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
         edited_unix_ms: the time of the last edit, by the clock of the program that made it.
         edited_user: the user who made the last edit; "" if unknown.
         pipeline: the pipeline to start instead of a job; see `of_pipeline`.
+        hard_cancel: with CANCEL_OLD, also stop the previous pipeline's stages with when="always".
     """
 
     name: str
@@ -150,6 +151,7 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
     edited_unix_ms: int = 0
     edited_user: str = ""
     pipeline: Pipeline | None = None
+    hard_cancel: bool = False
 
     @classmethod
     def of_pipeline(cls, name: str, pipeline: Pipeline, rule: Rule, **settings: Any) -> Self:

@@ -96,7 +96,7 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
         yield f"pipeline  {_pipeline_text(schedule.pipeline)}"
     yield f"rule      {rule_text(schedule.rule)}"
     yield f"next      {next_text(listed)}"
-    yield f"overlap   {schedule.overlap.value}"
+    yield f"overlap   {schedule.overlap.value}{', hard' if schedule.hard_cancel else ''}"
     window = seconds_text(schedule.catch_up_ms)
     yield f"catch up  {schedule.catch_up.value}, within {window}s"
     if schedule.jitter_ms:

@@ -64,6 +64,7 @@ async def set_(
     \b
     Example:
         coord gate set batch --queue parse --size parse=100 --rearm empty
+        coord gate set batch --queue parse --size parse=100 --waited parse=300 --any --rearm empty
         coord gate set night --queue reports --at 2026-11-22T22:00:00Z --signal now --any
     """
     now_unix_ms = store.site.timer.now_unix_ms()

@@ -12,11 +12,14 @@ from coord.workers.gates.conditions import (
     AllOf,
     AnyOf,
     Condition,
+    Drained,
     JobThere,
+    PipelineDone,
     QueuePlace,
     QueueSize,
     Signal,
     Time,
+    Waited,
 )
 from coord.workers.gates.gate import parse_condition
 
@@ -33,7 +36,30 @@ def condition_options(command: Callable[..., Any]) -> Callable[..., Any]:
                 "sizes",
                 multiple=True,
                 metavar="QUEUE[/PLACE]=N",
-                help="At least N jobs of QUEUE are ready, or in the state PLACE. May be repeated.",
+                help="At least N jobs wait in QUEUE, ready or parked, or are in the state PLACE; "
+                "claimable is ready only. May be repeated.",
+            ),
+            click.option(
+                "--waited",
+                multiple=True,
+                metavar="QUEUE=SECONDS",
+                help="A job has waited in QUEUE for this long.",
+            ),
+            click.option(
+                "--drained", multiple=True, metavar="QUEUE", help="All jobs of QUEUE have ended."
+            ),
+            click.option(
+                "--pipeline-done",
+                multiple=True,
+                metavar="PIPELINE[=SECONDS]",
+                help="The pipeline with this id, or the last with this name, has succeeded, at "
+                "most SECONDS ago.",
+            ),
+            click.option(
+                "--pipeline-ended",
+                multiple=True,
+                metavar="PIPELINE[=SECONDS]",
+                help="Like --pipeline-done, but it may have ended in any way.",
             ),
             click.option(
                 "--there", multiple=True, metavar="JOB", help="JOB is waiting or running."
@@ -66,6 +92,10 @@ def condition_of(
     after_ms: int | None,
     any_of: bool,
     when: str | None,
+    waited: Sequence[str] = (),
+    drained: Sequence[str] = (),
+    pipeline_done: Sequence[str] = (),
+    pipeline_ended: Sequence[str] = (),
 ) -> Condition:
     """Return the condition for these options.
 
@@ -73,7 +103,9 @@ def condition_of(
         UsageError: there is none, or one is invalid.
         Misuse: the JSON is invalid.
     """
-    parts: list[Condition] = [*map(_size, sizes)]
+    parts: list[Condition] = [*map(_size, sizes), *map(_waited, waited), *map(Drained, drained)]
+    parts += [_pipeline(text, well=True) for text in pipeline_done]
+    parts += [_pipeline(text, well=False) for text in pipeline_ended]
     parts += [JobThere(job) for job in there]
     parts += [JobThere(job, ended=True) for job in ended]
     parts += [Signal(name) for name in signals]
@@ -90,6 +122,18 @@ def condition_of(
     if len(parts) == 1:
         return parts[0]
     return AnyOf(tuple(parts)) if any_of else AllOf(tuple(parts))
+
+
+def _waited(text: str) -> Waited:
+    queue, has_time, seconds = text.partition("=")
+    if not has_time:
+        raise click.BadParameter(f"{text!r} is not QUEUE=SECONDS", param_hint="--waited")
+    return Waited(queue, SECONDS.convert(seconds, None, None))
+
+
+def _pipeline(text: str, *, well: bool) -> PipelineDone:
+    pipeline, has_time, seconds = text.partition("=")
+    return PipelineDone(pipeline, well, SECONDS.convert(seconds, None, None) if has_time else 0)
 
 
 def _size(text: str) -> QueueSize:

@@ -14,7 +14,7 @@ from coord.workers.app.json_form import as_json
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.job_explaining import explain_job
-from coord.workers.pipelines.run import Run, RunState
+from coord.workers.pipelines.run import RUN_ENDED, Run
 from coord.workers.pipelines.store import LIST_PIPELINES, PipelineStore
 from coord.workers.views.pipeline_text import (
     COLUMNS,
@@ -151,12 +151,14 @@ async def signal(
 @pipeline.command(name="cancel")
 @click.argument("id_", metavar="ID")
 @click.option("--reason", default="", help="Reason to record.")
+@click.option("--hard", is_flag=True, help="Also stop the stages with `when: always`.")
 @YES
 @with_job_store
-async def cancel(store: JobStore, id_: str, reason: str, yes: bool) -> None:
+async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) -> None:
     """Cancel a pipeline: waiting jobs are cancelled, running jobs are asked to stop.
 
-    Asks for confirmation with the number of jobs.
+    Stages with `when: always` still run, unless --hard is given, now or in a second call. Asks for
+    confirmation with the number of jobs.
 
     \b
     Example:
@@ -166,7 +168,7 @@ async def cancel(store: JobStore, id_: str, reason: str, yes: bool) -> None:
     found = await pipelines.explain(id_, brief=True)
     count = sum(stage.open for stage in found.stages)
     confirm(f"cancel pipeline {found.run.name} with {count} open jobs", yes)
-    await pipelines.cancel(id_, reason)
+    await pipelines.cancel(id_, reason, hard=hard)
     click.echo(f"{id_} is being cancelled")
 
 
@@ -215,7 +217,7 @@ async def remove(store: JobStore, id_: str, yes: bool) -> None:
 
 async def _lacking(pipelines: PipelineStore, name: str, run: Run) -> str:
     """Return what a pipeline waits for, such as a signal, if none of its stages is running."""
-    if run.state is not RunState.RUNNING or at_work(run):
+    if run.state in RUN_ENDED or at_work(run):
         return ""
     try:
         return (await pipelines.explain(name, brief=True)).waits_for

@@ -46,9 +46,10 @@ _JOB_FIELDS = (
     "limits",
     "tags",
 )
-_TIME_FIELDS = ("overlap", "catch_up", "catch_up_ms", "jitter_ms", "paused")
+_TIME_FIELDS = ("overlap", "hard_cancel", "catch_up", "catch_up_ms", "jitter_ms", "paused")
 _OWN_FIELDS = (
     "queue", "priority", "overlap", "catch_up", "catch_up_ms", "jitter_ms", "expires_ms",
+    "hard_cancel",
 )  # fmt: skip
 
 
@@ -84,6 +85,11 @@ _OPTIONS = (
     ),
     _option(
         "--overlap", **_one_of(Overlap), help="If the previous job has not ended. Default: skip."
+    ),
+    _option(
+        "--hard-cancel/--soft-cancel",
+        default=None,
+        help="With cancel_old: whether the previous pipeline skips its clean-up. Default: soft.",
     ),
     _option("--catch-up", **_one_of(CatchUp), help="Missed due times to fire later. Default: all."),
     _option(

@@ -73,7 +73,9 @@ def test_a_retry_decides_anew_what_followed_the_failure(shop: Shop) -> None:
 
 
 @pytest.mark.parametrize("cancel", [False, True])
-def test_a_stage_after_a_failure_waits_for_its_gate_and_a_cancel_stops_it(cancel: bool) -> None:
+def test_a_stage_after_a_failure_waits_for_its_gate_until_a_hard_cancel(
+    cancel: bool,
+) -> None:
     shop = Shop()
     shop.broken = {"load"}
     with Kit(shop.app) as kit:
@@ -82,7 +84,7 @@ def test_a_stage_after_a_failure_waits_for_its_gate_and_a_cancel_stops_it(cancel
         kit.run()
         assert kit.pipelines.explain(made).waits_for.startswith("tidy opens when it is")
         if cancel:
-            kit.pipelines.cancel(made)
+            kit.pipelines.cancel(made, hard=True)
         kit.advance(seconds=1)
         assert shop.states(made) == f"failed failed {'cancelled' if cancel else 'done'}"
 

@@ -7,13 +7,16 @@ import { browserZone, dateTimeField } from "./format.js";
 
 const KINDS = {
   queue: ["jobs in a queue", () => ({ type: "queue", queue: "", at_least: 1 })],
+  waited: ["a job that has waited", () => ({ type: "waited", queue: "", for_ms: 300_000 })],
+  drained: ["a drained queue", () => ({ type: "drained", queue: "" })],
+  pipeline: ["a pipeline", () => ({ type: "pipeline", pipeline: "", well: true, within_ms: 0 })],
   signal: ["an approval", () => ({ type: "signal", name: "" })],
   time: ["a time", () => ({ type: "time", at_unix_ms: Date.now() + 3_600_000 })],
   job: ["a job", () => ({ type: "job", job: "", ended: true })],
   any: ["any of several", () => ({ type: "any", of: [KINDS.signal[1]()] })],
   all: ["all of several", () => ({ type: "all", of: [KINDS.signal[1]()] })],
 };
-const PLACES = { ready: "ready", held: "running", later: "scheduled for later", parked: "parked", dead: "dead", done: "ended" };
+const PLACES = { ready: "ready or parked", claimable: "ready, not parked", held: "running", later: "scheduled for later", parked: "parked", dead: "dead", done: "ended" };
 const REARMS = {
   never: "stays open", empty: "closes when its queue is empty", unmet: "closes when the conditions no longer hold",
 };
@@ -111,11 +114,18 @@ function fields(part, draw) {
       oninput: (event) => { part[name] = read(event.currentTarget); draw(); } });
   const choice = (label, texts, chosen, choose) =>
     h("select", { "aria-label": label, onchange: (event) => { choose(event.currentTarget.value); draw(); } }, options(texts, chosen));
+  const seconds = (label, name, attributes) =>
+    field(label, name, { type: "number", step: "any", class: "few", value: part[name] / 1000 || "", ...attributes }, (input) => Math.round(input.valueAsNumber * 1000) || 0);
   switch (part.type) {
     case "queue": return [
       h("span", null, "at least"), field("Number of jobs", "at_least", { type: "number", min: 1, class: "few" }, (input) => input.valueAsNumber || 1),
       choice("Which jobs", PLACES, part.place ?? "ready", (place) => { part.place = place; }),
       h("span", null, "in"), field("queue", "queue")];
+    case "waited": return [seconds("Seconds", "for_ms", { min: 0.001 }), h("span", null, "seconds in"), field("queue", "queue")];
+    case "drained": return [h("span", null, "named"), field("queue", "queue")];
+    case "pipeline": return [field("name or id of a pipeline", "pipeline"),
+      choice("How it has ended", { true: "has succeeded", false: "has ended in any way" }, String(part.well), (well) => { part.well = well === "true"; }),
+      h("span", null, "within the last"), seconds("Seconds since its end, empty for any time", "within_ms", { min: 0, required: false, placeholder: "any" }), h("span", null, "seconds")];
     case "signal": return [h("span", null, "named"), field("tested", "name")];
     case "time": return [field(`Time in ${browserZone}`, "at_unix_ms", { type: "datetime-local", step: 1, value: dateTimeField(part.at_unix_ms) },
       (input) => (input.value ? new Date(input.value).getTime() : part.at_unix_ms))];

@@ -17,11 +17,13 @@ export function view(data, route, { refresh }) {
   const at = `/api/pipelines/${data.id}`;
   const then = { then: refresh };
   const runs = ["running", "stopping"].includes(data.state);
+  const cleansUp = runs && data.stages.some((stage) => stage.when === "always" && ["waiting", "open", "running"].includes(stage.state));
   return [
     pageHeader([data.name, " ", badge(data.state)],
       data.stages.flatMap((stage) => stage.signals.map((signal) => actionButton(`Approve ${signal}`, `${at}/signal`, { signal }, { style: "strong", ...then }))),
       data.state === "failed" || data.state === "cancelled" ? actionButton("Retry", `${at}/retry`, {}, { style: "strong", ...then }) : null,
-      runs ? actionButton("Cancel", `${at}/cancel`, {}, { question: `Cancel ${data.name}? Waiting jobs are cancelled, and running ones are asked to end.`, ...then }) : null),
+      runs ? actionButton("Cancel", `${at}/cancel`, {}, { question: `Cancel ${data.name}? Waiting jobs are cancelled, and running ones are asked to end.${cleansUp ? " Its clean-up still runs." : ""}`, ...then }) : null,
+      cleansUp ? actionButton("Skip clean-up and cancel", `${at}/cancel`, { hard: true }, { question: `Cancel ${data.name}, including the stages that always run?`, ...then }) : null),
     h("p", { class: "quiet" }, data.id, ", started ", relativeTime(data.started_unix_ms),
       data.schedule ? [" by schedule ", link(`/schedules/${data.schedule}`, data.schedule)] : null),
     data.cause ? h("p", { class: "bad" }, data.cause) : null,
@@ -29,7 +31,7 @@ export function view(data, route, { refresh }) {
     section("Stages", data.stages.map((stage) => h("section", { class: "stage", "data-key": stage.name, id: `stage-${stage.name}` },
       h("h3", null, stage.name, " ", badge(stage.state), " ", h("small", null, elapsedTime(stage.since_unix_ms))),
       h("p", null, progress(stage)),
-      stage.when === "success" ? null : h("p", { class: "quiet" }, `It runs ${stage.when === "failure" ? "only" : "also"} after a failure.`),
+      stage.when === "success" ? null : h("p", { class: "quiet" }, stage.when === "failure" ? "It runs only after a failure." : "It runs also after a failure or a cancel."),
       stage.cause ? h("p", { class: "bad" }, stage.cause) : null,
       stage.unrun.map((text) => h("p", { class: "bad" }, text)),
       stage.state === "waiting" ? null : (stage.opened_by ?? []).map((text) => h("p", { class: "quiet" }, `It opened because ${text}`)),

@@ -71,6 +71,7 @@ function form(data, { draw, refresh, go }) {
     try {
       const name = data.name || fields.name;
       const body = { job: fields.job, args: JSON.parse(fields.args || "{}"), queue: fields.queue, overlap: fields.overlap, why: fields.why,
+        hard_cancel: fields.overlap === "cancel_old" && fields.cancel === "hard",
         rule: ruleOf(fields), revision: edits?.revision ?? data.revision ?? 0 };
       await post(`/api/schedules/${encodeURIComponent(name)}/set`, body);
       enter();
@@ -101,6 +102,8 @@ function form(data, { draw, refresh, go }) {
       field("Queue", "queue", data.queue ?? "default", { required: true }),
     ],
     choice("If the previous job has not ended", "overlap", data.overlap ?? "skip", OVERLAP),
+    data.pipeline && (edits?.overlap ?? data.overlap) === "cancel_old"
+      ? choice("The cancelled pipeline", "cancel", data.hard_cancel ? "hard" : "soft", { soft: "still cleans up", hard: "skips its clean-up" }) : null,
     field("Reason, for the history", "why", ""),
     edits && data.revision && edits.revision !== data.revision
       ? h("p", { class: "bad" }, "Somebody else has changed this schedule. Reload the page to see the changes; until then it cannot be saved.") : null,

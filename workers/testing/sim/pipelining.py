@@ -131,7 +131,7 @@ def meddling(play: Play) -> Program:
 async def _act(actor: Actor, store: PipelineStore, pipeline_id: str) -> None:
     way = actor.luck.random()
     if way < 0.2:
-        await store.cancel(pipeline_id, "on purpose")
+        await store.cancel(pipeline_id, "on purpose", hard=actor.luck.random() < 0.3)
         actor.count("pipelines: cancelled")
     elif way < 0.5 and (await store.status(pipeline_id)).state is RunState.DONE:
         await store.retry(pipeline_id, "last", again=True)
@@ -275,9 +275,11 @@ class PipelineLog:
         assert family is not None
         assert ending is not None
         made, stage = family
-        is_spared = self._specs[made].stage(stage).when != "success"
+        when = self._specs[made].stage(stage).when
         for stop, revision in self._stops[made]:
-            if ending.token > revision and not (is_spared and stop.stage not in ("", stage)):
+            is_other_failure = when != "success" and stop.stage not in ("", stage)
+            is_spared = is_other_failure or (when == "always" and stop.is_soft)
+            if ending.token > revision and not is_spared:
                 if ending.started_unix_ms:
                     raise Violation(f"{kv.key!r} began after {stop} at revision {revision}")
                 self.dropped += 1

@@ -55,6 +55,25 @@ def test_a_gate_is_set_signalled_shown_and_removed(coord_command: JobCommands) -
     assert json.loads(coord_command("gate", "list", "-w", "json").output) == []
 
 
+def test_a_gate_waits_for_time_in_a_queue_a_drained_queue_and_pipelines(
+    coord_command: JobCommands,
+) -> None:
+    options = "--waited q=1.5 --drained r --pipeline-done etl=60 --pipeline-ended old"
+    assert coord_command("gate", "set", "g", *options.split()).exit_code == 0
+    found = json.loads(coord_command("gate", "show", "g", "-w", "json").output)
+    assert found["condition"]["of"] == [
+        {"type": "waited", "queue": "q", "for_ms": 1500},
+        {"type": "drained", "queue": "r"},
+        {"type": "pipeline", "pipeline": "etl", "well": True, "within_ms": 60_000},
+        {"type": "pipeline", "pipeline": "old", "well": False, "within_ms": 0},
+    ]
+    shown = coord_command("gate", "show", "g").output
+    assert "no  a job has waited 1.5 s in queue q (no job waits)" in shown
+    assert "yes queue r is drained" in shown
+    for wrong in ("q", "q=soon"):
+        assert coord_command("gate", "set", "g", "--waited", wrong).exit_code == 2
+
+
 @pytest.fixture
 def in_new_york(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Set the time zone of this machine for a test."""
