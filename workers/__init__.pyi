@@ -54,12 +54,15 @@ from coord.workers.flows.store import FlowStore as FlowStore
 from coord.workers.flows.store import FlowView as FlowView
 from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
+from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import Ended as Ended
 from coord.workers.gates.conditions import JobThere as JobThere
+from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize
 from coord.workers.gates.conditions import Signal as Signal
 from coord.workers.gates.conditions import Size as Size
 from coord.workers.gates.conditions import Time as Time
+from coord.workers.gates.conditions import Waited as Waited
 from coord.workers.gates.gate import Gate as Gate
 from coord.workers.gates.gate import GateState as GateState
 from coord.workers.gates.store import GateStore as GateStore
@@ -71,6 +74,7 @@ from coord.workers.jobs.job import JobId as JobId
 from coord.workers.jobs.keys import Places as Places
 from coord.workers.jobs.new_job import NewJob as NewJob
 from coord.workers.jobs.new_job import WhenTaken as WhenTaken
+from coord.workers.jobs.order import Order as Order
 from coord.workers.jobs.states import State as State
 from coord.workers.jobs.store import JobStore as JobStore
 from coord.workers.limits.rule import Limit as Limit

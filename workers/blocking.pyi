@@ -201,7 +201,7 @@ class PipelineStore:
         """Wait until a pipeline has ended, with a watch, and return its final progress."""
     def explain(self, pipeline: str, *, brief: bool = ...) -> PipelineExplanation:
         """Return the progress of each stage, and what it waits for."""
-    def cancel(self, pipeline: str, reason: str = ...) -> None:
+    def cancel(self, pipeline: str, reason: str = ..., *, hard: bool = ...) -> None:
         """Request the cancellation of a pipeline."""
     def signal(self, pipeline: str, name: str, message: str = ..., by: str = ...) -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends."""

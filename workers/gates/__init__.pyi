@@ -3,10 +3,13 @@
 from coord.workers.errors import UnknownGate as UnknownGate
 from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
+from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import JobThere as JobThere
+from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize
 from coord.workers.gates.conditions import Signal as Signal
 from coord.workers.gates.conditions import Time as Time
+from coord.workers.gates.conditions import Waited as Waited
 from coord.workers.gates.gate import Gate as Gate
 from coord.workers.gates.gate import GateState as GateState
 from coord.workers.gates.store import GateStore as GateStore

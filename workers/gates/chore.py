@@ -19,7 +19,6 @@ from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
-from coord.workers.gates.conditions import next_time
 from coord.workers.gates.gate import Gate, GatePlaces, GateState, Note, decode, encode
 from coord.workers.gates.reading import GateReading, read_gate, watched
 from coord.workers.gates.released import (
@@ -213,7 +212,7 @@ class Keeper:
                 after = await self._after(state, reading, now_unix_ms)
                 if after is not None:
                     await self._change(kv, after, reading)
-                wake_unix_ms = next_time(self.gate.condition, now_unix_ms)
+                wake_unix_ms = reading.wake_unix_ms
             await until_told(self.news, self.timer, wake_unix_ms)
 
     def _is_settled(self, state: GateState) -> bool:
@@ -246,7 +245,9 @@ class Keeper:
         spec = ops.modified(places.spec(gate.name), "==", self.set_revision)
         steps = changing(places, gate, after)
         guards = [self.term.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)]
-        if not after.is_open and gate.rearm == "empty":
+        if after.is_open:
+            guards += reading.guards
+        elif gate.rearm == "empty":
             guards += nothing_arrived(places.space, gate.queue, reading.revision)
             steps.append(ops.delete(places.signals(gate.name), prefix=True))
         steps += await forgetting(self.term.client, places, gate.name)

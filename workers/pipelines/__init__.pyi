@@ -9,10 +9,15 @@ from coord.workers.errors import PipelineRuns as PipelineRuns
 from coord.workers.errors import UnknownPipeline as UnknownPipeline
 from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
+from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import Ended as Ended
+from coord.workers.gates.conditions import JobThere as JobThere
+from coord.workers.gates.conditions import PipelineDone as PipelineDone
+from coord.workers.gates.conditions import QueueSize as QueueSize
 from coord.workers.gates.conditions import Signal as Signal
 from coord.workers.gates.conditions import Size as Size
 from coord.workers.gates.conditions import Time as Time
+from coord.workers.gates.conditions import Waited as Waited
 from coord.workers.pipelines.job_explaining import explain_job as explain_job
 from coord.workers.pipelines.progress import GroupProgress as GroupProgress
 from coord.workers.pipelines.progress import PipelineProgress as PipelineProgress

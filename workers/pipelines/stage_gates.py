@@ -11,7 +11,13 @@ from attrs import evolve
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.gates.condition_reads import Observation, observe
 from coord.workers.gates.condition_watches import ConditionWatches, triggers
-from coord.workers.gates.conditions import LeafState, QueueSize, store_leaves, sufficient_leaves
+from coord.workers.gates.conditions import (
+    Leaf,
+    LeafState,
+    QueueSize,
+    store_leaves,
+    sufficient_leaves,
+)
 from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.plan import at_their_gates
 from coord.workers.pipelines.run import Run
@@ -58,7 +64,7 @@ class StageGates:
         observed = {}
         for stage in stages:
             # Workers empty a queue while it fills, so a size may have been there only for a moment.
-            peaks = {
+            peaks: dict[Leaf, LeafState] = {
                 leaf: LeafState(leaf.at_least, leaf.at_least, by="for a moment")
                 for leaf in sufficient_leaves(stage.gate)
                 if isinstance(leaf, QueueSize) and not found.states[leaf].holds

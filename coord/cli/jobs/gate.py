@@ -2,7 +2,7 @@
 
 import asyncio
 import difflib
-from typing import Any
+from typing import Any, Literal
 
 import click
 
@@ -49,12 +49,24 @@ def gate() -> None:
     help="Shut the gate again: once the queue is empty (empty), or once the condition is "
     "false (unmet).",
 )
+@click.option(
+    "--hold-returned",
+    is_flag=True,
+    help="With --rearm empty: retries and other returned jobs wait for the next batch.",
+)
 @click.option("--note", default="", help="A comment.")
 @click.option("--by", default="", help="Name to record.")
 @condition_options
 @with_job_store
 async def set_(
-    store: JobStore, name: str, queue: str, rearm: str, note: str, by: str, **condition: Any
+    store: JobStore,
+    name: str,
+    queue: str,
+    rearm: Literal["never", "empty", "unmet"],
+    hold_returned: bool,
+    note: str,
+    by: str,
+    **condition: Any,
 ) -> None:
     """Create or replace the gate NAME. It is shut at first, and earlier signals are deleted.
 
@@ -69,8 +81,7 @@ async def set_(
     """
     now_unix_ms = store.site.timer.now_unix_ms()
     opens = condition_of(now_unix_ms, **condition)
-    # click has checked what rearm may be.
-    await _gates(store).set(Gate(name, opens, queue, rearm, note), by)  # type: ignore[arg-type]
+    await _gates(store).set(Gate(name, opens, queue, rearm, note, hold_returned), by)
     click.echo(f"gate {name} is set")
 
 

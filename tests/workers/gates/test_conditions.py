@@ -15,6 +15,7 @@ from coord.workers import (
     PipelineDone,
     QueueSize,
     Signal,
+    Unique,
     UnknownPipeline,
     Waited,
 )
@@ -91,7 +92,7 @@ def test_a_delayed_job_waits_from_its_due_time_and_hides_no_older_one(shop: Shop
 def test_a_debounced_job_waits_from_the_end_of_its_debouncing(shop: Shop, kit: Kit) -> None:
     shop.app.gates.set(BATCHES)
     for _ in range(3):
-        _put(shop, debounce_ms=100_000)
+        _put(shop, delay_ms=100_000, unique=Unique(policy="debounce"))
         kit.advance(seconds=50)
     kit.advance(seconds=349)
     assert shop.ran == []

@@ -1,6 +1,7 @@
 """The JSON of gates and pipelines, which older versions and programs read: it must not change."""
 
 import json
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -10,19 +11,27 @@ from coord.workers.gates.conditions import (
     AllOf,
     AnyOf,
     Condition,
+    Drained,
     Ended,
     Given,
     JobThere,
     Leaf,
     LeafState,
+    PipelineDone,
     QueueSize,
     Signal,
     Size,
     Time,
+    Waited,
     evaluate,
 )
 from coord.workers.gates.gate import Gate, GateState, Note
+from coord.workers.jobs.keys import Places
+from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.stops import cancel_steps
+
+GOLDEN = Path(__file__).parents[2] / "golden"
 
 EVERY_KIND: Condition = AllOf(
     (
@@ -84,6 +93,25 @@ PIPED_JSON = (
 def test_gates_and_pipelines_are_stored_as_before(value: msgspec.Struct, text: str) -> None:
     assert msgspec.json.encode(value).decode() == text
     assert msgspec.json.decode(text, type=type(value)) == value
+
+
+def test_conditions_on_waits_drained_queues_and_pipelines_are_stored_as_before() -> None:
+    parts = (
+        Waited("q", 5),
+        Drained("r"),
+        PipelineDone("p", False, 7),
+        QueueSize("q", 1, "claimable"),
+    )
+    stored = (GOLDEN / "conditions-1.json").read_bytes().strip()
+    assert msgspec.json.encode(Gate("g", AnyOf(parts))) == stored
+    assert msgspec.json.decode(stored, type=Gate) == Gate("g", AnyOf(parts))
+
+
+def test_cancels_are_stored_as_before() -> None:
+    places = PipelinePlaces(Places())
+    puts = [put for hard in (True, False) for put in cancel_steps(places, "ID", "why", hard=hard)]
+    stored = (GOLDEN / "cancels-1.txt").read_bytes().splitlines()
+    assert [put.key + b" " + put.value for put in puts] == stored
 
 
 def _state(leaf: Leaf) -> LeafState:

@@ -129,7 +129,7 @@ def test_an_alert_is_told_what_failed_wherever_that_was(shop: Shop, broken: str)
 
 @pytest.mark.parametrize("named", ["each", "send"])
 def test_an_alert_is_told_of_a_stage_that_failed_without_a_job(shop: Shop, named: str) -> None:
-    call = Call(shop.step.name, limits=("for.{word}",))
+    call = Call(shop.step.name, limits=("for.{word[missing]}",))
     made = shop.start(
         Stage("scan", listed(shop.report.call([], []))),
         Stage("each", collect=Collect(("scan",), call, "word")),

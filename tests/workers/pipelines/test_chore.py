@@ -74,9 +74,9 @@ async def test_a_limit_is_named_by_an_argument_when_that_is_there() -> None:
         waiting = [await world.count(world.places.waiting(f"{each}.en")) for each in ("one", "two")]
         assert waiting == [1, 1]
         nameless = await world.store.start(spec)
-        run = await world.work(nameless, {"scan": [{"name": "a/b"}]})
+        run = await world.work(nameless, {"scan": [{"label": "one"}]})
         assert run.state is RunState.FAILED
-        assert "limit 'a/b.en'" in run.cause
+        assert "cannot be filled in" in run.cause
 
 
 @in_loop

@@ -28,9 +28,9 @@ export const isEdited = () => draft !== null;
 
 /** Start to edit a gate, or a new one. */
 export function edit(gate = null) {
-  const { name = "", condition = KINDS.signal[1](), queue = "", rearm = "never", note = "" } = gate ?? {};
-  const before = gate && { name, condition, queue, rearm, note };
-  draft = { before, gate: structuredClone({ name, condition: asGroup(condition), queue, rearm, note }) };
+  const { name = "", condition = KINDS.signal[1](), queue = "", rearm = "never", note = "", hold_returned = false } = gate ?? {};
+  const before = gate && { name, condition, queue, rearm, note, hold_returned };
+  draft = { before, gate: structuredClone({ name, condition: asGroup(condition), queue, rearm, note, hold_returned }) };
 }
 
 /** Discard the changes. */
@@ -44,7 +44,7 @@ export function form({ draw, refresh, go }, now = null) {
     event.preventDefault();
     const { name, condition, ...others } = gate;
     try {
-      await post(`/api/gates/${encodeURIComponent(name)}/set`, { ...others, condition: plain(condition), before, keep: true });
+      await post(`/api/gates/${encodeURIComponent(name)}/set`, { ...others, hold_returned: gate.rearm === "empty" && gate.hold_returned, condition: plain(condition), before, keep: true });
       draft = null;
       notify(`${name} is saved`);
       if (before) refresh();
@@ -58,6 +58,8 @@ export function form({ draw, refresh, go }, now = null) {
     h("fieldset", null, h("legend", null, "It opens when"), group(gate.condition, draw)),
     h("label", null, "Queue to block until then", h("input", { value: gate.queue, oninput: set("queue"), placeholder: "none", autocomplete: "off" })),
     h("label", null, "Once open, the gate", h("select", { onchange: set("rearm") }, options(REARMS, gate.rearm))),
+    gate.rearm === "empty" ? h("label", null, "Retries and other returned jobs", h("select", { onchange: (event) => { gate.hold_returned = event.currentTarget.value === "true"; draw(); } },
+      options({ false: "pass the closed gate", true: "wait for the next batch" }, String(gate.hold_returned)))) : null,
     h("label", null, "Note", h("input", { value: gate.note, oninput: set("note"), autocomplete: "off" })),
     before ? h("p", { class: "quiet", role: "status" }, effect(now)) : null,
     h("div", { class: "acts" }, h("button", { class: "strong" }, before ? "Save" : "Create"),
