@@ -61,6 +61,7 @@ class JobLog:
         changes = [(event, spot) for event, spot in spotted if spot is not None]
         now_ms = self._told.seen_ms[revision]
         self._check_times(revision, changes, now_ms)
+        were_ready = {s.job for e, s in changes if s.kind is Kind.READY and e.cause is Cause.DELETED}
         known = len(self.rules.jobs)
         self.rules.feed(events)
         for job_id in list(self.rules.jobs)[known:]:
@@ -68,8 +69,11 @@ class JobLog:
         for event, spot in changes:
             if event.kind is EventKind.PUT and spot.kind is Kind.HELD and event.kv.version == 1:
                 self._check_claim(event, spot)
-            if event.kind is EventKind.PUT and spot.kind is Kind.ADMITTED:
-                self._check_rate(spot, now_ms)
+            if spot.kind is Kind.ADMITTED and (rate := self._rates.get(spot.of)):
+                if event.kind is EventKind.PUT and event.kv.version == 1:  # not a reported start
+                    rate.let_pass(spot, now_ms)
+                elif event.kind is EventKind.DELETE:
+                    rate.let_go(spot, is_unclaimed=spot.job in were_ready)
             if spot.kind is Kind.READY and event.cause is Cause.EXPIRED:
                 self.counts["claims that ended with a lease"] += 1
         for event, other in spotted:
@@ -115,11 +119,6 @@ class JobLog:
             shut = {key for key in shut if key.rpartition(b"/")[2] not in self._batch_gates}
         if shut:
             raise Violation(f"{spot.job}: claimed while shut by {shut}: {kv}")
-
-    def _check_rate(self, spot: Spot, now_ms: float) -> None:
-        rate = self._rates.get(spot.of)
-        if rate is not None:
-            rate.let_pass(spot, now_ms)
 
     def _note_shut_and_rules(self, event: Event, now_ms: float) -> None:
         parts = event.kv.key.removeprefix(self._places.space).decode().split("/")
@@ -217,6 +216,12 @@ class _Rate:
         self._rule = rule
         self._since_ms = since_ms
         self._passed = 0
+        self._admitted: set[JobId] = set()
+
+    def let_go(self, spot: Spot, *, is_unclaimed: bool) -> None:
+        """Note the end of an admission; a job that no worker has claimed gives its token back."""
+        self._passed -= is_unclaimed and spot.job in self._admitted
+        self._admitted.discard(spot.job)
 
     def let_pass(self, spot: Spot, now_ms: float) -> None:
         """Count one more job.
@@ -225,6 +230,7 @@ class _Rate:
             Violation: it exceeds the rate by every clock.
         """
         self._passed += 1
+        self._admitted.add(spot.job)
         rule, last_ms = self._rule, now_ms * _FASTEST - self._since_ms * _SLOWEST
         most = rule.burst_max + rule.rate * last_ms / rule.period_ms + 1
         if self._passed > most:

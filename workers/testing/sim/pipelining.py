@@ -20,6 +20,7 @@ from coord.workers.errors import (
 from coord.workers.gates.conditions import AnyOf, Signal, Time
 from coord.workers.jobs.job import Backoff, decode_ending
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import PIPELINE_GROUPS
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, decode_pipeline, decode_run
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
@@ -237,7 +238,7 @@ class PipelineLog:
             Violation: it must not have happened.
         """
         kv, places = event.kv, self._places
-        if kv.key.startswith(self._space.groups) and not kv.key.startswith(self._space.errors):
+        if kv.key.startswith(self._space.groups + PIPELINE_GROUPS.encode()):
             self._take_job(event)
         if event.kind is not EventKind.PUT:
             return
