@@ -260,11 +260,11 @@ class PipelineLog:
             if run is None or run.state not in RUN_ENDED:
                 raise Violation(f"{kv} is no end of a pipeline")
             self.ends[last] = run.state
+            self._stops.pop(last, None)  # a user may replay its dead jobs
 
     def _check_start(self, made: str, run: Run | None) -> None:
         """Check that a schedule starts one pipeline for a due time, after the previous one."""
-        self._stops.pop(made, None)
-        if run is not None and run.schedule:
+        if run is not None and run.schedule and not run.retries:
             overlaps = not set(self.dues.values()) <= set(self.ends)
             if run.tags in self.dues or (overlaps and not self._may_overlap):
                 raise Violation(f"pipeline {made} {run.tags} repeats or overlaps {self.dues}")
