@@ -10,7 +10,7 @@ DOCSTRING_LINES_MAX = 15
 # A file format, byte by byte, belongs where the code that writes it is.
 FORMATS = {
     "coord/wal/segment.py", "coord/wal/record.py", "coord/wal/items.py", "workers/jobs/keys.py",
-    "coord/celery/keys.py",
+    "coord/celery/keys.py", "workers/pipelines/keys.py",
 }  # fmt: skip
 
 

@@ -236,8 +236,8 @@ class Keeper:
 
     async def _is_needed(self, state: GateState, reading: GateReading) -> bool:
         """Tell whether a batch gate has jobs to release."""
-        if state.is_open and reading.ready:
-            return True
+        if not reading.ready or (state.is_open and reading.ready > reading.parked):
+            return reading.ready > 0
         return await is_held_back(self.term.client, self.term.places, self.gate, state)
 
     async def _change(self, kv: KeyValue, after: GateState, reading: GateReading) -> None:

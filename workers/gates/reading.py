@@ -153,7 +153,7 @@ class GateExplanation(msgspec.Struct, frozen=True):
             return "it stays open; its condition is now"
         if self.gate.rearm == "unmet":
             return "it stays open while"
-        return "it shuts once no job is ready; its condition is now"
+        return "it shuts once no job waits; its condition is now"
 
 
 async def explain(

@@ -37,6 +37,11 @@ class Standing:
     state_kv: KeyValue
     revision: int = 0
 
+    def is_releasing(self, gate: Gate) -> bool:
+        """Tell whether this is the same batch gate, and in the middle of a batch."""
+        is_releasing = gate.rearm == "empty" and self.state.is_open and not self.state.by_hand
+        return is_releasing and self.gate == gate
+
     def guards(self) -> list[Compare]:
         """Return the conditions that the gate is unchanged."""
         return [ops.modified(kv.key, "==", kv.mod_revision) for kv in (self.spec_kv, self.state_kv)]
@@ -57,6 +62,8 @@ class GateStore:
     async def set(self, gate: Gate, by: str = "", *, keep: bool = False) -> None:
         """Define or redefine a gate: it is then closed, and all its signals are deleted.
 
+        Only a batch that an unchanged gate is releasing goes on, as if `keep` were given.
+
         Args:
             gate: the definition.
             by: who defines it.
@@ -71,8 +78,8 @@ class GateStore:
         """
         check_gate(gate)
         space, parts = self._places.space, leaves(gate.condition)
-        if any(map(is_new, parts)):
-            what = f"the condition of gate {gate.name!r}"
+        if gate.hold_returned or any(map(is_new, parts)):
+            what = f"gate {gate.name!r}"
             await Features(self._client, space).require(Feature.CONDITIONS, what)
             await check_pipelines_exist(self._client, space, parts)
         places, now_unix_ms = self._places, self._timer.now_unix_ms()
@@ -83,7 +90,7 @@ class GateStore:
             openings = 0 if before is None else before.state.openings
             state = GateState(False, now_unix_ms, (), openings=openings)
             gone: list[TxnOp] = [ops.delete(places.signals(gate.name), prefix=True)]
-            if keep and before is not None:
+            if before is not None and (keep or before.is_releasing(gate)):
                 named = signal_names_of(gate.condition)
                 old = (name for name in signal_names_of(before.gate.condition) if name not in named)
                 gone = [ops.delete(places.signals(gate.name) + name.encode()) for name in old]

@@ -49,12 +49,14 @@ async def start(site: Site, pipeline: Pipeline, once: str = "", *, hooked: bool 
 
 
 async def check_gates(client: KeyStore, places: Places, pipeline: Pipeline) -> None:
-    """Refuse a valid pipeline whose gates could not open in this space.
+    """Refuse a valid pipeline whose gates or order keys would not work in this space.
 
     Raises:
-        Refused: a worker of an older version is running, which could not read a condition.
+        Refused: a worker of an older version is running, which could not read the pipeline.
         UnknownPipeline: a gate waits for the id of a pipeline that does not exist.
     """
+    if any(call.order for stage in pipeline.stages for call in stage.calls):
+        await Features(client, places).require(Feature.ORDER, "a job with an order key")
     if leaves := pipeline.store_leaves:
         what = "a stage that waits for a queue, a job or another pipeline"
         await Features(client, places).require(Feature.CONDITIONS, what)

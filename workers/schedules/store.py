@@ -19,9 +19,11 @@ from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.errors import UnknownSchedule
+from coord.workers.features import Feature, Features
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.order import order_limit
 from coord.workers.pipelines.starting import check_gates
 from coord.workers.schedules import editing
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
@@ -112,6 +114,9 @@ class ScheduleStore:
         check_schedule(schedule)
         if schedule.pipeline is not None:
             await check_gates(self.client, self.places.space, schedule.pipeline)
+        elif order_limit(schedule.job):
+            features = Features(self.client, self.places.space)
+            await features.require(Feature.ORDER, "a job with an order key")
         schedule = as_meant(schedule)
 
         def change(old: Schedule | None) -> Schedule:

@@ -264,7 +264,7 @@ async def test_explained_it_tells_value_and_target_of_each_part_and_who_made_it_
         ("never", False, "it stays open; its condition is now"),
         ("unmet", False, "it stays open while"),
         ("unmet", True, "it stays open; its condition is now"),
-        ("empty", False, "it shuts once no job is ready; its condition is now"),
+        ("empty", False, "it shuts once no job waits; its condition is now"),
         ("empty", True, "it stays open; its condition is now"),
     ],
 )

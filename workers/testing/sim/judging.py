@@ -61,7 +61,9 @@ class JobLog:
         changes = [(event, spot) for event, spot in spotted if spot is not None]
         now_ms = self._told.seen_ms[revision]
         self._check_times(revision, changes, now_ms)
-        were_ready = {s.job for e, s in changes if s.kind is Kind.READY and e.cause is Cause.DELETED}
+        were_ready = {
+            s.job for e, s in changes if s.kind is Kind.READY and e.cause is Cause.DELETED
+        }
         known = len(self.rules.jobs)
         self.rules.feed(events)
         for job_id in list(self.rules.jobs)[known:]:
