@@ -263,7 +263,8 @@ class Build:
             except Unavailable as error:
                 log.warning(_NOT_DELETED, error)
                 return
-            await _deleting(partial(self._results.delete_before, token, found and found.blob))
+            kept = None if found is None else found.blob
+            await _deleting(partial(self._results.delete_before, token, kept))
 
     # --- receiving ---
 

@@ -41,7 +41,7 @@ class Order(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         if type(self.key) is not str or not self.key:
             detail = f"order key {self.key!r:.100}: a text, or a template such as 'account.{{id}}'"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
-        if self.on_dead not in ("block", "skip"):
+        if str(self.on_dead) not in ("block", "skip"):
             detail = f"on_dead {self.on_dead!r:.100}: 'block' or 'skip'"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
 

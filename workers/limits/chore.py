@@ -35,7 +35,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.transitions import Move, admit_if, into_line, park, queue_limit
 from coord.workers.limits.lanes import LaneKey, Ticket, job_of
 from coord.workers.limits.mirror import LimitMirror
-from coord.workers.limits.orphans import remove_orphans
+from coord.workers.limits.orphans import LINES_MAX, remove_orphans
 from coord.workers.limits.permits import Permits
 from coord.workers.limits.queue_access import QueueAccess
 from coord.workers.limits.revoking import CLAIM_TIMEOUT_MS, Revoker
@@ -158,10 +158,7 @@ class _Admission:
             freed += await self._revoker.check_suspects()
         if with_check:
             self._is_check_due = False
-            blocked, backlog.blocked = backlog.blocked, {}
-            usage = self._mirror.usage
-            idle = [name for name in blocked if not any(usage.admitted([name]))]
-            await remove_orphans(self._term, self._timer, idle)
+            await self._check_lines()
             limits, is_contended = await self._revoker.check_contended()
             freed += limits
             if is_contended:
@@ -169,6 +166,15 @@ class _Admission:
         while backlog.sort_some():  # noqa: ASYNC110 - works in slices; it does not poll
             await asyncio.sleep(0)
         return freed
+
+    async def _check_lines(self) -> None:
+        """Look for orphans in some of the lines in which jobs were found to wait."""
+        blocked, usage = self._mirror.backlog.blocked, self._mirror.usage
+        names = list(itertools.islice(blocked, LINES_MAX))
+        for name in names:
+            del blocked[name]
+        idle = [name for name in names if not any(usage.admitted([name]))]
+        blocked.update(dict.fromkeys(await remove_orphans(self._term, self._timer, idle)))
 
     async def _follow(self) -> None:
         async with self._term.client.watch(

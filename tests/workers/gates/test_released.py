@@ -16,7 +16,7 @@ from coord.workers.worker.child_pool import Pace
 
 
 def _app(**options):
-    app, ran, fates = App(), [], {}
+    app, ran, fates = App(), [], dict[int, Exception]()
 
     @app.job(queue="parse", **options)
     def parse(number: int) -> None:

@@ -33,7 +33,7 @@ ORDERED = Job("f", limits=("@order.a",))
 
 
 def _bank(on_dead="block"):
-    app, ran, fates = App(), [], {}
+    app, ran, fates = App(), [], dict[object, Exception]()
 
     @app.job(order=Order("account.{account}", on_dead))
     def book(account: str, number: int) -> None:
@@ -172,7 +172,7 @@ def test_a_durable_function_keeps_its_key_while_it_sleeps_and_cannot_wait_for_it
         lambda: {"order": "a", "unique": Unique(policy="debounce")},
         lambda: {"order": ""},
         lambda: {"order": 7},
-        lambda: {"order": Order("a", "drop")},
+        lambda: {"order": Order("a", "drop")},  # type: ignore[arg-type]
         lambda: {"order": "a", "limits": ("@order.b",)},
     ],
 )
@@ -200,7 +200,8 @@ async def test_a_new_steward_keeps_the_order():
     for job_id in ids:
         async with at_work(world, AdmissionChore):
             assert await world.items(world.q.ready) == [job_id.item]
-        await world.end(await world.claim())
+        (held,) = await world.start_all()
+        await world.end(held)
 
 
 @in_loop

@@ -216,5 +216,6 @@ async def test_queues_without_jobs_are_no_longer_watched():
     async with at_work(JobWorld(), AdmissionChore) as world:
         for number in range(700):
             await _enqueue(world, 1, f"q{number}")
-            await world.end(await world.claim("w", f"q{number}"))
+            (held,) = await world.start_all(f"q{number}")
+            await world.end(held)
         assert len(asyncio.all_tasks()) < 300
