@@ -128,9 +128,13 @@ async def _obstacles(store: PipelineStore, found: Found, *, is_left: bool) -> li
         if not each.limit.name.startswith(ORDER_LIMITS) or (each.is_full and behind is None)
     ]
     reasons = [*in_order, *map(_limit, standings), *in_queue]
-    if not (in_order or in_queue or any(each.is_full for each in standings)):
-        unrun = await why_unrun(site.client, site.places, found.id.queue, found.job)
-        reasons.append(Reason("worker", unrun or "it waits for its turn and for room at a worker"))
+    if in_order or in_queue:
+        return reasons
+    # Also beside a full limit, which gives no slot to a job that nobody would claim.
+    if unrun := await why_unrun(site.client, site.places, found.id.queue, found.job):
+        reasons.append(Reason("worker", unrun))
+    elif not any(each.is_full for each in standings):
+        reasons.append(Reason("worker", "it waits for its turn and for room at a worker"))
     return reasons
 
 

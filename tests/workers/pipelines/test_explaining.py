@@ -78,6 +78,19 @@ async def test_a_job_tells_its_queue_its_gate_and_its_stage() -> None:
 
 
 @in_loop
+async def test_a_job_behind_a_full_limit_also_tells_that_its_queue_has_no_worker() -> None:
+    world = PipelineWorld()
+    jobs = JobStore(world.client, world.places, world.timer)
+    await LimitStore(world.client, world.places, world.timer).set("mail", Rule(concurrency=1))
+    parked = await jobs.enqueue("q", Job("b", limits=("mail",)))
+    await world.client.put(world.places.admitted("mail") + JobId("other", parked.item).encode())
+    assert [reason.words for reason in (await explain_job(world.store, parked)).reasons] == [
+        "limit mail (1 at once) is full: 1 admitted, 0 of its queue before it",
+        "no living worker runs queue q",
+    ]
+
+
+@in_loop
 async def test_a_job_that_waits_tells_for_what() -> None:
     world = PipelineWorld()
     jobs = JobStore(world.client, world.places, world.timer)
