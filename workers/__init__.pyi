@@ -1,6 +1,7 @@
 """For type checkers; written by `make api` from the list in `__init__.py`."""
 
 from coord.workers.app.app import App as App
+from coord.workers.app.batching import BadOutcomes as BadOutcomes
 from coord.workers.app.call import Call as Call
 from coord.workers.app.call import Sending as Sending
 from coord.workers.app.call import Unique as Unique

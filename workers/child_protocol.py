@@ -12,10 +12,12 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-from coord.workers.jobs.functions import Parameters
+from coord.workers.jobs.functions import Batching, Parameters
 
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024
 LOG_BYTES_MAX = 16 * 1024
+_LOG_BYTES_MIN = 512
+_CALL_LOGS_BYTES = 256 * 1024
 _LENGTH = struct.Struct(">I")
 _CONTINUES = range(0x80, 0xC0)  # bytes of UTF-8 that do not start a character
 
@@ -37,13 +39,23 @@ class Begin(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Run(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """Run this job; `value` is the job as stored, `position` a newer checkpoint than that has."""
+    """Run this job; `value` is the job as stored, `position` a newer checkpoint than that has.
+
+    With `members` it is one call of a batch function for those jobs, and `value` has only their
+    name and time limits. Their runs follow that of the call, and can be cancelled or followed
+    singly. Their outcomes come ahead of the call's, which also applies to those that have none.
+    """
 
     run: int
     id: str
     attempt: int
     value: bytes
     position: str = ""
+    members: "tuple[Run, ...]" = ()
+
+    def includes(self, run: int) -> bool:
+        """Tell whether a number is that of this run, or of one of its members."""
+        return self.run <= run <= self.run + len(self.members)
 
 
 class Cancel(msgspec.Struct, frozen=True, array_like=True, tag=3):
@@ -111,6 +123,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         rss_bytes: memory in use before the first job; 0 if unknown.
         hears_losses: whether a hook wants to be told of lost attempts.
         covers_output: whether the output of jobs may only be stored encoded.
+        batches: when a call starts, for each batch function.
     """
 
     functions: dict[str, str]
@@ -121,6 +134,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     rss_bytes: int = 0
     hears_losses: bool = False
     covers_output: bool = False
+    batches: dict[str, Batching] = {}
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
@@ -321,6 +335,11 @@ def sendable(text: str) -> str:
 
 Listen = Callable[[int, bytes, bool], None]
 """Receives a part of a log: the number of its first byte, the bytes, whether they are the last."""
+
+
+def log_bytes_max(jobs: int) -> int:
+    """Return how much of the output of a call is kept; each of its jobs stores a copy."""
+    return max(_LOG_BYTES_MIN, min(LOG_BYTES_MAX, _CALL_LOGS_BYTES // jobs))
 
 
 class Tail:

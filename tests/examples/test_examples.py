@@ -166,6 +166,14 @@ charged 18
 shipped 18, paid by 18
 ['shipped 18, paid by 18', 'shipped 18, paid by 18']
 """,
+    "25_batch_function.py": """\
+a call of 100
+a call of 100
+two seconds pass
+a call of 30
+words of the last page: 229
+dead /page/0 is empty
+""",
     "30_any_language.py": """\
 put at revision > 1: True
 watched: plain/greeting hello

@@ -53,6 +53,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.recipes.face import Face
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.app.arguments import Signature
+from coord.workers.app.batching import DeclaringBatch, batch_function, checked_batching
 from coord.workers.app.call import Call, JobOptions, OptionChanges, Sending, hooked
 from coord.workers.app.context import Context, Declaration, DurableContext, body_here
 from coord.workers.app.function import (
@@ -221,6 +222,7 @@ if TYPE_CHECKING:
     from coord.workers.app.function import Declared
 
 P = ParamSpec("P")
+T = TypeVar("T")
 
 
 class App:
@@ -393,25 +395,113 @@ class App:
         def declare(function: Callable[..., Any]) -> JobType[..., Any]:
             if isinstance(function, JobType):  # already a job function, under another name
                 function = function.function
-            job_name = name_of(function, name)
-            check_function(job_name, function)
-            origin = Origin.of(function)
-            if job_name in self._jobs and not origin.replaces(self._origins[job_name]):
-                raise Misuse(f"there is a job {job_name!r} already", ErrorCode.INVALID_OPTION)
+            job_name = self._free_name(function, name)
             signature = Signature(job_name, function)
             place = place_of(job_name, function, run_in)
             is_async = inspect.iscoroutinefunction(function)
             number = version_of(job_name, function, signature, version)
             run = conducted(function, Declaration(self, number, hopeless)) if number else function
-            self._runnables[job_name] = Runnable(
+            runnable = Runnable(
                 place, is_async, run, signature, self.hooks, self.timer, hopeless, given.limits,
                 number, self.codecs, plain_result, self.wait,
             )  # fmt: skip
-            self._origins[job_name] = origin
-            job = self._jobs[job_name] = JobType(self, job_name, function, signature, given)
-            return job
+            return self._add(JobType(self, job_name, function, signature, given), runnable)
 
         return declare if function is None else declare(function)
+
+    @overload
+    def batch(
+        self,
+        item: Callable[Concatenate[Context, P], T],
+        /,
+        *,
+        size: int,
+        wait_ms: int,
+        name: str | None = None,
+        run_in: RunIn | None = None,
+        no_retry_for: Iterable[type[BaseException]] = (),
+        plain_result: bool = False,
+        **options: Unpack[OptionChanges],
+    ) -> DeclaringBatch[P, T]: ...
+    @overload
+    def batch(
+        self,
+        item: Callable[P, T],
+        /,
+        *,
+        size: int,
+        wait_ms: int,
+        name: str | None = None,
+        run_in: RunIn | None = None,
+        no_retry_for: Iterable[type[BaseException]] = (),
+        plain_result: bool = False,
+        **options: Unpack[OptionChanges],
+    ) -> DeclaringBatch[P, T]: ...
+    def batch(
+        self,
+        item: Callable[..., Any],
+        /,
+        *,
+        size: int,
+        wait_ms: int,
+        name: str | None = None,
+        run_in: RunIn | None = None,
+        no_retry_for: Iterable[type[BaseException]] = (),
+        plain_result: bool = False,
+        **options: Any,
+    ) -> Any:
+        """Declare a function that takes many jobs in one call: `@app.batch(Row, size=100, ...)`.
+
+        Its jobs are enqueued singly, with the arguments of `item`. The function gets a list of
+        items, after a Context of the whole call if it asks for one. It returns a list of the same
+        length and order, with each job's result or exception; if it is annotated with `-> None`, it
+        may return None for the success of all. An exception that it raises is that of each job, and
+        any other return value fails the attempt of each.
+
+        Args:
+            item: a class or function that makes an item from the arguments of one job. A first
+                parameter of type Context gets the context of that job.
+            size: the most jobs in one call, 1 to 10,000.
+            wait_ms: how long a job waits for others, from when it was enqueued or due; at most an
+                hour.
+            name: as for `job`.
+            run_in: as for `job`.
+            no_retry_for: as for `job`.
+            plain_result: as for `job`.
+            options: see JobOptions. The soft and hard limits apply to the whole call.
+
+        Raises:
+            Misuse: as for `job`; or the function is durable, or does not take one list.
+        """
+        given = JobOptions().changed(cast("OptionChanges", options))
+        hopeless, batching = _error_types(no_retry_for), checked_batching(size, wait_ms)
+
+        def declare(function: Callable[..., Any]) -> JobType[..., Any]:
+            if isinstance(function, JobType):
+                function = function.function
+            job_name = self._free_name(function, name)
+            batch = batch_function(job_name, function, item, batching, self.timer)
+            runnable = Runnable(
+                place_of(job_name, function, run_in), batch.is_async,
+                batch.stand_in if batch.is_async else item, batch.signature, self.hooks, self.timer,
+                hopeless, given.limits, 0, self.codecs, plain_result, self.wait, batch=batch,
+            )  # fmt: skip
+            return self._add(JobType(self, job_name, function, batch.signature, given), runnable)
+
+        return declare
+
+    def _free_name(self, function: Callable[..., Any], given: str | None) -> str:
+        """Return the name of a function that can be declared."""
+        name = name_of(function, given)
+        check_function(name, function)
+        if name in self._jobs and not Origin.of(function).replaces(self._origins[name]):
+            raise Misuse(f"there is a job {name!r} already", ErrorCode.INVALID_OPTION)
+        return name
+
+    def _add(self, job: JobType[..., Any], runnable: Runnable) -> JobType[..., Any]:
+        self._jobs[job.name], self._runnables[job.name] = job, runnable
+        self._origins[job.name] = Origin.of(job.function)
+        return job
 
     @property
     def endpoints(self) -> tuple[str, ...]:

@@ -360,6 +360,8 @@ class Hints:
         self._job = job
         self._written = {} if unchecked else _without_empty(found)
         self._globals: dict[str, Any] = getattr(innermost, "__globals__", {})
+        if isinstance(function, type) and function.__module__ in sys.modules:
+            self._globals = vars(sys.modules[function.__module__])
         self._type_params = getattr(innermost, "__type_params__", ())
         self.found: dict[str, Any] = {}
         """The hints resolved so far."""

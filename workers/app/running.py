@@ -17,6 +17,7 @@ from attrs import frozen
 from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.arguments import Signature, to_plain
+from coord.workers.app.batching import BatchFunction, Steps
 from coord.workers.app.call import Call, options_like
 from coord.workers.app.context import (
     LOGGER,
@@ -52,6 +53,7 @@ class Runnable:
         limits: the limits it is declared with, as names or templates.
         version: the version of a durable function; 0 for any other.
         codecs: those of its application; with `plain_result`, only for its arguments.
+        batch: what a batch function has beside. Then `call` runs one of its jobs.
     """
 
     run_in: str
@@ -66,6 +68,7 @@ class Runnable:
     codecs: Codecs | None = None
     plain_result: bool = False
     _wait: Callable[[Coroutine[Any, Any, Any]], Any] = asyncio.run
+    batch: BatchFunction | None = None
 
     @property
     def parameters(self) -> Parameters:
@@ -78,10 +81,14 @@ class Runnable:
     def call(self, running: Running, args: Mapping[str, object]) -> object:
         """Call the function within the hooks; for an async function, return the coroutine.
 
+        For a batch function that is not async, it returns the Steps of the job.
+
         Raises:
             BadArguments: the arguments do not match; the function was not called.
             NoRetry: a hook has refused the job, or an argument cannot be decoded; likewise.
         """
+        if self.batch is not None and not self.is_async:
+            return self._steps(running, args)
         if self.codecs is None:
             return self._call(running, args)
         coding = _Coding(self.codecs, running.name, self.plain_result)
@@ -90,7 +97,26 @@ class Runnable:
         result = self._call(running, coding.decoded(args))
         return coding.after(result) if isinstance(result, Coroutine) else coding.encoded(result)
 
-    def _call(self, running: Running, args: Mapping[str, object]) -> Any:
+    def _steps(self, running: Running, args: Mapping[str, object]) -> Steps:
+        coding = self.codecs and _Coding(self.codecs, running.name, self.plain_result)
+        context, positional, named = self._prepare(
+            running, coding.decoded(args) if coding else args
+        )
+        result = None  # if a hook suppresses an exception
+        try:
+            with part_of(context), ExitStack() as around:
+                self._enter_hooks(context, around)
+                result = yield self._function(*positional, **named)
+        except BaseException as error:
+            self._after_end_blocking(context, error)
+            raise
+        self._after_end_blocking(context, None)
+        return coding.encoded(result) if coding else result
+
+    def _prepare(
+        self, running: Running, args: Mapping[str, object]
+    ) -> tuple[Context, list[object], dict[str, object]]:
+        """Return the context of an attempt, and the positional and named arguments."""
         flow = self._signature.flow
         positional, named = self._signature.unpack(own_args(dict(args)) if flow else args)
         context = (flow or Context)(running, self._timer, self.hooks)
@@ -98,6 +124,14 @@ class Runnable:
             _before_enqueue(self.hooks, context, job, dict(args))
         if self._signature.takes_context:
             positional.insert(0, context)
+        return context, positional, named
+
+    def _enter_hooks(self, context: Context, around: ExitStack) -> None:
+        for each in self.hooks:
+            around.enter_context(as_blocking(each.around_run(context), self._wait))
+
+    def _call(self, running: Running, args: Mapping[str, object]) -> Any:
+        context, positional, named = self._prepare(running, args)
         if self.is_async:
             context.is_coroutine = True
             return self._finish(context, partial(self._function, *positional, **named))
@@ -110,8 +144,7 @@ class Runnable:
         result = None  # if a hook suppresses an exception
         try:
             with part_of(context), ExitStack() as around:
-                for each in self.hooks:
-                    around.enter_context(as_blocking(each.around_run(context), self._wait))
+                self._enter_hooks(context, around)
                 result = self._function(*positional, **named)
                 if isinstance(result, Coroutine):  # an async function behind a decorator
                     return self._finish(context, lambda: result, around.pop_all())

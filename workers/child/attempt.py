@@ -22,6 +22,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.workers.app.app import App
 from coord.workers.app.arguments import to_plain
+from coord.workers.app.batching import BatchFunction
 from coord.workers.app.context import NoRetry, Retry, Snooze
 from coord.workers.app.hooks import hear_losses
 from coord.workers.child.capture import current
@@ -73,7 +74,7 @@ _PLAIN = (type(None), bool, int, str)
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
 
-Send = Callable[[Started | Report | Checkpoint | Asked], None]
+Send = Callable[[Started | Report | Checkpoint | Asked | Outcome], None]
 
 
 class CancelFlag(threading.Event):
@@ -84,6 +85,11 @@ class CancelFlag(threading.Event):
 
     def __bool__(self) -> bool:
         return self.is_set()
+
+    @property
+    def is_raised(self) -> bool:
+        """Whether it is set; for the runner, whose look does not count as the job's."""
+        return super().is_set()
 
     def is_set(self) -> bool:
         """Tell whether it is set."""
@@ -403,6 +409,11 @@ class Functions(Protocol):
         ...
 
 
+def batch_of(function: JobFunction) -> BatchFunction | None:
+    """Return what a function has beside, if it takes batches."""
+    return getattr(function, "batch", None)
+
+
 def loaded(functions: Functions) -> Loaded:
     """Return the first message of a child, sent after importing the application."""
     found = {name: function for name in functions.names if (function := functions.find(name))}
@@ -410,6 +421,7 @@ def loaded(functions: Functions) -> Loaded:
         {name: function.run_in for name, function in found.items()},
         {name: function.parameters for name, function in found.items()},
         hears_losses=hear_losses(getattr(functions, "hooks", ())),
+        batches={name: batch.batching for name, each in found.items() if (batch := batch_of(each))},
     )
     if isinstance(functions, App):
         return msgspec.structs.replace(
@@ -423,10 +435,16 @@ def loaded(functions: Functions) -> Loaded:
 
 
 class NotRunnable(Exception):
-    """The attempt cannot start; `is_misfit` tells whether another worker may be able to run it."""
+    """The attempt cannot start.
 
-    def __init__(self, why: str, *, is_misfit: bool = False) -> None:
+    Attributes:
+        is_misfit: whether another worker may be able to run it.
+        is_outdated: whether another child of this worker can.
+    """
+
+    def __init__(self, why: str, *, is_misfit: bool = False, is_outdated: bool = False) -> None:
         super().__init__(why)
+        self.is_outdated = is_outdated
         self.is_misfit = is_misfit
 
 
@@ -474,10 +492,14 @@ class Attempt:
         self.context.report_start()
         pid = os.getpid()
         try:
-            return self.function.call(self.context, self.job.args)
+            return self.call_function()
         finally:
             if os.getpid() != pid:
                 end_copy(sys.exception())
+
+    def call_function(self) -> object:
+        """Do what `call` does, without the steps before and after it."""
+        return self.function.call(self.context, self.job.args)
 
     def finished(self, result: object) -> Outcome:
         """Return the outcome of a function that returned."""
@@ -624,8 +646,10 @@ def begin(
     return Attempt(run, job, function, context, tail, tell_rss)
 
 
-def not_runnable(run: Run, error: NotRunnable) -> Failed:
+def not_runnable(run: Run, error: NotRunnable) -> Outcome:
     """Return the outcome of an attempt that could not start."""
+    if error.is_outdated:
+        return Stopped(run.run, 0, str(error))
     return Failed(run.run, 0, str(error), again=False, is_misfit=error.is_misfit)
 
 

@@ -21,10 +21,10 @@ from coord.workers.child.attempt import (
     CancelFlag,
     Functions,
     NotRunnable,
-    begin,
     is_coroutine,
     not_runnable,
 )
+from coord.workers.child.batch import begin_any
 from coord.workers.child.capture import JobLogs, current
 from coord.workers.child.channel import Channel
 from coord.workers.child.losses import finish_telling, tell_loss
@@ -171,8 +171,7 @@ class ConcurrentRunner:
             elif isinstance(message, Cancel | Interrupt):
                 self._cancel(message)
             elif isinstance(message, TellLog):
-                if message.run in self._running:
-                    attempt, _ = self._running[message.run]
+                if (attempt := self._including(message.run)) is not None:
                     attempt.tell_log(message, self._channel.send)
             elif isinstance(message, Lost):
                 telling = asyncio.create_task(finish_telling(tell_loss(self._functions, message)))
@@ -185,7 +184,7 @@ class ConcurrentRunner:
         self._last = run.run
         self._restore()
         try:
-            attempt = begin(
+            attempt = begin_any(
                 self._functions,
                 run,
                 self._channel.send,
@@ -213,10 +212,15 @@ class ConcurrentRunner:
         del self._running[attempt.run.run]
 
     def _cancel(self, asked: Cancel | Interrupt) -> None:
-        if asked.run in self._running:
-            attempt, _ = self._running[asked.run]
+        if (attempt := self._including(asked.run)) is not None:
             attempt.hear(asked)
-            self._interrupt(asked.run)
+            if asked.run == attempt.run.run:  # a call goes on for its other jobs
+                self._interrupt(asked.run)
+
+    def _including(self, run: int) -> Attempt | None:
+        if run in self._running:
+            return self._running[run][0]
+        return next((each for each, _ in self._running.values() if each.run.includes(run)), None)
 
     def _reach_soft_limit(self, run: int) -> None:
         if run in self._running:

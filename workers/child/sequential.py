@@ -23,10 +23,10 @@ from coord.workers.child.attempt import (
     CancelFlag,
     Functions,
     NotRunnable,
-    begin,
     is_coroutine,
     not_runnable,
 )
+from coord.workers.child.batch import begin_any
 from coord.workers.child.capture import current
 from coord.workers.child.channel import Channel, Listener
 from coord.workers.child.losses import finish_telling, tell_loss
@@ -74,8 +74,8 @@ class SequentialRunner:
         self._guard = threading.Lock()
         self._listener = Listener(channel, self._take)
         self._running: Attempt | None = None
-        self._in_hand = 0
-        """The run that was started and whose outcome has not been sent; 0 if none."""
+        self._in_hand: Run | None = None
+        """The run that was started and whose outcome has not been sent."""
         self._last = 0
         self._asked: dict[int, Cancel | Interrupt] = {}
         self._log_asked: dict[int, TellLog] = {}
@@ -95,7 +95,7 @@ class SequentialRunner:
             self._channel.answer(outcome)
             # Only after the answer: a Recall in between must still list the run, or the worker
             # would take its outcome for lost.
-            self._in_hand = 0
+            self._in_hand = None
             self._state.restore()
             self._tell_losses()
             if self._has_waited_too_long():
@@ -132,11 +132,13 @@ class SequentialRunner:
                 elif isinstance(message, TellLog):
                     self._tell_log(message)
                 elif isinstance(message, Recall):
-                    left = (self._in_hand,) if self._in_hand else ()
+                    in_hand = self._in_hand  # the main thread clears it without the lock
+                    left = () if in_hand is None else (in_hand.run,)
                     returned = tuple(run.run for run in self._waiting)
                     answers.append(Recalled(returned, left, self._last))
                     for run in self._waiting:
-                        self._log_asked.pop(run.run, None)
+                        _taken(self._asked, run)
+                        _taken(self._log_asked, run)
                     self._waiting.clear()
                     self._arrivals_s.clear()
         for answer in answers:
@@ -174,19 +176,19 @@ class SequentialRunner:
 
     def _tell_log(self, asked: TellLog) -> None:
         running = self._running
-        if running is not None and running.run.run == asked.run:
+        if running is not None and running.run.includes(asked.run):
             running.tell_log(asked, self._channel.send)
         elif self._is_to_come(asked.run):
             self._log_asked[asked.run] = asked
 
     def _is_to_come(self, run: int) -> bool:
-        return self._in_hand == run or any(waiting.run == run for waiting in self._waiting)
+        return any(each and each.includes(run) for each in (self._in_hand, *self._waiting))
 
     def _cancel(self, asked: Cancel | Interrupt) -> None:
         running = self._running
-        if running is not None and running.run.run == asked.run:
+        if running is not None and running.run.includes(asked.run):
             running.hear(asked)
-            if isinstance(asked, Interrupt):
+            if isinstance(asked, Interrupt) and asked.run == running.run.run:
                 signal.pthread_kill(self._thread, INTERRUPT)
         elif self._is_to_come(asked.run):
             self._asked[asked.run] = asked
@@ -210,12 +212,12 @@ class SequentialRunner:
                 return None
             run = self._waiting.popleft()
             self._arrivals_s.popleft()
-            self._in_hand = run.run
+            self._in_hand = run
             return run
 
     def _run(self, run: Run) -> Outcome:
         try:
-            attempt = begin(
+            attempt = begin_any(
                 self._functions,
                 run,
                 self._channel.send,
@@ -227,11 +229,10 @@ class SequentialRunner:
         attempt.context.pipe = self
         with self._guard:
             self._running = attempt
-            asked = self._asked.pop(run.run, None)
-            log_asked = self._log_asked.pop(run.run, None)
-        if asked is not None:
-            attempt.hear(asked)
-        if log_asked is not None:
+            asked, logs_asked = _taken(self._asked, run), _taken(self._log_asked, run)
+        for each in asked:
+            attempt.hear(each)
+        for log_asked in logs_asked:
             attempt.tell_log(log_asked, self._channel.send)
         self._state.logs.begin(attempt.tail)
         attempt.variables.run(current.set, attempt.tail)
@@ -275,6 +276,13 @@ class SequentialRunner:
         elif self._alarm_armed:
             self._alarm_armed = False
             raise SoftLimitExceeded
+
+
+def _taken(asked: dict[int, T], run: Run) -> list[T]:
+    """Remove and return what was asked about a run or its members."""
+    if not asked:
+        return []
+    return [asked.pop(number) for number in list(asked) if run.includes(number)]
 
 
 # Runs coroutines returned by functions that are not async themselves, such as decorated ones.

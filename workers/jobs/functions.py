@@ -57,6 +57,13 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         return ""
 
 
+class Batching(msgspec.Struct, frozen=True, array_like=True):
+    """A call of a batch function starts with `size` jobs, or once one has waited for `wait_ms`."""
+
+    size: int
+    wait_ms: int
+
+
 class Wanted(msgspec.Struct, frozen=True, omit_defaults=True):
     """What a worker must know to run a left job.
 

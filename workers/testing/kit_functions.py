@@ -8,6 +8,7 @@ import attrs
 
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.app import App
+from coord.workers.app.batching import BatchFunction
 from coord.workers.app.hooks import Hooks
 from coord.workers.app.running import Runnable
 from coord.workers.child.attempt import CancelFlag, JobContext
@@ -83,6 +84,11 @@ class KitFunction:
     def codecs(self) -> Codecs | None:
         """Those of its application."""
         return self._runnable.codecs
+
+    @property
+    def batch(self) -> BatchFunction | None:
+        """What a batch function has beside."""
+        return self._runnable.batch
 
     @property
     def parameters(self) -> Parameters:

@@ -220,7 +220,7 @@ class KitWorld:
                 ) from None
 
     def _jobs_running(self) -> int:
-        return len(self._crew.assigned) if self._crew is not None else 0
+        return self._crew.running if self._crew is not None else 0
 
     def _running_names(self) -> str:
         assert self._crew is not None

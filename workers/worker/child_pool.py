@@ -3,12 +3,13 @@
 Job functions never run in the process that renews leases. Functions that run in a child process get
 one process per slot, each running one job at a time. Coroutines and functions in threads share one
 process. The pool outlives sessions; when a session is lost, the processes with running jobs are
-killed.
+killed. A call of a batch function is given like one job; the owner hears only of its members.
 """
 
 import asyncio
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Sequence
+from functools import partial
 from typing import Protocol
 
 import structlog
@@ -35,6 +36,7 @@ from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.functions import KnownFunctions
 from coord.workers.jobs.job import Job
 from coord.workers.worker.child_process import ChildProcess, last_words
+from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.settings import CrewSettings
 
@@ -131,6 +133,8 @@ class ChildPool:
         """The parameters of each job function."""
         self.application = Loaded({})
         """The application, as a child last reported it."""
+        self.calls: list[HeldCall] = []
+        """The calls of batch functions that were given to children and are not answered."""
         self._settings = settings
         self._timer = timer
         self._pace = pace
@@ -211,11 +215,12 @@ class ChildPool:
     @property
     def assigned(self) -> list[HeldJob]:
         """All jobs that were given to children and are not answered."""
-        return [held for child in self._children for held in child.assigned.values()]
+        given = (each for child in self._children for each in child.assigned.values())
+        return [held for each in given for held in jobs_of(each)]
 
     @property
     def running(self) -> int:
-        """Number of running jobs."""
+        """Number of running jobs; a call of a batch function counts as one."""
         return sum(
             len(child.assigned) if child.concurrent else bool(child.assigned)
             for child in self._children
@@ -280,10 +285,16 @@ class ChildPool:
     def cancel(self, held: HeldJob, reason: str) -> None:
         """Ask a child to cancel a job; kill it if the job still runs after the grace time.
 
-        Then `owner.ended` is called; if the job had not started, `owner.returned`.
+        Then `owner.ended` is called; if the job had not started, `owner.returned`. A call of a
+        batch function is treated like this only once none of its jobs is wanted any more.
         """
         child = self._child_of(held)
         if child is None:
+            return
+        if (call := child.call_of(held.run)) is not None:
+            child.send([Cancel(held.run, reason)])
+            if call.call_off(held):
+                self.cancel(call, reason)
             return
         # If the job has not started, the first message takes it back and the second has no effect.
         child.send([Recall(), Cancel(held.run, reason)])
@@ -300,7 +311,8 @@ class ChildPool:
         for child in self._children:
             for held in child.assigned.values():
                 if not held.is_overdue:  # else it is cleaning up already
-                    held.is_interrupted = True
+                    for each in (held, *jobs_of(held)):
+                        each.is_interrupted = not each.is_overdue
                     child.send([Interrupt(held.run)])
 
     def tell_log(self, held: HeldJob, beyond: int) -> None:
@@ -350,6 +362,7 @@ class ChildPool:
     def abandon(self, reason: str) -> list[HeldJob]:
         """Kill every child that has jobs and return those jobs, without calls to the owner."""
         abandoned = self.assigned
+        self.calls.clear()
         for child in self._children:
             if child.assigned:
                 for held in child.assigned.values():
@@ -377,6 +390,8 @@ class ChildPool:
             return None
         if not best.assigned:
             return best if self.running < slots else None
+        if job.name in self.application.batches or isinstance(best.head, HeldCall):
+            return None  # how long a call takes depends on its size
         depth = min(self._pace.depth(job.name), *self._depths(best))
         # Refill a child only when it is half empty, with several jobs at once: this needs fewer
         # messages.
@@ -398,7 +413,25 @@ class ChildPool:
             child.busy_since_s = asyncio.get_running_loop().time()
             self._start_clock(held)
         child.assigned[held.run] = held
-        return Run(held.run, str(held.id), held.attempt, held.kv.value, held.position)
+        return self._assign_members(held) if isinstance(held, HeldCall) else run_of(held)
+
+    def _assign_members(self, call: HeldCall) -> Run:
+        """Start the jobs of a call, which is never given to a child that starts it later."""
+        self.calls.append(call)
+        now_unix_ms = call.started_unix_ms
+        for held in call.members:
+            self._runs += 1
+            held.run, held.started_unix_ms = self._runs, now_unix_ms
+            if held.job.total_limit_ms:
+                left_ms = held.job.overdue_unix_ms(now_unix_ms) - now_unix_ms
+                self._later(left_ms / 1000, call, partial(self._end_overdue_member, call, held))
+        return call.as_run()
+
+    def _end_overdue_member(self, call: HeldCall, held: HeldJob, child: ChildProcess) -> None:
+        held.is_overdue = True
+        child.send([Interrupt(held.run, is_overdue=True)])
+        if call.call_off(held):
+            self._end_overdue(child, call)
 
     def _start_clock(self, held: HeldJob) -> None:
         held.started_unix_ms = self._timer.now_unix_ms()
@@ -443,6 +476,8 @@ class ChildPool:
         for child in self._children:
             if child.assigned.get(held.run) is held:
                 return child
+            if self.calls and (call := child.call_of(held.run)) and call.member(held.run) is held:
+                return child
         return None
 
     # --- events of children ---
@@ -480,12 +515,21 @@ class ChildPool:
             self._start_clock(head)
         worn_out = self._limit_reached(child) and not child.assigned
         is_over = isinstance(outcome, Failed) and outcome.replace
-        if worn_out or is_over:
+        if worn_out or is_over or (isinstance(held, HeldCall) and held.spoils_child):
             self._retire(child)
         elif outcome.rss_bytes and not child.retiring:
             self._retire_if_grown(child, held, outcome.rss_bytes)
+        self._tell_end(held, outcome)
+
+    def _tell_end(self, held: HeldJob, outcome: Outcome) -> None:
+        if not isinstance(held, HeldCall):
+            if self.owner is not None:
+                self.owner.ended(held, outcome)
+            return
+        self.calls.remove(held)
         if self.owner is not None:
-            self.owner.ended(held, outcome)
+            for member, own in held.ended(outcome):
+                self.owner.ended(member, own)
 
     def started(self, held: HeldJob) -> None:
         """See ChildOwner."""
@@ -495,7 +539,8 @@ class ChildPool:
     def reported(self, held: HeldJob, report: Report) -> None:
         """See ChildOwner."""
         if self.owner is not None:
-            self.owner.reported(held, report)
+            for each in jobs_of(held):
+                self.owner.reported(each, report)
 
     def asked(self, held: HeldJob, body: bytes) -> None:
         """See ChildOwner."""
@@ -522,10 +567,9 @@ class ChildPool:
             log.error("a child ended before it was ready", cause=cause)
         guilty = jobs if child.concurrent else jobs[:1]
         log_text = last_words(child)
-        if self.owner is not None:
-            for held in guilty:
-                held.stop_clocks()
-                self.owner.ended(held, Failed(held.run, 0, cause, log=log_text, is_lost=True))
+        for held in guilty:
+            held.stop_clocks()
+            self._tell_end(held, Failed(held.run, 0, cause, log=log_text, is_lost=True))
         if not child.concurrent:
             self._return(jobs[1:])
         if not self._stopping:
@@ -535,7 +579,12 @@ class ChildPool:
             if not self._has_replacement(child):
                 self._spawn_child(child.concurrent, delay_s)
 
-    def _return(self, jobs: Sequence[HeldJob]) -> None:
+    def _return(self, given: Sequence[HeldJob]) -> None:
+        for call in given:
+            if isinstance(call, HeldCall):
+                call.stop_clocks()
+                self.calls.remove(call)
+        jobs = [held for each in given for held in jobs_of(each)]
         for held in jobs:
             held.stop_clocks()
             if held.position or held.is_overdue:

@@ -37,6 +37,7 @@ from coord.workers.child_protocol import (
     from_child,
     pack,
 )
+from coord.workers.worker.held_call import HeldCall
 from coord.workers.worker.held_job import HeldJob
 
 PROBE_S = 0.5
@@ -142,7 +143,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
     Attributes:
         concurrent: whether it runs several jobs at the same time.
-        assigned: jobs given and not answered, by run number, in order.
+        assigned: jobs and calls given and not answered, by run number, in order.
         busy_since_s: when the running job was started, on the clock of the event loop.
         asked_s: when the child was last asked which jobs it has, on the clock of the event loop.
         ended: how many jobs it has answered.
@@ -228,6 +229,11 @@ class ChildProcess(asyncio.SubprocessProtocol):
     def head(self) -> HeldJob | None:
         """The running job of a child that runs one at a time."""
         return next(iter(self.assigned.values()), None)
+
+    def call_of(self, run: int) -> HeldCall | None:
+        """Return the call that has a member with this run; None if there is none."""
+        calls = (each for each in self.assigned.values() if isinstance(each, HeldCall))
+        return next((call for call in calls if call.member(run)), None)
 
     def begin(self, wanted: Begin) -> None:
         """Tell the child which kind of jobs it will run."""
@@ -349,8 +355,10 @@ class ChildProcess(asyncio.SubprocessProtocol):
         message = from_child.decode(body)
         if isinstance(message, Outcome):
             held = self.assigned.pop(message.run, None)
-            if held is None:
-                return  # no longer this child's job: the child is being killed
+            if held is None:  # a member of a call; or no longer the job of this killed child
+                if (call := self.call_of(message.run)) is not None:
+                    call.outcomes[message.run] = message
+                return
             self.ended += 1
             self.busy_since_s = asyncio.get_running_loop().time()
             self.words.clear()
@@ -358,6 +366,8 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif isinstance(message, News):
             if message.run in self.assigned:
                 self._take_news(self.assigned[message.run], message)
+            elif (call := self.call_of(message.run)) and (member := call.member(message.run)):
+                self._take_news(member, message)
         elif isinstance(message, Probed):
             self.loop_watch.answered(self.assigned.get(message.run), message.line)
         elif isinstance(message, Recalled):

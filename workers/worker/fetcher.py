@@ -443,6 +443,7 @@ class Fetcher:
         take: Callable[[QueueFetcher, Fetched], None],
         functions: Callable[[], KnownFunctions] = KnownFunctions,
         room_for_left: Callable[[], int] = int,
+        for_call: Callable[[str], int] = lambda queue: 0,
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -455,7 +456,10 @@ class Fetcher:
             take: called with jobs that were claimed by waiting in line.
             functions: returns the job functions that the worker can run.
             room_for_left: returns how many jobs left by other workers may be claimed.
+            for_call: returns how many jobs of a queue fit into one slot, as a call of a batch
+                function; 0 if each needs its own.
         """
+        self._for_call = for_call
         self._session = session
         self._settings = settings
         self._known = known
@@ -480,7 +484,7 @@ class Fetcher:
             self._settings.places,
             queue,
             self._settings.name,
-            self._free,
+            lambda: self._widened(queue, self._free()),
             self._offered,
             self._functions,
             self._room_for_left,
@@ -545,7 +549,20 @@ class Fetcher:
         ]
         self._turn += 1
         divided = shares(min(room, CLAIM_MAX), len(active), self._turn, fair=self._settings.fair)
-        return [(source, share) for source, share in zip(active, divided, strict=True) if share]
+        return [
+            (source, self._widened(source.queue, share))
+            for source, share in zip(active, divided, strict=True)
+            if share
+        ]
+
+    def _widened(self, queue: str, slots: int) -> int:
+        """Return how many jobs of a queue to claim for some free slots."""
+        return max(slots, min(CLAIM_MAX, self._for_call(queue))) if slots > 0 else slots
+
+    def is_drained(self, queue: str) -> bool:
+        """Tell whether a queue was empty or closed at its last claim, with no news since."""
+        source = self._sources.get(queue)
+        return source is None or source.is_waiting
 
     def _may_have_jobs(self, source: QueueFetcher) -> bool:
         return not source.is_waiting and source not in self._waits

@@ -70,6 +70,11 @@ class PipelineStops(Requests):
         self._unchecked.append(held)
         self._news.set()
 
+    @property
+    def is_checking(self) -> bool:
+        """Whether any job waits for its check."""
+        return bool(self._unchecked)
+
     def take_unchecked(self) -> list[HeldJob]:
         """Return the jobs that still wait for their check, which then never comes."""
         unchecked, self._unchecked = self._unchecked, []

@@ -46,6 +46,7 @@ from coord.workers.steward.steward import Steward
 from coord.workers.worker.child_pool import ChildPool, Pace
 from coord.workers.worker.committer import Committer
 from coord.workers.worker.fetcher import Fetched, Fetcher, QueueFetcher
+from coord.workers.worker.gatherer import Gatherer
 from coord.workers.worker.held_job import (
     LOST,
     NO_JOB,
@@ -125,10 +126,12 @@ class WorkerSession:
         self._stops = PipelineStops(client, places, self._held.values(), self._checked, self._end)
         self._log_feeds = LogFeeds(client, places, settings.name, self._tell_log)
         self._unrunnable = UnrunnableJobs(client, places, settings.name, timer)
+        self._gatherer = Gatherer(client, places, settings.name, pool, timer, self)
         self._fetcher = Fetcher(
             client, session, settings,
             known=self._held, free=lambda: self._free, take=self.fetched,
             functions=lambda: pool.known, room_for_left=self._room_for_left,
+            for_call=self._room_for_call,
         )  # fmt: skip
         self._group: asyncio.TaskGroup | None = None
         self._claiming = True
@@ -176,6 +179,7 @@ class WorkerSession:
                 feeding = group.create_task(self._log_feeds.follow())
                 permits = group.create_task(self._permits.keep())
                 starts = group.create_task(self._starts.send())
+                gathering = group.create_task(self._gatherer.keep())
                 lost = group.create_task(self._fail_when_lost())
                 steward = group.create_task(self._stand_for_steward())
                 waker = group.create_task(self._stand_for_waker())
@@ -188,7 +192,7 @@ class WorkerSession:
                 await self._wind_up(shutdown)
                 for task in (following, stops, feeding, permits, lost, orders, saying):
                     task.cancel()
-                for task in (steward, waker, counting, starts):
+                for task in (steward, waker, counting, starts, gathering):
                     task.cancel()
         except BaseExceptionGroup as failures:
             if failures.subgroup(SessionLost) is not None:
@@ -254,12 +258,21 @@ class WorkerSession:
         if not self._claiming or not self._pool.is_ready:
             return 0
         ahead = 0 if self._pool.is_stalled else self._pace.ahead(self._settings.crew.slots)
-        return 0 if self._backlog and not ahead else self._free + ahead
+        is_behind = self._backlog or self._gatherer.calls
+        return 0 if is_behind and not ahead else self._free + ahead
+
+    def _room_for_call(self, queue: str) -> int:
+        """Return how many jobs of a queue may be claimed for one free slot; 0 for just one."""
+        return 0 if self._backlog else self._gatherer.missing(queue)
 
     def fetched(self, source: QueueFetcher, fetched: Fetched) -> None:
         """See CommitterOwner: add the claimed jobs."""
         for kv in fetched.kvs:
             self._take(source, kv, fetched)
+        if self._pool.application.batches:
+            names = [self._held[claim_of(kv)].job.name for kv in fetched.kvs]
+            self._gatherer.claimed(source.queue, names)
+            self._gatherer.look()
         self._fetcher.look(source)
         self._give()
         self._committer.look()
@@ -298,6 +311,10 @@ class WorkerSession:
         for held in jobs:
             self._queue(held)
         self._give()
+        if self._pool.application.batches:  # jobs that were gathered have left their slots
+            self._gatherer.look()
+            self._fetcher.look_for_room()
+            self._committer.look()
 
     def _note_taken(self, held: HeldJob, fetched: Fetched) -> None:
         if fetched.taken is not None and held.taken is None:
@@ -315,8 +332,11 @@ class WorkerSession:
         if fault := self._pool.known.fault(held.job.name, held.job.args):
             self._refuse(held, fault)
             return
-        held.held_s = asyncio.get_running_loop().time()
-        self._backlog.append(held)
+        if held.job.name in self._pool.application.batches:
+            self._gatherer.add(held)
+        else:
+            held.held_s = asyncio.get_running_loop().time()
+            self._backlog.append(held)
         self._look_later()
 
     def _refuse(self, held: HeldJob, why: str, refused: Collection[str] = ()) -> None:
@@ -337,11 +357,25 @@ class WorkerSession:
         if self._pool.is_stalled or not (self._claiming and self._pool.is_ready):
             return 0
         slots = self._settings.crew.slots
-        return slots + self._pace.ahead(slots) - self._taken
+        return slots + self._pace.ahead(slots) - self._taken + self._gatherer.room_for_left
 
     @property
     def _free(self) -> int:
-        return self._settings.crew.slots - len(self._held) + self._settling
+        free = self._settings.crew.slots - len(self._held) + self._settling + self._gatherer.filling
+        for call in self._pool.calls:
+            free += len(call.members) - 1
+        return free
+
+    # --- gathering (called by the gatherer) ---
+
+    def is_drained(self, queue: str) -> bool:
+        """See GathererOwner."""
+        return self._fetcher.is_drained(queue) and not self._stops.is_checking
+
+    def gathered(self) -> None:
+        """See GathererOwner."""
+        self._give()
+        self._look_later()
 
     # --- running (called by the child pool) ---
 
@@ -395,6 +429,8 @@ class WorkerSession:
         for held in reversed(jobs):
             if held.cancel_reason is not None or held.needs_token or not self._claiming:
                 self._queue(held)  # which ends it, or returns it to the queue
+            elif held.job.name in self._pool.application.batches:
+                self._queue(held)  # for another call
             else:
                 self._backlog.appendleft(held)
         self._give()
@@ -444,14 +480,17 @@ class WorkerSession:
 
     def _give_soon(self) -> None:
         """Give waiting jobs to children at the end of this loop iteration, after all answers."""
-        if not self._giving and self._backlog:
+        if not self._giving and (self._backlog or self._gatherer.calls):
             self._giving = True
             asyncio.get_running_loop().call_soon(self._give)
 
     def _give(self) -> None:
         """Give waiting jobs to the children that have room."""
         self._giving = False
-        if self._backlog and self._pool.owner is self:
+        if self._gatherer.calls and self._pool.owner is self:
+            self._give_calls()
+        # A call needs an idle child, which short jobs behind it would never leave it.
+        if self._backlog and not self._gatherer.calls and self._pool.owner is self:
             if self._stops.has_checked:
                 # After a pause of this process, their pipelines may have stopped unheard.
                 self._return([held for held in self._waiting_too_long() if held.stage is not None])
@@ -459,6 +498,20 @@ class WorkerSession:
                 given = self._backlog.popleft()
                 if self._log_feeds.requests.keys:
                     self._log_feeds.started(given)
+
+    def _give_calls(self) -> None:
+        calls, now_unix_ms = self._gatherer.calls, self._timer.now_unix_ms()
+        for held in [held for call in calls for held in call.members]:
+            if (ending := before_start(held, self._name, now_unix_ms)) is not None:
+                self._gatherer.remove(held)  # it has expired while it waited
+                self._settle(held, ending)
+        for _ in range(self._pool.give(iter(calls))):
+            given = calls.popleft()
+            if self._log_feeds.requests.keys:
+                for held in given.members:
+                    self._log_feeds.started(held)
+            self._fetcher.look_for_room()
+            self._committer.look()  # its jobs now take only one slot
 
     def said(self, held: HeldJob, said: Said) -> None:
         """See PoolOwner."""
@@ -506,6 +559,8 @@ class WorkerSession:
         if held in self._backlog:
             self._backlog.remove(held)
             self._queue(held)
+        elif self._gatherer.remove(held):
+            self._queue(held)
         else:
             self._pool.cancel(held, reason)
 
@@ -522,7 +577,10 @@ class WorkerSession:
         self._pool.watch_loops()
         self._give()
         self._return(self._waiting_too_long())
-        if self._backlog or self._pool.assigned:
+        long_ago_s = asyncio.get_running_loop().time() - KEEP_S
+        for held in self._gatherer.take_calls(lambda call: call.held_s < long_ago_s):
+            self._put_back(held)
+        if self._backlog or self._gatherer.calls or self._pool.running:
             self._look_later()
 
     def _waiting_too_long(self) -> list[HeldJob]:
@@ -532,9 +590,12 @@ class WorkerSession:
     def _return(self, jobs: Sequence[HeldJob]) -> None:
         for held in jobs:
             self._backlog.remove(held)
-            # A job that few workers can run is left to those again.
-            wanted = RELEASED if held.taken is None else held.taken[0]
-            self._settle(held, PutBack() if wanted is RELEASED else Leave(wanted))
+            self._put_back(held)
+
+    def _put_back(self, held: HeldJob) -> None:
+        # A job that few workers can run is left to those again.
+        wanted = RELEASED if held.taken is None else held.taken[0]
+        self._settle(held, PutBack() if wanted is RELEASED else Leave(wanted))
 
     # --- ending ---
 
@@ -542,6 +603,7 @@ class WorkerSession:
         """Stop claiming, let running jobs finish as the shutdown allows, and return the rest."""
         self._claiming = False
         self._checked(self._stops.take_unchecked())  # which now returns them to the queue
+        self._checked(self._gatherer.take_all())  # likewise
         await self._fetcher.stop()
         while self._backlog:
             self._settle(self._backlog.popleft(), PutBack())

@@ -1,0 +1,236 @@
+"""A batch function: takes the items of many jobs in one call, and returns an outcome for each.
+
+Each job is run like any other, within its hooks and codecs. In place of a function it runs a
+stand-in, which makes the job's item and then waits for the outcome of the common call.
+"""
+
+import asyncio
+import contextvars
+import inspect
+import operator
+import types
+import typing
+from collections.abc import Callable, Coroutine, Generator, Sequence
+from functools import reduce
+from typing import Any, NoReturn, ParamSpec, Protocol, TypeVar, overload
+
+from attrs import frozen
+
+from coord.errors import ErrorCode, Misuse
+from coord.recipes.parts.timer import Timer
+from coord.workers.app.arguments import Hints, Signature, signature_of
+from coord.workers.app.context import Context, Running, part_of
+from coord.workers.app.function import JobType
+from coord.workers.jobs.checks import check_whole
+from coord.workers.jobs.functions import Batching
+
+SIZE_MAX = 10_000
+WAIT_MS_MAX = 3_600_000  # a worker holds the jobs meanwhile; a gate waits longer, in the store
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T")
+
+Steps = Generator[object, object, object]
+"""One job of a `def`: yields its item, is sent its result or thrown its error, and returns."""
+
+
+class BadOutcomes(Exception):
+    """A batch function did not return one outcome for each job."""
+
+
+class Seat:
+    """Where one job of an `async def` leaves its item and waits for its outcome."""
+
+    def __init__(self) -> None:
+        self.item: asyncio.Future[list[object]] = asyncio.get_running_loop().create_future()
+        """A list, which is empty if the job has ended without an item."""
+        self._outcome: object = None
+        self._trace: types.TracebackType | None = None
+        self._is_answered = asyncio.Event()
+
+    def answer(self, outcome: object) -> None:
+        """Let the job go on with a result or an exception."""
+        self._outcome = outcome
+        self._trace = outcome.__traceback__ if isinstance(outcome, BaseException) else None
+        self._is_answered.set()
+
+    async def take(self, item: object) -> object:
+        """Leave the item; return the result, or raise the exception."""
+        self.item.set_result([item])
+        await self._is_answered.wait()
+        if isinstance(self._outcome, BaseException):
+            # Many jobs may get the same exception, whose traceback would grow with each.
+            raise self._outcome.with_traceback(self._trace)
+        return self._outcome
+
+
+seat_here: contextvars.ContextVar[Seat] = contextvars.ContextVar("seat")
+
+
+@frozen
+class BatchFunction:
+    """A batch function as declared.
+
+    Attributes:
+        batching: when a call starts.
+        signature: the arguments of one job, and the type of its result.
+        item: makes what the function gets of one job, from its arguments.
+    """
+
+    batching: Batching
+    signature: Signature
+    item: Callable[..., object]
+    _function: Callable[..., object]
+    _takes_context: bool
+    _returns_nothing: bool
+    _timer: Timer
+
+    @property
+    def is_async(self) -> bool:
+        """Whether it is an `async def`."""
+        return inspect.iscoroutinefunction(self._function)
+
+    async def stand_in(self, /, *args: object, **kwargs: object) -> object:
+        """Be the function of one job of an `async def`."""
+        return await seat_here.get().take(self.item(*args, **kwargs))
+
+    def call(self, running: Running, items: list[object]) -> Any:
+        """Return one outcome for each item; a coroutine for that, if the function returns one.
+
+        Raises:
+            BadOutcomes: the function has returned anything else.
+        """
+        context, count = Context(running, self._timer), len(items)  # it may change the list
+        context.is_coroutine = self.is_async
+        with part_of(context):
+            found = self._function(*([context] if self._takes_context else ()), items)
+        if isinstance(found, Coroutine):
+            return self._finish(context, found, count)
+        return self._outcomes(found, count)
+
+    async def _finish(
+        self, context: Context, work: Coroutine[Any, Any, object], count: int
+    ) -> Sequence[object]:
+        with part_of(context):
+            return self._outcomes(await work, count)
+
+    def _outcomes(self, found: object, count: int) -> Sequence[object]:
+        if found is None and self._returns_nothing:
+            return [None] * count
+        if not isinstance(found, list | tuple):
+            what = "None" if found is None else f"a {type(found).__name__}"
+            detail = "return a list with one outcome for each, or annotate it with `-> None`"
+            raise BadOutcomes(f"the function returned {what} for {count} jobs; {detail}")
+        if len(found) != count:
+            raise BadOutcomes(f"the function returned {len(found)} outcomes for {count} jobs")
+        return found
+
+
+def checked_batching(size: int, wait_ms: int) -> Batching:
+    """Return when a call starts.
+
+    Raises:
+        Misuse: a number is out of range.
+    """
+    check_whole("size", size, 1, SIZE_MAX)
+    check_whole("wait_ms", wait_ms, 0, WAIT_MS_MAX)
+    return Batching(size, wait_ms)
+
+
+def batch_function(
+    name: str,
+    function: Callable[..., object],
+    item: Callable[..., object],
+    batching: Batching,
+    timer: Timer,
+) -> BatchFunction:
+    """Return a checked batch function.
+
+    Raises:
+        Misuse: the function does not take one list, the arguments of `item` are unknown, or one of
+            the two takes a flow.
+    """
+    found = signature_of(function)
+    hints, parameters = _OutcomeHints(name, function, found), list(found.parameters.values())
+    takes_context = bool(parameters) and hints.means(parameters[0].name, Context)
+    try:
+        signature_of(item)
+    except (TypeError, ValueError):
+        _refuse(
+            name, f"the arguments of {item!r:.100} are unknown; give a class such as a dataclass"
+        )
+    if inspect.iscoroutinefunction(item):
+        _refuse(name, "its items are made by a class or a `def`, not by an `async def`")
+    signature = _ItemSignature(name, item, hints)
+    if signature.flow is not None or any(hints.flow(each.name) for each in parameters):
+        _refuse(name, "a durable function has a journal for one job, so it cannot take many")
+    try:
+        found.bind(*[None] * (1 + takes_context))
+    except TypeError:
+        _refuse(name, "a batch function takes one list, which may follow a Context")
+    return BatchFunction(
+        batching, signature, item, function, takes_context, hints.returns_nothing, timer
+    )
+
+
+def _refuse(name: str, detail: str) -> NoReturn:
+    raise Misuse(f"job {name}: {detail}", ErrorCode.INVALID_OPTION) from None
+
+
+class _OutcomeHints(Hints):
+    """The hints of a batch function; its "return" is the result of one job."""
+
+    @property
+    def returns_nothing(self) -> bool:
+        """Whether it is annotated with `-> None`."""
+        return self._written.get("return", Any) in (None, "None")
+
+    def _resolve(self, name: str) -> Any:
+        hint = super()._resolve(name)
+        if name != "return" or self.returns_nothing:
+            return hint
+        if typing.get_origin(hint) not in (list, Sequence) or not typing.get_args(hint):
+            return Any
+        (outcome,) = typing.get_args(hint)
+        is_union = typing.get_origin(outcome) in (typing.Union, types.UnionType)
+        kinds = typing.get_args(outcome) if is_union else (outcome,)
+        results = [each for each in kinds if not _is_error(each)]
+        return reduce(operator.or_, results) if results else Any
+
+
+def _is_error(hint: object) -> bool:
+    is_class = isinstance(hint, type) and not isinstance(hint, types.GenericAlias)
+    return is_class and issubclass(typing.cast(type, hint), BaseException)
+
+
+class _ItemSignature(Signature):
+    """The arguments that make an item, and the result that the batch function gives for it."""
+
+    def __init__(self, name: str, item: Callable[..., object], outcomes: Hints) -> None:
+        super().__init__(name, item)
+        self._outcomes = outcomes
+
+    @property
+    def returns(self) -> Any:
+        """See Signature."""
+        return self._outcomes.find("return")
+
+
+# The types of `@app.batch(...)`, which only type checkers use.
+Taking = Callable[[list[T]], R] | Callable[[Context, list[T]], R]
+
+
+class DeclaringBatch(Protocol[P, T]):
+    """`@app.batch(...)`: takes a function, sync or async, and returns the job."""
+
+    @overload
+    def __call__(
+        self, function: Taking[T, Coroutine[Any, Any, Sequence[R | BaseException]]]
+    ) -> JobType[P, R]: ...
+    @overload
+    def __call__(self, function: Taking[T, Sequence[R | BaseException]]) -> JobType[P, R]: ...
+    @overload
+    def __call__(
+        self, function: Taking[T, Coroutine[Any, Any, None] | None]
+    ) -> JobType[P, None]: ...

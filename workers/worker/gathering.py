@@ -1,0 +1,150 @@
+"""Which claimed jobs share a call of a batch function, and when that call starts. No I/O.
+
+A job's wait counts from when it was enqueued or due, so time in the store is not spent again in a
+worker. In a backlog, every job has thus waited long enough when it is claimed. A call still takes
+what the queue has for it, and starts with less than its size only when no more jobs are coming.
+"""
+
+from collections.abc import Callable
+
+from attrs import Factory, define
+
+from coord.workers.jobs.functions import Batching
+from coord.workers.jobs.job import Job
+from coord.workers.worker.held_job import HeldJob
+
+CALL_BYTES_MAX = 16 * 1024 * 1024  # of stored jobs; a call that reaches it starts
+OPEN_MAX = 64  # gatherings of a worker; beyond that, the oldest starts early
+CLAIMING_MS = 100  # that a call has at least for its claims, however short its wait
+ALONE_EVERY = 5
+
+Key = tuple[str, str, int, int]
+"""What the jobs of a call share: queue, function, soft limit, hard limit."""
+
+
+@define(eq=False)
+class Gathering:
+    """The jobs that wait for one call.
+
+    Attributes:
+        due_unix_ms: from then on, it starts as soon as no more jobs are coming.
+        latest_unix_ms: then it starts in any case.
+        limits: the limits that all its jobs are under.
+        size_by_limits: how many of them these limits admit at a time; None until that is known.
+        taken: how many of its jobs were left by other workers, or released by a gate.
+    """
+
+    key: Key
+    size: int
+    due_unix_ms: int
+    latest_unix_ms: int
+    limits: frozenset[str]
+    size_by_limits: int | None = None
+    taken: int = 0
+    size_bytes: int = 0
+    jobs: dict[HeldJob, None] = Factory(dict)
+
+    @property
+    def queue(self) -> str:
+        """The queue of its jobs."""
+        return self.key[0]
+
+    def has_waited(self, now_unix_ms: int) -> bool:
+        """Tell whether it has waited long enough, or its limits admit no further job."""
+        return now_unix_ms >= self.due_unix_ms or len(self.jobs) >= (
+            self.size_by_limits or self.size
+        )
+
+
+def runs_alone(held: HeldJob) -> bool:
+    """Tell whether a job gets a call of its own, so that no other job can fail this attempt.
+
+    A job that fails whole calls would otherwise take its neighbours along to their last attempt.
+    """
+    is_last = held.attempt >= held.job.attempts_max
+    return held.attempt > 1 and (is_last or held.attempt % ALONE_EVERY == 0)
+
+
+def _key(held: HeldJob) -> Key:
+    job = held.job
+    return held.id.queue, job.name, job.soft_limit_ms, job.hard_limit_ms
+
+
+def _latest_unix_ms(job: Job, wait_ms: int, now_unix_ms: int) -> int:
+    """Return the end of a wait that begins now; it takes at most half of the job's time left."""
+    expires_unix_ms = 0 if job.was_started else job.expires_unix_ms
+    overdue_unix_ms = job.overdue_unix_ms(0) if job.started_unix_ms else 0
+    halves_ms = [(end - now_unix_ms) // 2 for end in (expires_unix_ms, overdue_unix_ms) if end]
+    return now_unix_ms + min([max(wait_ms, CLAIMING_MS), *halves_ms])
+
+
+class Gatherings:
+    """The gatherings of one worker. Methods return the jobs of each call that is to start."""
+
+    def __init__(self) -> None:
+        self.open: dict[Key, Gathering] = {}
+        self.count = 0
+        """How many jobs they have."""
+
+    def add(self, held: HeldJob, batching: Batching, now_unix_ms: int) -> list[list[HeldJob]]:
+        """Add a job."""
+        if runs_alone(held):
+            return [[held]]
+        job, key = held.job, _key(held)
+        ready_unix_ms = min(now_unix_ms, max(job.created_unix_ms, job.due_unix_ms) or now_unix_ms)
+        due_unix_ms = ready_unix_ms + batching.wait_ms
+        latest_unix_ms = _latest_unix_ms(job, batching.wait_ms, now_unix_ms)
+        found = self.open.get(key)
+        if found is None:
+            limits = frozenset(job.limits)
+            found = Gathering(key, batching.size, due_unix_ms, latest_unix_ms, limits)
+            self.open[key] = found
+        found.due_unix_ms = min(found.due_unix_ms, due_unix_ms)
+        found.latest_unix_ms = min(found.latest_unix_ms, latest_unix_ms)
+        if not found.limits.issubset(job.limits):
+            found.limits, found.size_by_limits = found.limits.intersection(job.limits), None
+        found.jobs[held] = None
+        self._note(found, held, 1)
+        if len(found.jobs) >= found.size or found.size_bytes >= CALL_BYTES_MAX:
+            return [self._close(found)]
+        return [self._close(next(iter(self.open.values())))] if len(self.open) > OPEN_MAX else []
+
+    def remove(self, held: HeldJob) -> bool:
+        """Remove a job; return whether it was here."""
+        found = self.open.get(_key(held))
+        if found is None or held not in found.jobs:
+            return False
+        del found.jobs[held]
+        self._note(found, held, -1)
+        if not found.jobs:
+            self._close(found)
+        return True
+
+    def due(self, now_unix_ms: int, is_drained: Callable[[Gathering], bool]) -> list[list[HeldJob]]:
+        """End the waits that are over; `is_drained` tells that no more jobs are coming now."""
+        return [
+            self._close(each)
+            for each in list(self.open.values())
+            if now_unix_ms >= each.latest_unix_ms
+            or (each.has_waited(now_unix_ms) and is_drained(each))
+        ]
+
+    def next_unix_ms(self, now_unix_ms: int) -> int | None:
+        """Return the next time at which `due` may return more; None if there is none."""
+        times = [each.latest_unix_ms for each in self.open.values()]
+        times += [each.due_unix_ms for each in self.open.values() if each.due_unix_ms > now_unix_ms]
+        return min(times, default=None)
+
+    def close_all(self) -> list[list[HeldJob]]:
+        """End all waits."""
+        return [self._close(each) for each in list(self.open.values())]
+
+    def _note(self, found: Gathering, held: HeldJob, sign: int) -> None:
+        self.count += sign
+        found.size_bytes += sign * len(held.kv.value)
+        found.taken = max(0, found.taken + sign * (held.taken is not None))
+
+    def _close(self, found: Gathering) -> list[HeldJob]:
+        del self.open[found.key]
+        self.count -= len(found.jobs)
+        return list(found.jobs)

@@ -1,0 +1,78 @@
+"""One call of a batch function in the worker: to the child pool, it is one job in one slot."""
+
+from collections.abc import Iterator, Sequence
+from typing import Self
+
+import msgspec
+from attrs import Factory, define
+
+from coord.workers.child_protocol import Failed, Finished, Outcome, Run, log_bytes_max
+from coord.workers.jobs.job import Job, encode_job
+from coord.workers.worker.held_job import HeldJob
+
+
+@define(eq=False)
+class HeldCall(HeldJob):
+    """A call; its `job` has only what its members share, the name and the time limits.
+
+    Attributes:
+        members: its jobs. Their runs follow its own, in order.
+        outcomes: those that have arrived, by run; they count once the call has ended.
+        called_off: the runs of members that are cancelled or past their total limit.
+    """
+
+    members: list[HeldJob] = Factory(list)
+    outcomes: dict[int, Outcome] = Factory(dict)
+    called_off: set[int] = Factory(set)
+
+    @classmethod
+    def of(cls, members: Sequence[HeldJob], held_s: float) -> Self:
+        """Return the call for jobs with the same function and time limits."""
+        first = members[0]
+        soft_ms, hard_ms = first.job.soft_limit_ms, first.job.hard_limit_ms
+        job = Job(first.job.name, soft_limit_ms=soft_ms, hard_limit_ms=hard_ms)
+        return cls(first.id, first.kv, job, first.attempt, held_s, members=list(members))
+
+    def member(self, run: int) -> HeldJob | None:
+        """Return the member with a run; None if there is none."""
+        at = run - self.run - 1
+        return self.members[at] if 0 <= at < len(self.members) else None
+
+    def call_off(self, member: HeldJob) -> bool:
+        """Record that a member is no longer wanted; return whether that was the last one."""
+        is_new = member.run not in self.called_off
+        self.called_off.add(member.run)
+        return is_new and len(self.called_off) == len(self.members)
+
+    @property
+    def spoils_child(self) -> bool:
+        """Whether the outcome of a member says that its process must be replaced."""
+        return any(isinstance(each, Failed) and each.replace for each in self.outcomes.values())
+
+    def as_run(self) -> Run:
+        """Return the message that starts it."""
+        runs = tuple(map(run_of, self.members))
+        return Run(self.run, str(self.id), self.attempt, encode_job(self.job), members=runs)
+
+    def ended(self, outcome: Outcome) -> Iterator[tuple[HeldJob, Outcome]]:
+        """Yield each member with its outcome, or else with that of the whole call."""
+        count = len(self.members)
+        if isinstance(outcome, Finished):
+            outcome = Failed(self.run, outcome.took_us, "its call has ended without its outcome")
+        elif isinstance(outcome, Failed) and outcome.is_lost and outcome.took_us == 0:
+            # The worker has written this text, so no codec covers it.
+            cause = f"{outcome.cause} (in a call of {count} jobs)" if count > 1 else outcome.cause
+            log = outcome.log[-log_bytes_max(count) :]
+            outcome = msgspec.structs.replace(outcome, cause=cause, log=log)
+        for held in self.members:
+            yield held, self.outcomes.get(held.run, outcome)
+
+
+def run_of(held: HeldJob) -> Run:
+    """Return the message that starts a job."""
+    return Run(held.run, str(held.id), held.attempt, held.kv.value, held.position)
+
+
+def jobs_of(held: HeldJob) -> Sequence[HeldJob]:
+    """Return the members of a call; for a job, that job."""
+    return held.members if isinstance(held, HeldCall) else (held,)
