@@ -13,6 +13,7 @@ from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import Job
 from coord.workers.testing.job_world import JobWorld, at_work
 from coord.workers.worker.child_pool import Pace
+from coord.workers.worker.session import WorkerSession
 
 
 def _app(**options):
@@ -137,11 +138,13 @@ def test_jobs_behind_a_dead_one_do_not_keep_the_gate_open():
 async def test_prefetched_jobs_run_although_they_return_after_the_gate_has_closed(monkeypatch):
     monkeypatch.setattr("coord.workers.testing.kit_world.SLOTS", 2)
     monkeypatch.setattr(Pace, "ahead", lambda *_: 20)
-    app = App()
+    app, returned, put_back = App(), asyncio.Event(), WorkerSession._put_back
+    monkeypatch.setattr(WorkerSession, "_put_back", lambda *args: (put_back(*args), returned.set()))
 
     @app.job(queue="parse")
     async def parse(number: int) -> None:
-        await asyncio.sleep(0.5 if number < 2 else 0)  # longer than a worker keeps the others
+        if number < 2:
+            await returned.wait()
 
     async with AsyncKit(app) as kit:
         await kit.gates.set(_batches(10))
