@@ -19,6 +19,7 @@ from coord.workers.jobs.functions import (
 )
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queue_patterns import best_match
 
 JOBS_TOLD_MAX = 50
 KINDS_MAX = 16  # kinds of left jobs read per queue
@@ -44,7 +45,7 @@ class WorkerEntry(msgspec.Struct, frozen=True):
         name: its name.
         host, pid: where it runs.
         version: its version of coord.
-        queues: the queues it claims jobs from, in order.
+        queues: the queues it claims jobs from now, in order; never a pattern.
         slots: number of jobs it can run at a time.
         tags: labels for people.
         started_unix_ms: when it was started, by its own clock.
@@ -58,6 +59,8 @@ class WorkerEntry(msgspec.Struct, frozen=True):
             negative if behind.
         functions: hash of the job functions it knows; "" if it does not publish them.
         warnings: what is wrong with it now, for people.
+        queue_patterns: the names and patterns of queues that it was given, in order; () if there
+            is no pattern among them.
     """
 
     name: str
@@ -77,6 +80,16 @@ class WorkerEntry(msgspec.Struct, frozen=True):
     clock_ahead_ms: int = 0
     functions: str = ""
     warnings: tuple[str, ...] = ()
+    queue_patterns: tuple[str, ...] = ()
+
+    @property
+    def given_queues(self) -> tuple[str, ...]:
+        """The names and patterns of queues that it was given, in order."""
+        return self.queue_patterns or self.queues
+
+    def runs(self, queue: str) -> bool:
+        """Tell whether it runs the jobs of a queue, also if that has none so far."""
+        return best_match(self.given_queues, queue) is not None
 
 
 class Order(Enum):
@@ -136,7 +149,7 @@ class Knowing:
 
     def fault(self, queue: str, wanted: Wanted) -> str:
         """Return why it does not run such jobs of a queue; "" if it does, or may."""
-        if queue not in self.worker.queues:
+        if not self.worker.runs(queue):
             return f"does not run queue {queue}"
         if self.worker.ending:
             return f"is told to {self.worker.ending}"
@@ -205,7 +218,7 @@ async def why_unrun(
         left: what a worker needs to run it, if it was left.
     """
     living = await knowing_workers(client, places)
-    serving = [each for each in living if queue in each.worker.queues]
+    serving = [each for each in living if each.worker.runs(queue)]
     if not serving:
         return f"no living worker runs queue {queue}"
     wanted = left or wanted_by(job)

@@ -11,7 +11,7 @@ from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, post, read_body
 from coord.workers.gates.released import read_access
 from coord.workers.jobs.functions import RELEASED
-from coord.workers.jobs.names import check_name
+from coord.workers.jobs.queue_patterns import check_queue_or_pattern, queues_with_jobs
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -87,7 +87,7 @@ async def remove_limit(request: Request) -> dict[str, Any]:
 
 
 def _queue(view: QueueView, workers: list[WorkerEntry]) -> dict[str, Any]:
-    served_by = [each.name for each in workers if view.name in each.queues and not each.ending]
+    served_by = [each.name for each in workers if each.runs(view.name) and not each.ending]
     counts = {state.value: count for state, count in view.counts.items()}
     return {
         "name": view.name,
@@ -113,8 +113,9 @@ def _limit(view: LimitView) -> dict[str, Any]:
 async def demand(request: Request) -> dict[str, Any]:
     """Return how many jobs of some queues need a worker now, for autoscalers."""
     jobs = console_of(request).jobs
-    names = dict.fromkeys(request.query_params.getlist("queue")) or await jobs.queues()
-    views = [await jobs.view(check_name("queue", name)) for name in names]
+    given = [check_queue_or_pattern(each) for each in request.query_params.getlist("queue")]
+    names = await queues_with_jobs(jobs.client, jobs.places, given or ["*"])
+    views = [await jobs.view(name) for name in names]
     ready = sum([await _could_start(jobs, view) for view in views])
     running = sum(view.counts[State.HELD] for view in views)
     return {"jobs": ready + running, "ready": ready, "running": running}

@@ -91,7 +91,7 @@ def _options(like: Found) -> dict[str, Any]:
 
 async def _check_names(console: Console, name: str, args: dict[str, Any]) -> None:
     workers = await knowing_workers(console.jobs.client, console.jobs.places)
-    known = [each.known for each in workers if each.worker.queues]
+    known = [each.known for each in workers if each.worker.given_queues]
     if not known:
         raise Refused("no living worker can check the job; start one, or give the console --app")
     faults = [each.fault(name, args) if each else "" for each in known]

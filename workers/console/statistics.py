@@ -52,7 +52,7 @@ async def show_statistics(request: Request) -> dict[str, Any]:
     able = [
         each
         for each in living
-        if queue in ("", *each.worker.queues)
+        if (not queue or each.worker.runs(queue))
         and (not each.known or name in ("", *each.known.functions))
     ]
     declared = (each.known.functions[name].limits for each in able if name and each.known)

@@ -17,6 +17,11 @@ BUILT_IN_LIMITS = (DEBOUNCE_LIMITS, ORDER_LIMITS)  # each allows one job at a ti
 _NAME = re.compile(r"[A-Za-z0-9_.@\-]+")
 
 
+def is_name(text: str) -> bool:
+    """Tell whether `check_name` accepts a text."""
+    return len(text) <= NAME_CHARS_MAX and _NAME.fullmatch(text) is not None
+
+
 def check_name(what: str, name: object) -> str:
     """Return `name` if it is valid.
 
@@ -27,7 +32,7 @@ def check_name(what: str, name: object) -> str:
     Raises:
         Misuse: it is invalid; the message says what is allowed.
     """
-    if not isinstance(name, str) or len(name) > NAME_CHARS_MAX or not _NAME.fullmatch(name):
+    if not isinstance(name, str) or not is_name(name):
         detail = f"{what} {name!r:.200}: 1 to {NAME_CHARS_MAX} letters, digits or any of _ . @ -"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     return name

@@ -191,9 +191,7 @@ async def _unmoved(
 
 async def _queue(store: JobStore, overview: Overview, view: QueueView) -> QueueFacts:
     served_by = tuple(
-        worker.name
-        for worker in overview.workers
-        if view.name in worker.queues and not worker.ending
+        worker.name for worker in overview.workers if worker.runs(view.name) and not worker.ending
     )
     oldest: Iterable[Found] = ()
     dead: tuple[Found, ...] = ()

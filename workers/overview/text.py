@@ -179,9 +179,10 @@ def _error_row(group: ErrorGroup, now_unix_ms: int) -> tuple[str, ...]:
 
 def _worker_row(worker: WorkerEntry, rates: Rates, now_unix_ms: int) -> tuple[str, ...]:
     return (
-        worker.name, worker.host, ", ".join(worker.queues), str(worker.slots), str(worker.held),
-        str(worker.done), str(worker.failed), _rate(rates.workers.get(worker.name)),
-        span_text(now_unix_ms - worker.started_unix_ms), worker.ending,
+        worker.name, worker.host, ", ".join(worker.given_queues), str(worker.slots),
+        str(worker.held), str(worker.done), str(worker.failed),
+        _rate(rates.workers.get(worker.name)), span_text(now_unix_ms - worker.started_unix_ms),
+        worker.ending,
     )  # fmt: skip
 
 

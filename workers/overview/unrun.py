@@ -79,7 +79,7 @@ def _scheduled(schedules: Iterable[Listed], living: Sequence[Knowing]) -> Iterat
     for listed in schedules:
         schedule = listed.schedule
         for queue, job in () if schedule.paused else schedule.kinds_of_jobs:
-            serving = [each for each in living if queue in each.worker.queues]
+            serving = [each for each in living if each.worker.runs(queue)]
             wanted = wanted_by(job)
             if serving and nobody_runs(serving, queue, wanted):
                 yield Unrun(

@@ -227,7 +227,7 @@ async def _unrun(
     """Return messages about a stage's open jobs that wait for a worker that can run them."""
     said = []
     for queue, jobs in (await open_by_queue(site, pipeline, stage)).items():
-        if not any(queue in each.worker.queues for each in living):
+        if not any(each.worker.runs(queue) for each in living):
             said.append(f"no living worker runs queue {queue}; {jobs} of its jobs wait")
             continue
         kinds = await left_unrun(site.client, site.places, queue, living)

@@ -1,7 +1,7 @@
 """Claims jobs from the queues of a worker, and offers its free slots while it is idle."""
 
 import asyncio
-from collections.abc import Callable, Container, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Collection, Container, Coroutine, Iterable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any
@@ -15,6 +15,7 @@ from coord.errors import CoordError, MaybeDone, Unavailable
 from coord.protocol.limits import KEY_BYTES_MAX, REPLY_BYTES_MAX
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import ClaimReply, DeleteRange, RangeReply, Reply, Txn, TxnOp, TxnReply
+from coord.recipes.errors import session_ends
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine
@@ -22,9 +23,11 @@ from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, 
 from coord.workers.jobs.functions import KnownFunctions, Wanted
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places, QueuePlaces
+from coord.workers.jobs.queue_patterns import is_pattern
 from coord.workers.jobs.transitions import put_back
 from coord.workers.worker.held_job import Claim, claim_of
-from coord.workers.worker.settings import WorkerSettings
+from coord.workers.worker.queue_finder import QueueFinder
+from coord.workers.worker.settings import QUEUES_MAX, WorkerSettings
 from coord.workers.worker.unrunnable_jobs import LeftJobs
 
 # Offers exist while the worker waits in line. They are created in the transaction that enters the
@@ -158,6 +161,9 @@ class Offers:
                     if not self._listening:
                         await following.enter_async_context(notes)
                         self._listening = True
+                        # From offers of an earlier time in which this session served the queue.
+                        for note in notes.keys.values():
+                            self._tell(note, take)
                     for event in await notes.change():
                         if event.kind is EventKind.PUT:
                             self._tell(event.kv, take)
@@ -267,8 +273,10 @@ class QueueFetcher:
         self.queue = queue
         self.is_waiting = False
         """Whether the queue was empty or closed at the last claim, with no news since."""
-        self.under_way = 0
-        """Number of jobs requested by claims that are not yet answered."""
+        self.changed = asyncio.Event()
+        """Set when `is_at_rest` may have changed."""
+        self._under_way = 0
+        self._is_doubtful = False
         self._client = client
         self._at = at = places.queue(queue)
         self._cancels = places.cancels
@@ -297,6 +305,26 @@ class QueueFetcher:
             entering=lambda: self.offers.making(offered()),
         )
 
+    @property
+    def under_way(self) -> int:
+        """Number of jobs requested by claims that are not yet answered."""
+        return self._under_way
+
+    @under_way.setter
+    def under_way(self, count: int) -> None:
+        self._under_way = count
+        self.changed.set()
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether the worker holds a job of this queue."""
+        return bool(self._claimer.holding)
+
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether no job is held, and the committer has no claim open."""
+        return not (self.is_holding or self._under_way or self._is_doubtful)
+
     async def _put_back(self, kv: KeyValue) -> None:
         """Return a job to the queue whose claim was cancelled; no attempt is counted."""
         job = decode_job(kv.value)
@@ -315,6 +343,7 @@ class QueueFetcher:
         held = self._claimer.holding.get(claim.key)
         if held is not None and held.create_revision == claim.create_revision:
             self._claimer.let_go(claim.key)
+        self.changed.set()
 
     def claiming(self, limit: int) -> Txn:
         """Return the claim of up to `limit` jobs, to be nested in a transaction."""
@@ -345,11 +374,14 @@ class QueueFetcher:
     def doubt(self) -> None:
         """Record that the answer to a claim was lost."""
         self._claimer.doubt()
+        self._is_doubtful = True
 
     async def recover(self) -> Fetched:
         """Return the jobs claimed by lost answers; no claim may be under way."""
         known = set(map(claim_of, self._claimer.holding.values()))
         held = await self._claimer.recover()
+        self._is_doubtful = False
+        self.changed.set()
         return Fetched([kv for kv in held if claim_of(kv) not in known], {})
 
     def unknown_to(self, known: Container[Claim]) -> list[KeyValue]:
@@ -444,6 +476,7 @@ class Fetcher:
         functions: Callable[[], KnownFunctions] = KnownFunctions,
         room_for_left: Callable[[], int] = int,
         for_call: Callable[[str], int] = lambda queue: 0,
+        wake: Callable[[], object] = int,
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -458,6 +491,7 @@ class Fetcher:
             room_for_left: returns how many jobs left by other workers may be claimed.
             for_call: returns how many jobs of a queue fit into one slot, as a call of a batch
                 function; 0 if each needs its own.
+            wake: called when there are more queues to claim from.
         """
         self._for_call = for_call
         self._session = session
@@ -465,21 +499,47 @@ class Fetcher:
         self._known = known
         self._free = free
         self._take = take
+        self._wake = wake
+        self._client = client
         self._functions = functions
         self._room_for_left = room_for_left
         self._group: asyncio.TaskGroup | None = None
         self._waits: dict[QueueFetcher, asyncio.Task[dict[str, str]]] = {}
         self._turn = 0
-        self._following: list[asyncio.Task[None]] = []
-        self._leaving: list[asyncio.Task[None]] = []
+        self._following: dict[str, asyncio.Task[None]] = {}
+        self._leaving: dict[str, asyncio.Task[None]] = {}
         """Tasks that claim jobs left by other workers; they end as soon as claiming stops."""
         self._closing: list[asyncio.Task[None]] = []
         self._full: asyncio.TimerHandle | None = None
-        self._sources = {queue: self._source(client, queue) for queue in settings.queues}
+        self._finders = {
+            rank: QueueFinder(client, settings, entry, partial(self._found, rank))
+            for rank, entry in enumerate(settings.queues)
+            if is_pattern(entry)
+        }
+        self._finding: dict[str, asyncio.Task[None]] = {}
+        self._ranks = {
+            entry: rank for rank, entry in enumerate(settings.queues) if not is_pattern(entry)
+        }
+        """The queues that are served, each with the place of its name or pattern."""
+        self._sources = {queue: self._source(queue) for queue in self._ranks}
+        """The same queues, and those that are being given up."""
+        self._retiring: dict[str, asyncio.Task[None]] = {}
+        self._wanted_again: dict[str, int] = {}
+        """The ranks of queues that have got jobs while their waits were still being ended."""
 
-    def _source(self, client: KeyStore, queue: str) -> QueueFetcher:
+    @property
+    def queues(self) -> tuple[str, ...]:
+        """The queues that are served now, in order."""
+        return tuple(sorted(self._ranks, key=lambda queue: (self._ranks[queue], queue)))
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """A message for each pattern with more queues than can be served at a time."""
+        return tuple(finder.warning for finder in self._finders.values() if finder.warning)
+
+    def _source(self, queue: str) -> QueueFetcher:
         return QueueFetcher(
-            client,
+            self._client,
             self._session,
             self._settings.places,
             queue,
@@ -493,21 +553,84 @@ class Fetcher:
     def open(self, group: asyncio.TaskGroup) -> None:
         """Start; all waiting is done in tasks of this group."""
         self._group = group
-        for source in self._sources.values():
-            self._follow(
-                group, source.offers.follow(partial(self._handed, source)), self._following
-            )
-            self._follow(group, source.left.follow(partial(self._taken, source)), self._leaving)
+        for queue, rank in self._ranks.items():
+            self._serve(queue, rank)
+        for rank, finder in self._finders.items():
+            self._start(self._finding, self._settings.queues[rank], finder.run())
 
-    def _follow(
-        self,
-        group: asyncio.TaskGroup,
-        work: Coroutine[Any, Any, None],
-        among: list[asyncio.Task[None]],
+    def _start(
+        self, among: dict[str, asyncio.Task[None]], name: str, work: Coroutine[Any, Any, None]
     ) -> None:
-        following = join(group, work)
-        if following is not None:
-            among.append(following)
+        assert self._group is not None
+        if (task := join(self._group, work)) is not None:
+            among[name] = task
+
+    # --- queues that come and go ---
+
+    def _found(self, rank: int, added: Collection[str], dropped: Collection[str]) -> None:
+        if self._group is None:
+            return
+        for queue in dropped:
+            self._wanted_again.pop(queue, None)
+            self._ranks.pop(queue, None)
+            if queue not in self._retiring:
+                self._start(self._retiring, queue, self._retire(self._sources[queue]))
+        for queue in added:
+            if queue in self._retiring:
+                self._wanted_again[queue] = rank
+                self._sources[queue].changed.set()
+            else:
+                self._serve(queue, rank)
+        self._wake()
+
+    def _serve(self, queue: str, rank: int) -> None:
+        if queue not in self._sources:
+            self._sources[queue] = self._source(queue)
+        source = self._sources[queue]
+        source.is_waiting = False
+        self._ranks[queue] = rank
+        if queue not in self._following:
+            self._start(self._following, queue, source.offers.follow(partial(self._handed, source)))
+        self._start(self._leaving, queue, source.left.follow(partial(self._taken, source)))
+
+    async def _retire(self, source: QueueFetcher) -> None:
+        """Stop claiming from a queue; forget it after its last job, unless it is wanted again."""
+        queue = source.queue
+        await _end(self._waits.get(source), self._leaving.get(queue))
+        self._leaving.pop(queue, None)
+        await source.left.quiet()
+        await source.offers.close()
+        is_clean = False
+        while queue not in self._wanted_again and not (is_clean and source.is_at_rest):
+            if source.is_at_rest:
+                is_clean = await self._clean_up(source)
+            else:
+                source.changed.clear()
+                await source.changed.wait()
+        del self._retiring[queue]
+        if self._group is None:
+            return
+        if queue in self._wanted_again:
+            self._serve(queue, self._wanted_again.pop(queue))
+            self._wake()
+        else:
+            # A job that was handed over unheard has left a note, for which the finder looks.
+            del self._sources[queue]
+            if (following := self._following.pop(queue, None)) is not None:
+                following.cancel()
+
+    async def _clean_up(self, source: QueueFetcher) -> bool:
+        """Take what a cancelled wait may have claimed; return whether the cluster answered."""
+        try:
+            with session_ends(self._session):
+                self._take(source, await source.recover())
+        except (Unavailable, MaybeDone) as error:
+            log.warning("cannot look up claims", worker=self._settings.name, error=str(error))
+            await asyncio.sleep(RETRY_S)
+            return False
+        return True
+
+    # --- claiming ---
 
     def look_for_left(self) -> None:
         """Check the jobs left by other workers again: this worker's functions may have changed."""
@@ -542,13 +665,20 @@ class Fetcher:
         room -= sum(source.under_way for source in self._sources.values())
         if room <= 0 or self._group is None:
             return []
+        if not all(finder.has_looked for finder in self._finders.values()):
+            return []  # its queues may come first
         active = [
             source
             for queue, source in self._sources.items()
-            if self._may_have_jobs(source) or queue in also
+            if self._may_have_jobs(source) or (queue in also and queue in self._ranks)
         ]
+        if not self._settings.fair:
+            first = min((self._ranks[source.queue] for source in active), default=0)
+            active = [source for source in active if self._ranks[source.queue] == first]
         self._turn += 1
-        divided = shares(min(room, CLAIM_MAX), len(active), self._turn, fair=self._settings.fair)
+        # Each queue with a share is an operation of the transaction.
+        room = min(room, CLAIM_MAX if len(active) <= QUEUES_MAX else QUEUES_MAX)
+        divided = shares(room, len(active), self._turn, fair=True)
         return [
             (source, self._widened(source.queue, share))
             for source, share in zip(active, divided, strict=True)
@@ -561,22 +691,26 @@ class Fetcher:
 
     def is_drained(self, queue: str) -> bool:
         """Tell whether a queue was empty or closed at its last claim, with no news since."""
-        source = self._sources.get(queue)
-        return source is None or source.is_waiting
+        return queue not in self._ranks or self._sources[queue].is_waiting
 
     def _may_have_jobs(self, source: QueueFetcher) -> bool:
-        return not source.is_waiting and source not in self._waits
+        return not source.is_waiting and source not in self._waits and source.queue in self._ranks
 
     def look(self, source: QueueFetcher) -> None:
         """Wait in line for a queue if its last claim emptied it; for no queue if no slot is free.
 
         When `take` is called, the waiting task has already claimed.
         """
+        rank = self._ranks.get(source.queue)
+        if rank in self._finders:
+            self._finders[rank].note(
+                source.queue, is_drained=source.is_waiting, is_used=source.is_holding
+            )
         if not source.is_waiting:
             if source in self._waits and not self._waits[source].cancelling():
                 # A newer reply says that there are jobs after all.
                 self._waits[source].cancel()
-        elif self._group is not None and source not in self._waits:
+        elif self._group is not None and source not in self._waits and rank is not None:
             waiting = join(self._group, self._wait_for(source))
             if waiting is not None:
                 self._waits[source] = waiting
@@ -600,11 +734,8 @@ class Fetcher:
         group, self._group = self._group, None
         if self._full is not None:
             self._full.cancel()
-        ending = [*self._waits.values(), *self._leaving]
-        for waiting in ending:
-            waiting.cancel()
-        if ending:
-            await asyncio.wait(ending)
+        for_patterns = (*self._finding.values(), *self._retiring.values())
+        await _end(*self._waits.values(), *self._leaving.values(), *for_patterns)
         if group is not None:
             closing = (join(group, source.offers.close()) for source in self._sources.values())
             self._closing = [task for task in closing if task is not None]
@@ -615,9 +746,7 @@ class Fetcher:
 
     async def close(self) -> None:
         """Stop receiving; jobs handed over up to the last moment are passed to `take`."""
-        for task in (*self._closing, *self._following):
-            task.cancel()
-        await asyncio.gather(*self._closing, *self._following, return_exceptions=True)
+        await _end(*self._closing, *self._following.values())
         withdrawn = (self._withdraw(source) for source in self._sources.values())
         failures = [error for error in await asyncio.gather(*withdrawn) if error]
         if failures:
@@ -636,7 +765,7 @@ class Fetcher:
     def _offered(self) -> int:
         """Return how many slots to offer to one queue: the free ones, divided among all queues."""
         free = self._free()
-        return max(1, free // len(self._sources)) if free > 0 else 0
+        return max(1, free // max(1, len(self._ranks))) if free > 0 else 0
 
     def _handed(self, source: QueueFetcher, kv: KeyValue) -> None:
         fetched = source.handed(kv)
@@ -662,6 +791,15 @@ class Fetcher:
             return
         cancels = {} if waiting.cancelled() else waiting.result()
         self._take(source, Fetched(source.unknown_to(self._known), cancels))
+
+
+async def _end(*tasks: asyncio.Task[Any] | None) -> None:
+    """Cancel tasks, and wait for their end; their group hears of their errors."""
+    ending = [task for task in tasks if task is not None]
+    for task in ending:
+        task.cancel()
+    if ending:
+        await asyncio.wait(ending)
 
 
 def shares(room: int, queues: int, turn: int, *, fair: bool) -> list[int]:

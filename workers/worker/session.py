@@ -132,6 +132,7 @@ class WorkerSession:
             known=self._held, free=lambda: self._free, take=self.fetched,
             functions=lambda: pool.known, room_for_left=self._room_for_left,
             for_call=self._room_for_call,
+            wake=self._committer.look,
         )  # fmt: skip
         self._group: asyncio.TaskGroup | None = None
         self._claiming = True
@@ -146,6 +147,11 @@ class WorkerSession:
     def held(self) -> Sequence[HeldJob]:
         """The jobs this worker holds, running or waiting for a child."""
         return list(self._held.values())
+
+    @property
+    def fetcher(self) -> Fetcher:
+        """The queues of this session."""
+        return self._fetcher
 
     @property
     def is_steward(self) -> bool:

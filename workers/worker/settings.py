@@ -12,6 +12,7 @@ from attrs.validators import and_, ge, le, matches_re
 
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.queue_patterns import check_queue_or_pattern
 
 _OWN_GROUPS = Path("/proc/self/cgroup")
 _GROUPS = Path("/sys/fs/cgroup")
@@ -99,10 +100,10 @@ class CrewSettings:
 
 def _names(instance: object, attribute: object, value: tuple[str, ...]) -> None:
     for queue in value:
-        check_name("queue", queue)
+        check_queue_or_pattern(queue)
     least = 0 if getattr(instance, "only_steward", False) else 1
     if not least <= len(set(value)) == len(value) <= QUEUES_MAX:
-        raise ValueError(f"1 to {QUEUES_MAX} queues, each named once")
+        raise ValueError(f"1 to {QUEUES_MAX} queues or patterns, each named once")
 
 
 def _name(instance: object, attribute: object, value: str) -> None:
@@ -116,8 +117,11 @@ class WorkerSettings:
     Attributes:
         name: its name, unique among living workers.
         crew: settings of its child processes.
-        queues: the queues it claims jobs from.
-        fair: claim from all queues evenly; if not, from the first one that has jobs.
+        queues: the queues it claims jobs from: at most 64 names, or patterns such as "mail.*" and
+            "*", which also cover queues that appear later. A queue has the place of its name, or
+            else of the longest pattern that it fits.
+        fair: claim from all queues evenly; if not, from the first one that has jobs, and evenly
+            from those of one pattern.
         ttl_ms: time to live of its session: after so long without a renewal, its jobs go to other
             workers; at least 100.
         grace_s: how long running jobs may continue when the worker is told to stop.

@@ -168,6 +168,12 @@ class LeftJobs:
                     await self._retried(self._wanted.change)
         finally:
             self._group = None
+            self._lines.clear()
+
+    async def quiet(self) -> None:
+        """Wait until all that was being claimed when `follow` ended has been passed on."""
+        if self._taking:
+            await asyncio.wait(self._taking.values())
 
     def look(self) -> None:
         """Wait for the kinds that can be run now; called when kinds or functions have changed."""

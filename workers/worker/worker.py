@@ -24,6 +24,7 @@ from coord.recipes.parts.timer import SteadyTimer, Timer, WallTimer
 from coord.version import VERSION
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queue_patterns import best_match, is_pattern
 from coord.workers.statistics.writing import StatisticsWriter
 from coord.workers.worker.child_pool import ChildPool, Pace
 from coord.workers.worker.clock_check import ClockCheck
@@ -124,12 +125,13 @@ class Worker:
         settings, tally, urgency = self._settings, self.tally, self.shutdown.urgency
         session = self._session
         held = session.held if session is not None else ()
+        named = tuple(queue for queue in settings.queues if not is_pattern(queue))
         return WorkerEntry(
             name=settings.name,
             host=self._host,
             pid=os.getpid(),
             version=VERSION,
-            queues=settings.queues,
+            queues=named if session is None else session.fetcher.queues,
             slots=settings.crew.slots,
             tags=settings.tags,
             started_unix_ms=self._started_unix_ms,
@@ -144,7 +146,8 @@ class Worker:
             failed=tally.failed,
             clock_ahead_ms=self._clock.ahead_ms,
             functions=self._pool.known.hash,
-            warnings=self._pool.warnings,
+            warnings=(*self._pool.warnings, *(session.fetcher.warnings if session else ())),
+            queue_patterns=() if named == settings.queues else settings.queues,
         )
 
     @property
@@ -185,7 +188,9 @@ class Worker:
             places = Places(application.space) if application.space else Places()
             self._settings = evolve(self._settings, places=places)
         own = self._settings.queues
-        self._to_tell = {name: at for name, at in application.queues.items() if at not in own}
+        self._to_tell = {
+            name: at for name, at in application.queues.items() if not best_match(own, at)
+        }
         functions = ", ".join(sorted(application.functions))
         about = {
             "worker": self._settings.name,
@@ -204,8 +209,9 @@ class Worker:
         if not queues:
             return
         living = await living_workers(self._client, self._settings.places)
-        served = {queue for worker in living for queue in worker.queues}
-        for queue in sorted(set(queues.values()) - served):
+        for queue in sorted(set(queues.values())):
+            if any(worker.runs(queue) for worker in living):
+                continue
             jobs = ", ".join(sorted(name for name, own in queues.items() if own == queue))
             log.warning("no living worker runs this queue so far", queue=queue, jobs=jobs)
 

@@ -17,6 +17,7 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.functions import wanted_by
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queue_patterns import best_match
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import queue_of
 from coord.workers.limits.store import LimitStore
@@ -51,10 +52,13 @@ def tell_unknown(what: str, name: str, known: Collection[str], *, only_known: bo
     click.echo(f"coord: {said}", err=True)
 
 
-async def known_queues(store: JobStore) -> set[str]:
-    """Return the queues that have jobs or a living worker."""
+async def known_queues(store: JobStore, name: str = "") -> set[str]:
+    """Return the queues that have jobs or a living worker; also `name` if it fits a pattern."""
     workers = await living_workers(store.client, store.places)
-    return {*await store.queues(), *(queue for worker in workers for queue in worker.queues)}
+    known = {*await store.queues(), *(queue for worker in workers for queue in worker.queues)}
+    # Every misspelt name fits "*".
+    patterns = {each for worker in workers for each in worker.queue_patterns} - {"*"}
+    return known | {name} if best_match(patterns, name) else known
 
 
 async def known_limits(store: JobStore, name: str) -> set[str]:
@@ -64,8 +68,8 @@ async def known_limits(store: JobStore, name: str) -> set[str]:
     """
     limits = LimitStore(store.client, store.places, store.site.timer)
     known = {view.name for view in await limits.list()}
-    if queue_of(name):
-        known |= {f"queue.{queue}" for queue in await known_queues(store)}
+    if own := queue_of(name):
+        known |= {f"queue.{queue}" for queue in await known_queues(store, own)}
     for living in await knowing_workers(store.client, store.places):
         for function in living.known.functions.values() if living.known else ():
             known.update(re.sub(r"\{[^}]*\}+", "*", each) for each in function.limits)
@@ -91,7 +95,7 @@ async def tell_if_nobody_runs(
     faults = {each.worker.name: each.fault(queue, wanted) for each in living}
     if any(not fault for fault in faults.values()):
         return
-    serving = [each for each in living if queue in each.worker.queues]
+    serving = [each for each in living if each.worker.runs(queue)]
     said = f"no living worker runs queue {queue}"
     if serving:
         said = f"no living worker of queue {queue} can run it: {faults[serving[0].worker.name]}"

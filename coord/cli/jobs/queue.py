@@ -107,7 +107,7 @@ async def pause(store: JobStore, name: str, reason: str, only_known: bool) -> No
     Example:
         coord queue pause mail --reason "provider is down"
     """
-    tell_unknown("queue", name, await known_queues(store), only_known=only_known)
+    tell_unknown("queue", name, await known_queues(store, name), only_known=only_known)
     await store.pause(name, reason)
     click.echo(f"{name} is paused")
 

@@ -10,6 +10,8 @@ from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.requests import RangeReply
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queue_patterns import UNDER_WAY, is_pattern, queues_with_jobs
+from coord.workers.worker.settings import QUEUES_MAX
 from coord.workers.worker.shutdown import Shutdown, Urgency
 
 RETRY_S = 1.0
@@ -19,16 +21,22 @@ async def end_when_empty(
     client: aio.Client, places: Places, queues: Sequence[str], shutdown: Shutdown
 ) -> None:
     """Let a worker drain as soon as no job of some queues is ready, running or behind a limit."""
-    at = [places.queue(name) for name in queues]
-    prefixes = [prefix for each in at for prefix in (each.ready, each.held, each.parked)]
-    reads = [ops.get(prefix, prefix=True, limit=1, keys_only=True) for prefix in prefixes]
+    named = [queue for queue in queues if not is_pattern(queue)]
+    patterns = [queue for queue in queues if is_pattern(queue)]
+    matches: list[str] = []
     while True:
+        keys = (places.queue(each).prefix + part for each in named + matches for part in UNDER_WAY)
+        reads = [ops.get(key, prefix=True, limit=1, keys_only=True) for key in keys]
         try:
             reply = await client.txn(success=reads)
             waiting = [
                 kv.key for each in reply.replies if isinstance(each, RangeReply) for kv in each.kvs
             ]
             if not waiting:
+                # At one revision, because a job can enqueue into a queue that was searched already.
+                found = await queues_with_jobs(client, places, patterns, reply.revision)
+                if matches := found[:QUEUES_MAX]:
+                    continue
                 shutdown.request(Urgency.DRAIN)
                 return
             # The queues cannot be empty before this one key is gone.

@@ -180,7 +180,7 @@ def _row(found: Knowing) -> tuple[object, ...]:
         entry.name,
         entry.host,
         entry.pid,
-        ", ".join(entry.queues),
+        ", ".join(entry.given_queues),
         entry.slots,
         entry.held,
         entry.done,
@@ -196,12 +196,14 @@ def _lines(found: Knowing) -> list[str]:
     lines = [
         f"{entry.name} on {entry.host}, process {entry.pid}, version {entry.version},"
         f" since {when(entry.started_unix_ms)}",
-        f"queues: {', '.join(entry.queues)}; slots: {entry.slots}; tags: "
+        f"queues: {', '.join(entry.given_queues)}; slots: {entry.slots}; tags: "
         + (", ".join(entry.tags) or "none"),
         f"functions: {functions}",
         f"done: {entry.done}; failed attempts: {entry.failed}; holds: {entry.held}"
         + (f"; told to {entry.ending}" if entry.ending else ""),
     ]
+    if entry.queue_patterns:
+        lines.insert(2, f"serves now: {', '.join(entry.queues) or 'none'}")
     lines += [f"warning: {text}" for text in entry.warnings]
     for job in entry.jobs:
         since = f"since {when(job.started_unix_ms)}" if job.started_unix_ms else "waits"

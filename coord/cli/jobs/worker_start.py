@@ -115,10 +115,14 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
     multiple=True,
     default=["default"],
     show_default=True,
-    help="Queues to serve: a,b,c. May be repeated.",
+    help="Queues to serve: a,b,c. May be repeated. A pattern such as 'mail.*' or '*' also covers "
+    "queues that appear later.",
 )
 @click.option(
-    "--fair", is_flag=True, help="Serve all queues equally. Default: the first one that has jobs."
+    "--fair",
+    is_flag=True,
+    help="Serve all queues equally. Default: the first one that has jobs, and those of one pattern "
+    "equally.",
 )
 @click.option(
     "-c",
@@ -246,6 +250,7 @@ def start(**options: Any) -> int:
     \b
     Example:
         coord worker start -A shop.jobs:app -Q mail,default -c 4
+        coord worker start -A shop.jobs:app -Q 'urgent,tenant.*'
     """
     if options["only_steward"] and options["no_steward"]:
         raise click.UsageError("--only-steward and --no-steward are mutually exclusive")

@@ -67,6 +67,7 @@ def test_the_demand_counts_running_jobs_and_those_that_could_start(browser: Brow
     browser.call(take_one)
     assert browser.get("/api/demand") == {"jobs": 4, "ready": 3, "running": 1}
     assert browser.get("/api/demand?queue=mail&queue=mail&queue=unused")["jobs"] == 3
+    assert browser.get("/api/demand?queue=ma*&queue=mail&queue=x.*")["jobs"] == 3
     browser.post("/api/queues/mail/pause")
     assert browser.get("/api/demand?queue=mail") == {"jobs": 1, "ready": 0, "running": 1}
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner
+from click.testing import CliRunner, Result
 
 import coord
 from coord.cli.exits import ExitCode
@@ -271,6 +271,32 @@ def test_errors_are_counted_retried_and_recorded_by_commands(shop: Shop, endpoin
     (record,) = json.loads(run("activity", "retry", "-w", "json"))
     assert (record["source"], record["count"]) == ("command", 3)
     assert "and 2 more" in run("activity")
+
+
+def test_a_worker_for_a_pattern_runs_queues_that_appear_later(shop: Shop, endpoints: str) -> None:
+    def run(*words: str) -> Result:
+        return CliRunner().invoke(main, [*words, "--endpoints", endpoints, "--space", shop.space])
+
+    worker = shop.worker("w", "-Q", "mail.*")
+    shop.wait("worker/", b"mail.*")
+    for queue in ("mail.eu", "mail.us", "mail.eu"):
+        submitted = run("job", "submit", "noop", "--queue", queue)
+        assert (submitted.exit_code, submitted.stderr) == (0, "")
+        assert run("job", "wait", submitted.stdout.strip()).exit_code == 0
+    assert "runs queue other" in run("job", "submit", "noop", "--queue", "other").stderr
+    assert "queues: mail.*;" in run("worker", "show", "w").stdout
+    assert "mail.*" in run("top").stdout
+    assert run("queue", "pause", "mail.new", "--known").exit_code == 0
+    doctor = run("doctor").stdout.splitlines()
+    [unserved] = [line for line in doctor if "no living worker runs this queue" in line]
+    assert "queue other" in unserved
+    worker.terminate()
+    assert "3 done" in worker.communicate(timeout=60)[1]
+
+    for number in range(70):
+        assert run("job", "submit", "noop", "--queue", f"tenant.{number}").exit_code == 0
+    worker = shop.worker("all", "-Q", "*", "--until-empty")
+    assert "71 done" in worker.communicate(timeout=60)[1]
 
 
 def test_a_killed_child_costs_an_attempt_and_no_worker(shop: Shop, tmp_path: Path) -> None:

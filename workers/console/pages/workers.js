@@ -21,7 +21,7 @@ export function view({ workers, members, listed, leader }, route, { refresh }) {
     pageHeader("Workers and members"),
     section("Workers", workers.length ? table(plural(workers.length, "worker"), [
       ["worker", (worker) => [worker.name, h("small", null, `${worker.host}, process ${worker.pid}`)]],
-      ["queues", (worker) => worker.queues.join(", ")],
+      ["queues", (worker) => (worker.queue_patterns.length ? worker.queue_patterns : worker.queues).join(", ")],
       ["busy", (worker) => [h("progress", { value: worker.held, max: Math.max(1, worker.slots), "aria-hidden": "true" }), ` ${worker.held} of ${worker.slots}`], "short"],
       ["running", (worker) => [worker.jobs.slice(0, JOBS_SHOWN).map((job) => h("div", null, link(`/jobs/${job.id}`, job.name), job.started_unix_ms ? ` ${formatDuration(Date.now() - job.started_unix_ms)}` : " waits")),
         worker.held > JOBS_SHOWN ? link(`/jobs?state=held&worker=${worker.name}`, `and ${worker.held - JOBS_SHOWN} more`) : null], "short"],

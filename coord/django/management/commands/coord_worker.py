@@ -17,7 +17,9 @@ class Command(HandingOver):
     def add_arguments(self, parser: ArgumentParser) -> None:
         """See BaseCommand."""
         super().add_arguments(parser)
-        parser.add_argument("-Q", "--queues", help="Queues to serve: a,b,c. Default: all QUEUES.")
+        parser.add_argument(
+            "-Q", "--queues", help="Queues to serve: a,b,c, or 'mail.*'. Default: all QUEUES."
+        )
         parser.add_argument(
             "--until-empty", action="store_true", help="Run the tasks that are there, and end."
         )

@@ -82,7 +82,7 @@ spec:
     - type: prometheus
       metadata:
         serverAddress: {{ $.Values.monitoring.prometheusUrl | quote }}
-        {{- $jobs := printf "coord_jobs{namespace=%q,release=%q,queue=~%q" $.Release.Namespace $.Release.Name (join "|" $worker.queues | replace "." "[.]") }}
+        {{- $jobs := printf "coord_jobs{namespace=%q,release=%q,queue=~%q" $.Release.Namespace $.Release.Name (join "|" $worker.queues | replace "." "[.]" | replace "*" ".*") }}
         # Parked jobs count as one: they may be waiting for the first worker of their queue.
         query: {{ printf "sum(max by (queue, state) (%s,state=~\"ready|held\"}) or clamp_max(max by (queue, state) (%s,state=\"parked\"}), 1))" $jobs $jobs | quote }}
         threshold: {{ quote $worker.slots }}
