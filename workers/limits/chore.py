@@ -331,11 +331,11 @@ class _Round:
     def refills(self) -> dict[str, int]:
         """Return when to look at the limits of this round again, in Unix milliseconds."""
         self._now_unix_ms = self._timer.now_unix_ms()
-        return {
-            name: unix_ms
-            for name in self._looked_at
-            if (unix_ms := self._usage.refill_unix_ms(name, self._now_unix_ms)) is not None
-        }
+        usage, now_unix_ms = self._usage, self._now_unix_ms
+        times = {name: usage.refill_unix_ms(name, now_unix_ms) for name in self._looked_at}
+        # A token that came back is stored at once; readers would take the limit for full.
+        times |= {name: now_unix_ms for name in times if usage.is_unsaved(name, now_unix_ms)}
+        return {name: unix_ms for name, unix_ms in times.items() if unix_ms is not None}
 
     def _room(self, name: str) -> int | None:
         """Return the room that a limit had before this round."""

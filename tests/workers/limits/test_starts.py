@@ -4,11 +4,13 @@ import asyncio
 
 from coord.testing.local import in_loop, settle
 from coord.workers import App, Gate, Kit, Limit, Signal, State
-from coord.workers.jobs.job import Job, decode_job
+from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.store import JobStore
+from coord.workers.limits import chore
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.revoking import CLAIM_TIMEOUT_MS
-from coord.workers.limits.store import LimitStore
+from coord.workers.limits.store import LimitStore, read_limits
+from coord.workers.steward.chore import make_moves_after
 from coord.workers.testing.job_world import JobWorld, at_work
 
 JOB = Job("f", limits=("api",))
@@ -219,3 +221,23 @@ async def test_queues_without_jobs_are_no_longer_watched():
             (held,) = await world.start_all(f"q{number}")
             await world.end(held)
         assert len(asyncio.all_tasks()) < 300
+
+
+@in_loop
+async def test_a_limit_is_not_shown_as_full_after_an_admission_that_came_too_late(monkeypatch):
+    async with at_work(JobWorld(), AdmissionChore) as world:
+        await _set(world, rate=1)
+        store = JobStore(world.client, world.places, world.timer)
+
+        async def cancel_first(*args):
+            monkeypatch.undo()
+            (item,) = await world.items(world.q.parked)
+            await store.cancel(JobId("q", item))
+            return await make_moves_after(*args)
+
+        monkeypatch.setattr(chore, "make_moves_after", cancel_first)
+        await _enqueue(world, 1)
+        await world.advance(5_000)
+        assert await _ready(world) == 0
+        views = await read_limits(world.client, world.places, {"api": 1}, world.timer.now_unix_ms())
+        assert views["api"].room == 1
