@@ -237,7 +237,7 @@ class JobRules:
             rules = {name: stored_rule(name, kv) for name, kv in kvs.items() if kv}
             rule = rule_for(spot.of, rules).rule
             more = self._keys.get(self._places.admitted(spot.of) + str(spot.job).encode())
-            grew = more is not None and more.mod_revision == self.revision
+            grew = more is not None and more.create_revision == self.revision
             if rule and rule.concurrency and grew and self._admitted[spot.of] > rule.concurrency:
                 self._fail(spot.job, f"is one too many under {spot.of}: {self._admitted[spot.of]}")
 
