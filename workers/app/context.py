@@ -193,6 +193,10 @@ class Running(Protocol):
         """The job, if `before_enqueue` has yet to see it."""
         ...
 
+    def report_start(self) -> None:
+        """Report that the function itself starts now, if a rate counts that."""
+        ...
+
     def progress(self, done: int, total: int = 0, message: str = "") -> None:
         """Report the progress of the job."""
         ...

@@ -134,9 +134,10 @@ class Runnable:
         context, positional, named = self._prepare(running, args)
         if self.is_async:
             context.is_coroutine = True
-            return self._finish(context, partial(self._function, *positional, **named))
+            return self._finish(context, partial(self._begin, running, positional, named))
         if not self.hooks:
             with part_of(context):
+                self._report_start(running)
                 result = self._function(*positional, **named)
             return (
                 self._finish(context, lambda: result) if isinstance(result, Coroutine) else result
@@ -145,6 +146,7 @@ class Runnable:
         try:
             with part_of(context), ExitStack() as around:
                 self._enter_hooks(context, around)
+                self._report_start(running)
                 result = self._function(*positional, **named)
                 if isinstance(result, Coroutine):  # an async function behind a decorator
                     return self._finish(context, lambda: result, around.pop_all())
@@ -153,6 +155,15 @@ class Runnable:
             raise
         self._after_end_blocking(context, None)
         return result
+
+    def _begin(self, running: Running, positional: list[object], named: dict[str, object]) -> Any:
+        self._report_start(running)
+        return self._function(*positional, **named)
+
+    def _report_start(self, running: Running) -> None:
+        """Tell a rate of the start only now, because hooks and codecs may have taken long."""
+        if self.batch is None and not self.version:  # these wait further, and report it themselves
+            running.report_start()
 
     async def _finish(
         self, context: Context, begin: Callable[[], Any], entered: ExitStack | None = None

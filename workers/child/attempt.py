@@ -489,7 +489,6 @@ class Attempt:
     def call(self) -> object:
         """Call the job function; an async function returns a coroutine."""
         self.raise_interruption()
-        self.context.report_start()
         pid = os.getpid()
         try:
             return self.call_function()

@@ -128,6 +128,7 @@ class AsyncFlow(FlowBase):
         self.scheduler = Scheduler(self._replay, self._timer)
         try:
             await self._drive(self._replay.load())
+            self._running.report_start()
             result, error = await self._run(body)
             await self._drive(self._replay.conclude(error))
         except BaseException as raised:  # noqa: BLE001 - raised again below

@@ -168,6 +168,7 @@ class Flow(FlowBase):
         self._last_write = 0
         try:
             self._drive(self._replay.load())
+            self._running.report_start()
             result, error = self._run(body)
             self._drive(self._replay.conclude(error))
         except BaseException as raised:  # noqa: BLE001 - raised again below

@@ -42,6 +42,7 @@ from coord.workers.worker.settings import CrewSettings
 
 AHEAD_IN_CHILD_US = 2_000  # of work that waits in a child behind its running job
 AHEAD_IN_CHILD_MAX = 32
+IN_CHILD_MS_MAX = 1_000  # a job that waits in a child has started or is returned by then
 AHEAD_IN_WORKER_US = 20_000  # of work per slot that waits in the worker
 AHEAD_IN_WORKER_MAX = 512
 _WEIGHT = 0.1
@@ -392,11 +393,16 @@ class ChildPool:
             return best if self.running < slots else None
         if job.name in self.application.batches or isinstance(best.head, HeldCall):
             return None  # how long a call takes depends on its size
+        if job.expires_unix_ms and not job.was_started and self._expires_soon(job):
+            return None  # a child does not look at the time of a job that has waited in it
         depth = min(self._pace.depth(job.name), *self._depths(best))
         # Refill a child only when it is half empty, with several jobs at once: this needs fewer
         # messages.
         most = depth if best in chosen else max(1, depth // 2)
         return best if len(best.assigned) < most else None
+
+    def _expires_soon(self, job: Job) -> bool:
+        return job.expires_unix_ms - self._timer.now_unix_ms() < IN_CHILD_MS_MAX
 
     def _limit_reached(self, child: ChildProcess) -> bool:
         most = self._settings.jobs_per_child_max

@@ -255,7 +255,7 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
         return bury(held, f"{LOST} {times}", worker, now_unix_ms)
     if job.total_limit_ms and job.overdue_unix_ms(now_unix_ms) <= now_unix_ms:
         return bury(held, f"total limit of {job.total_limit_ms} ms exceeded", worker, now_unix_ms)
-    is_new = held.attempt == 1 and not job.was_started
+    is_new = held.attempt == 1 and not (job.was_started or held.was_aborted)
     if is_new and 0 < job.expires_unix_ms <= now_unix_ms:
         cause = "not started in time"
         return End(_ending(held, State.EXPIRED, worker, now_unix_ms, cause=cause))

@@ -500,10 +500,23 @@ class WorkerSession:
             if self._stops.has_checked:
                 # After a pause of this process, their pipelines may have stopped unheard.
                 self._return([held for held in self._waiting_too_long() if held.stage is not None])
-            for _ in range(self._pool.give(iter(self._backlog))):
-                given = self._backlog.popleft()
+            self._give_backlog()
+
+    def _give_backlog(self) -> None:
+        """Give jobs in order while there is room; end those that have expired while they waited."""
+        backlog, now_unix_ms = self._backlog, self._timer.now_unix_ms()
+
+        def may_start(held: HeldJob) -> bool:
+            return before_start(held, self._name, now_unix_ms) is None
+
+        while True:
+            for _ in range(self._pool.give(takewhile(may_start, backlog))):
+                given = backlog.popleft()
                 if self._log_feeds.requests.keys:
                     self._log_feeds.started(given)
+            if not backlog or (ending := before_start(backlog[0], self._name, now_unix_ms)) is None:
+                return
+            self._settle(backlog.popleft(), ending)
 
     def _give_calls(self) -> None:
         calls, now_unix_ms = self._gatherer.calls, self._timer.now_unix_ms()

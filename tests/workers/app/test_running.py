@@ -58,6 +58,8 @@ class Attempt:
 
     def checkpoint(self, position: object) -> None: ...
 
+    def report_start(self) -> None: ...
+
     def enqueue_when_done(self, queue: str, priority: int, job: Job, stage: str = "") -> None:
         self.spawned.append((queue, priority, job))
 

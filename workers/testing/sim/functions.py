@@ -42,6 +42,7 @@ class SimFunctions:
 
     async def _work(self, context: JobContext, body: str) -> list[int]:
         luck, actor = self.actor.luck, self.actor
+        context.report_start()
         actor.journal.deliveries.append(
             Delivery(self.play.space, context.id, b"", body.encode(), 0, context.attempt, 0)
         )
