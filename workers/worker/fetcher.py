@@ -1,6 +1,7 @@
 """Claims jobs from the queues of a worker, and offers its free slots while it is idle."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Collection, Container, Coroutine, Iterable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
@@ -505,7 +506,8 @@ class Fetcher:
         self._room_for_left = room_for_left
         self._group: asyncio.TaskGroup | None = None
         self._waits: dict[QueueFetcher, asyncio.Task[dict[str, str]]] = {}
-        self._turn = 0
+        self._turns: Counter[int] = Counter()
+        """By rank: with one count for all, claims of other ranks could always skip one queue."""
         self._following: dict[str, asyncio.Task[None]] = {}
         self._leaving: dict[str, asyncio.Task[None]] = {}
         """Tasks that claim jobs left by other workers; they end as soon as claiming stops."""
@@ -672,13 +674,14 @@ class Fetcher:
             for queue, source in self._sources.items()
             if self._may_have_jobs(source) or (queue in also and queue in self._ranks)
         ]
+        first = 0
         if not self._settings.fair:
             first = min((self._ranks[source.queue] for source in active), default=0)
             active = [source for source in active if self._ranks[source.queue] == first]
-        self._turn += 1
+        self._turns[first] += 1
         # Each queue with a share is an operation of the transaction.
         room = min(room, CLAIM_MAX if len(active) <= QUEUES_MAX else QUEUES_MAX)
-        divided = shares(room, len(active), self._turn, fair=True)
+        divided = shares(room, len(active), self._turns[first], fair=True)
         return [
             (source, self._widened(source.queue, share))
             for source, share in zip(active, divided, strict=True)

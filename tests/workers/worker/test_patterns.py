@@ -49,8 +49,10 @@ class Shop:
         app = App()
 
         @app.job(name=knows)
-        async def note(ctx: Context, waits: bool = False) -> None:
+        async def note(ctx: Context, waits: bool = False, urgent: int = 0) -> None:
             self.ran.append(str(ctx.id))
+            for _ in range(urgent):
+                await self.store.enqueue("urgent", NOTE)
             if waits:
                 await self.go_on.wait()
 
@@ -132,6 +134,18 @@ async def test_a_pattern_has_one_place_in_the_order(
     else:
         assert set(shop.queues[:2]) == {"mail.eu", "mail.us"}
         assert shop.queues[8:] == ["a"] * 4 + ["mail.bulk"] * 4
+
+
+@pytest.mark.parametrize("urgent", [1, 2, 3])
+@in_loop
+async def test_claims_from_an_earlier_queue_cost_no_match_its_turn(
+    shop: Shop, store: JobStore, urgent: int
+) -> None:
+    for number in range(36):
+        await store.enqueue(f"t.{number % 6}", Job("note", {"urgent": urgent}))
+    async with shop.worker("urgent", "t.*"):
+        await shop.until(lambda: len(shop.ran) == 36 * (1 + urgent))
+    assert len(set([queue for queue in shop.queues if queue != "urgent"][:6])) == 6
 
 
 @in_loop
