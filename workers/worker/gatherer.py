@@ -25,6 +25,8 @@ from coord.workers.worker.gathering import Gathering, Gatherings
 from coord.workers.worker.held_call import HeldCall
 from coord.workers.worker.held_job import HeldJob
 
+SIZES_MAX = 4096  # queues; a worker for a pattern meets any number of them
+
 log = structlog.get_logger("workers")
 
 
@@ -115,6 +117,8 @@ class Gatherer:
     def claimed(self, queue: str, names: Sequence[str]) -> None:
         """Learn from the functions of some claimed jobs what the next claim is likely to bring."""
         if names:
+            if len(self._sizes) >= SIZES_MAX and queue not in self._sizes:
+                del self._sizes[next(iter(self._sizes))]
             self._sizes[queue] = self._size(names)
 
     def missing(self, queue: str) -> int:
