@@ -83,6 +83,19 @@ def test_an_upgrade_changes_no_field_that_is_fixed():
 
 
 @needs_helm
+def test_workers_for_a_pattern_are_scaled_by_all_its_queues():
+    def trigger(**more):
+        workers = {"mail": MAIL | {"queues": ["mail.*"], "autoscaling": ON}}
+        [scaled] = [
+            o for o in rendered({"workers": workers, **more}) if o["kind"] == "ScaledObject"
+        ]
+        return scaled["spec"]["triggers"][0]["metadata"]
+
+    assert trigger()["url"].endswith("/api/demand?queue=mail.*")
+    assert 'queue=~"mail[.].*"' in trigger(**PROMETHEUS)["query"]
+
+
+@needs_helm
 def test_growing_restarts_no_pod():
     before, after = rendered({}), rendered({"members": {"replicas": 5}})
     assert list(containers(before)) == list(containers(after))
