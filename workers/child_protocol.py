@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from coord.workers.jobs.functions import Batching, Parameters
+from coord.workers.jobs.new_job import WhenTaken
 
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024
 LOG_BYTES_MAX = 16 * 1024
@@ -164,6 +165,10 @@ class Spawned(msgspec.Struct, frozen=True, array_like=True):
     queue: str
     priority: int
     value: bytes
+    when_taken: WhenTaken = WhenTaken.REJECT
+    wait_max_ms: int = 0
+    unique: str = ""
+    """The hash of its unique key, as in `value`."""
 
 
 class Finished(msgspec.Struct, frozen=True, array_like=True, tag=13):

@@ -18,7 +18,7 @@ from coord.workers.app.call import Call, EnqueueHook, Sending
 from coord.workers.errors import Cancelled, WorkerStopping
 from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.waiting import Told
 
 
@@ -201,7 +201,15 @@ class Running(Protocol):
         """Report the progress of the job."""
         ...
 
-    def enqueue_when_done(self, queue: str, priority: int, job: Job, stage: str = "") -> None:
+    def enqueue_when_done(
+        self,
+        queue: str,
+        priority: int,
+        job: Job,
+        stage: str = "",
+        when_taken: WhenTaken = WhenTaken.REJECT,
+        wait_max_ms: int = 0,
+    ) -> None:
         """Enqueue a job when this one is completed, in the same group or in a later stage."""
         ...
 
@@ -332,23 +340,25 @@ class Context:
     def spawn(self, call: Call[object], stage: str = "") -> None:
         """Enqueue another job in the transaction that completes this one; not if this one fails.
 
+        If its unique key is taken then, its policy applies; with "reject", it is dropped like with
+        "keep". This job's own key is free by then, unless it has a window. For a later stage, the
+        key is unique among the jobs that are added to that stage.
+
         Args:
             call: the job.
             stage: the later stage of this job's pipeline that the new job belongs to; "" for the
                 group of this job, which then ends only after the new job.
 
         Raises:
-            Misuse: the new job has a unique key, this job's stage does not feed the given one, or
-                the jobs exceed one transaction: at most 900 jobs, with 600 KiB in total. Use
-                `enqueue` for jobs with a unique key, as it can report that the key is taken.
+            Misuse: this job's stage does not feed the given one, or the jobs exceed one
+                transaction: at most 900 jobs, with 600 KiB in total.
             Exception: whatever a `before_enqueue` hook raises; the job is not spawned.
         """
         with Sending([call]).within(self._hooks) as (call,):
             new = call.new_job(self._timer.now_unix_ms())
-            if new.job.unique:
-                detail = "a job with a unique key is enqueued, not spawned: its key may be taken"
-                raise Misuse(f"{new.job.name}: {detail}", ErrorCode.INVALID_OPTION)
-            self._running.enqueue_when_done(new.queue, new.priority, new.job, stage)
+            self._running.enqueue_when_done(
+                new.queue, new.priority, new.job, stage, new.when_taken, new.wait_max_ms
+            )
 
 
 @frozen

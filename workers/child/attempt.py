@@ -61,6 +61,8 @@ from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.headers import trace_id_of
 from coord.workers.jobs.job import RESULT_BYTES_MAX, Job, decode_job, encode_job, is_json
+from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.spawns import spawn_bytes
 from coord.workers.pipelines.spawning import joined
 
 CAUSE_CHARS_MAX = 8000
@@ -292,21 +294,29 @@ class JobContext:
         ops.natural(done=done, total=total)
         self._reports.report(done, total, sendable(str(message)[:MESSAGE_CHARS_MAX]))
 
-    def enqueue_when_done(self, queue: str, priority: int, job: Job, stage: str = "") -> None:
+    def enqueue_when_done(
+        self,
+        queue: str,
+        priority: int,
+        job: Job,
+        stage: str = "",
+        when_taken: WhenTaken = WhenTaken.REJECT,
+        wait_max_ms: int = 0,
+    ) -> None:
         """Enqueue a job in the transaction that completes this one; not at all if this one fails.
 
         Raises:
             Misuse: with the new job, this one has enqueued more than SPAWNED_MAX jobs or
                 SPAWNED_BYTES_MAX bytes; or the new job cannot join that stage.
         """
-        value = encode_job(joined(self.job, job, stage))
+        value = encode_job(joined(self.job, job, stage, when_taken))
         if len(self.spawned) == SPAWNED_MAX:
             raise _too_much(f"more than {SPAWNED_MAX} jobs", ErrorCode.INVALID_OPTION)
-        self._spawned_bytes += len(value)
+        self._spawned_bytes += spawn_bytes(job, value)
         if self._spawned_bytes > SPAWNED_BYTES_MAX:
             detail = f"jobs of more than {SPAWNED_BYTES_MAX} bytes"
             raise _too_much(detail, ErrorCode.REQUEST_TOO_LARGE)
-        self.spawned.append(Spawned(queue, priority, value))
+        self.spawned.append(Spawned(queue, priority, value, when_taken, wait_max_ms, job.unique))
 
     def close(self) -> None:
         """Send no more: the attempt has ended."""

@@ -88,6 +88,8 @@ def join(
         ops.exists(_key(places, job_id, job)),
     ]
     steps = moved(DueKind.EXPIRE, waiting.expires_unix_ms, job.expires_unix_ms)
+    # The revision of this entry tells pending spawns that a later call was made.
+    steps.append(ops.put(_key(places, job_id, job)))
     is_later = kv.key.startswith(places.queue(job_id.queue).later)
     steps += without_entry(places, job_id, waiting, State.LATER) if is_later else []
     if not is_later:

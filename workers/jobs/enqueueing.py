@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import lru_cache
 
 import msgspec
-from attrs import define, field
+from attrs import define, evolve, field
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Misuse, Refused, error_from
@@ -28,7 +28,7 @@ from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable
 from coord.workers.jobs.finding import Found, find, find_surely, range_replies
 from coord.workers.jobs.job import JobId, rank
-from coord.workers.jobs.keys import QueuePlaces
+from coord.workers.jobs.keys import Places, QueuePlaces
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.order import check_order, order_limit
@@ -49,18 +49,26 @@ async def enqueue(site: Site, new: NewJob) -> JobId:
     """Enqueue one job; see `JobStore.enqueue`."""
     await _require_features(site, (new,))
     for _ in range(TRIES_MAX):
-        reply = await _try(site, new, enqueuing(site, new))
-        if reply.succeeded:
-            return made_id(new, reply.replies[0])
-        limit, *unique = range_replies(reply)
-        if limit.kvs:
-            new = limited(new)
-        taken = only(unique[0]) if unique else None
-        if taken is not None:
-            job_id = await _in_place_of(site, new, taken)
-            if job_id is not None:
-                return job_id
+        new, job_id = await try_enqueue(site, new)
+        if job_id is not None:
+            return job_id
     raise Contended
+
+
+async def try_enqueue(site: Site, new: NewJob) -> tuple[NewJob, JobId | None]:
+    """Make one attempt; return the job for the next one, and the id if there is no need for that.
+
+    Raises:
+        DuplicateJob, Misuse: see `JobStore.enqueue`.
+    """
+    reply = await _try(site, new, enqueuing(site, new))
+    if reply.succeeded:
+        return new, made_id(new, reply.replies[0])
+    limit, *unique = range_replies(reply)
+    if limit.kvs:
+        new = limited(new)
+    taken = only(unique[0]) if unique else None
+    return new, None if taken is None else await _in_place_of(site, new, taken)
 
 
 async def _require_features(site: Site, news: Iterable[NewJob]) -> None:
@@ -74,6 +82,8 @@ async def _try(site: Site, new: NewJob, move: Move) -> TxnReply:
     If jobs like this one can be handed over, the same transaction also reads which workers are
     idle, and which functions they know.
     """
+    if new.origin is not None:  # an assignment would give it a new id
+        return await site.client.txn(move.compare, move.ops, obstacles(site, new))
     at, slots = site.places.queue(new.queue), site.slots
     looks = slots.looks(new.queue)
     slot = slots.take(new.queue, new.job)
@@ -115,23 +125,57 @@ def enqueuing(site: Site, new: NewJob) -> Move:
         Misuse: the name of the queue, the priority or another value is invalid, or the job cannot
             be encoded.
     """
+    if new.origin is None:
+        _check(new)
+    return placing(site.places, new, site.timer.now_unix_ms())
+
+
+def _check(new: NewJob) -> None:
+    job = new.job
     check_name("queue", new.queue)
-    check_job(new.job, own_limit=queue_limit(new.queue))
+    check_job(job, own_limit=queue_limit(new.queue))
     if new.when_taken not in _POLICIES:
         detail = f"when_taken {new.when_taken!r:.100}: a WhenTaken"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    job = new.job
     if job.limits:
         check_order(job.limits, is_debounced=new.when_taken is WhenTaken.DEBOUNCE)
     if new.wait_max_ms or new.when_taken is WhenTaken.DEBOUNCE:
         check_debounce(new.when_taken, new.wait_max_ms, has_window=job.unique_until_unix_ms > 0)
-        job = debounced(job, new.wait_max_ms) if job.unique else job
-    move = enqueue_step(site.places, new.queue, new.priority, job, site.timer.now_unix_ms())
+
+
+def placing(places: Places, new: NewJob, now_unix_ms: int) -> Move:
+    """Return the move of `enqueuing` for a job that was checked before."""
+    job = new.job
+    if job.unique and new.when_taken is WhenTaken.DEBOUNCE:
+        job = debounced(job, new.wait_max_ms)
+    move = enqueue_step(places, new.queue, new.priority, job, now_unix_ms)
+    if new.origin is not None:
+        return _from_origin(places, new, move)
     if not new.note:
         return move
     note = new.note + f"{new.queue}:{rank(new.priority)}".encode()
     noting = ops.put(note, lease=new.note_lease, same_sequence=True)
     return Move((*move.compare, *new.guards), (*move.ops, noting))
+
+
+def _from_origin(places: Places, new: NewJob, move: Move) -> Move:
+    """Return a move that takes a job from its origin under its id, and dates its key's entry."""
+    if (origin := new.origin) is None:
+        return move
+    entry, number = places.unique(new.job.unique), origin.id.item[1:].encode()
+    steps = list(move.ops)
+    for at, op in enumerate(steps):
+        if type(op) is Put:
+            key = op.key + number if op.sequence or op.same_sequence else op.key
+            steps[at] = ops.put(key, b"%d" % origin.revision if key.startswith(entry) else op.value)
+    written = {op.key for op in steps if type(op) is Put}
+    steps += [op for op in origin.ops if op.key not in written]
+    return Move((*move.compare, *origin.compare), tuple(steps))
+
+
+def _last_call(taken: KeyValue) -> int:
+    """Return the revision of the last call that the job with a unique key stands for."""
+    return int(taken.value) if taken.value.isdigit() else taken.mod_revision
 
 
 def obstacles(site: Site, new: NewJob) -> list[TxnOp]:
@@ -155,6 +199,8 @@ def limited(new: NewJob) -> NewJob:
 
 def made_id(new: NewJob, put: TxnOpReply) -> JobId:
     """Return the id of the job that a sequenced put has created."""
+    if new.origin is not None:
+        return new.origin.id
     assert isinstance(put, PutReply), put
     return JobId(new.queue, put.key.rpartition(b"/")[2].decode())
 
@@ -177,6 +223,12 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
         return has_it
     if new.when_taken is WhenTaken.REJECT:
         raise DuplicateJob(has_it)
+    if (origin := new.origin) is not None:
+        if _last_call(taken) > origin.revision:
+            return has_it
+        no_call_since = ops.modified(taken.key, "==", taken.mod_revision)
+        origin = msgspec.structs.replace(origin, compare=(*origin.compare, no_call_since))
+        new = msgspec.structs.replace(new, origin=origin)
     found = await find(site, has_it)
     if new.when_taken is WhenTaken.DEBOUNCE and found and found.job and is_debounced(found.job):
         return await _debounce(site, new, taken, found)
@@ -201,6 +253,7 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: Found) -> J
         job = msgspec.structs.replace(job, limits=new.job.limits)  # those that are checked
         return await _replace(site, msgspec.structs.replace(new, job=job), taken, found)
     move = join(site.places, found.id, found.kv, found.job, job, site.timer.now_unix_ms())
+    move = _from_origin(site.places, new, move)
     reply = await send(site.client, site.places, move.compare, move.ops, [ops.get(found.kv.key)])
     if reply.succeeded:
         return found.id
@@ -215,7 +268,12 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: Found) -> J
 
 async def _replace(site: Site, new: NewJob, taken: KeyValue, found: Found) -> JobId | None:
     """Cancel the waiting job that has the key, and enqueue the new one."""
+    leaving: tuple[TxnOp, ...] = ()
+    if found.job and found.job.is_staged:  # its stage would count a cancelled job as a failure
+        leaving = (ops.delete(site.places.group_open(found.job.group) + found.id.encode()),)
+        found = evolve(found, job=msgspec.structs.replace(found.job, group=""))
     end = await cancelled(site, found, f"replaced by another {new.job.name}")
+    end = Move(end.compare, (*end.ops, *leaving))
     if found.job and (until := found.job.unique_until_unix_ms):
         forget = due_delete(site.places, until, found.id, DueKind.FORGET_UNIQUE)
         end = Move(end.compare, (*end.ops, ops.delete(taken.key), forget))

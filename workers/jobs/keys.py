@@ -22,7 +22,8 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
 
     due/MS/KIND/ID             what to do with a job at a Unix time (in ms, 16 hex digits)
     cancel/ID                  a request to cancel a running job
-    unique/HASH/ID             the job that has a unique key
+    unique/HASH/ID             the job that has a unique key; value: when it was spawned, or none
+    spawn/HASH/ID              a spawned job that has yet to get this key      value: Policy
     limit/NAME/rule            the allowed number at once and per time; NAME may be a pattern
     limit/NAME/bucket          what is left of the rate, as last counted by the steward
     limit/NAME/waiting/ID      parked behind the limit, in this order
@@ -185,6 +186,15 @@ class Places:
     def unique(self, unique: str) -> bytes:
         """Return the prefix for the one job that has a unique key."""
         return self.uniques + unique.encode() + b"/"
+
+    @property
+    def spawns(self) -> bytes:
+        """The prefix of the entries of pending spawns."""
+        return self.space + b"spawn/"
+
+    def spawns_of(self, unique: str) -> bytes:
+        """Return the prefix of these entries for one unique key."""
+        return self.spawns + unique.encode() + b"/"
 
     def standing(self, schedule: str) -> bytes:
         """Return the prefix for the job or pipeline of a schedule that has not ended."""

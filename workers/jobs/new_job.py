@@ -5,9 +5,9 @@ from enum import Enum
 import msgspec
 
 from coord.errors import ErrorCode, error_from
-from coord.protocol.requests import Compare
+from coord.protocol.requests import Compare, DeleteRange
 from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
-from coord.workers.jobs.job import PRIORITY_DEFAULT, Job
+from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId
 
 
 class WhenTaken(Enum):
@@ -18,6 +18,27 @@ class WhenTaken(Enum):
     REPLACE = "replace"  #: cancel that job if it still waits; otherwise as REJECT
     DEBOUNCE = "debounce"  #: update and postpone that job if it still waits; otherwise run after it
 
+    @property
+    def prefers_later(self) -> bool:
+        """Whether the later of two calls counts, as long as the job of the first one waits."""
+        return self in (WhenTaken.REPLACE, WhenTaken.DEBOUNCE)
+
+
+class Origin(msgspec.Struct, frozen=True):
+    """Where a checked job has waited to be enqueued.
+
+    Attributes:
+        id: its id, which it keeps, and thus its position in its queue and for its order key.
+        compare: conditions of each transaction that enqueues it, or lets it join another job.
+        ops: operations of that transaction, which delete it there.
+        revision: when it was called. It gives way to calls with its unique key that came later.
+    """
+
+    id: JobId
+    compare: tuple[Compare, ...]
+    ops: tuple[DeleteRange, ...]
+    revision: int
+
 
 class NewJob(msgspec.Struct, frozen=True):
     """A job for `enqueue_many`; see `JobStore.enqueue` for the first fields.
@@ -26,6 +47,7 @@ class NewJob(msgspec.Struct, frozen=True):
         note: a prefix under which its transaction also writes its id; b"" for none.
         guards: further conditions of that transaction.
         note_lease: the lease of the note; 0 for none.
+        origin: for a pending spawn, where it comes from; not for `enqueue_many`.
     """
 
     queue: str
@@ -36,6 +58,7 @@ class NewJob(msgspec.Struct, frozen=True):
     note: bytes = b""
     guards: tuple[Compare, ...] = ()
     note_lease: int = 0
+    origin: Origin | None = None
 
 
 def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> None:

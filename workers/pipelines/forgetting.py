@@ -21,7 +21,7 @@ from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.sending import send
 from coord.workers.jobs.transitions import Move, purge_dead
-from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of
 from coord.workers.pipelines.run import decode_run
 from coord.workers.pipelines.spec import Stage
 from coord.workers.steward.chore import SoonerNews, Tenure
@@ -101,7 +101,9 @@ async def clear_stage(
         Whether to call again; False if nothing is left, or one of `guards` failed.
     """
     space, group = places.space, group_of(pipeline, stage.name)
-    added = (places.pages(pipeline, fed) + b"s" for fed in stage.feeds)
+    added = (
+        places.pages(pipeline, fed) + kind for fed in stage.feeds for kind in (b"s", KEYED_PAGES)
+    )
     ended = space.group_ended(group)
     # The endings come last, because the steward takes their absence for the end of this work.
     for prefix in (*added, space.group_kept(group), ended):

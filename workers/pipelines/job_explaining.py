@@ -15,6 +15,7 @@ from coord.workers.jobs.names import ORDER_LIMITS
 from coord.workers.jobs.order import first_in_line, line_key, order_limit
 from coord.workers.jobs.queues import view
 from coord.workers.jobs.site import Site
+from coord.workers.jobs.spawns import is_pending
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.store import LimitStore, Standing
 from coord.workers.pipelines.explaining import PipelineExplanation
@@ -29,7 +30,7 @@ class Reason(msgspec.Struct, frozen=True, omit_defaults=True):
     """One thing a job waits for.
 
     Attributes:
-        what: "time", "order", "limit", "pause", "gate", "worker", "end".
+        what: "time", "order", "limit", "pause", "gate", "worker", "spawn", "end".
         words: the reason as text.
         value: its current value.
         target: the value that it has to reach.
@@ -96,6 +97,9 @@ async def _reasons(store: PipelineStore, found: Found) -> AsyncIterator[Reason]:
         yield Reason("worker", f"worker {found.worker} has it{asked}", name=found.worker)
         return
     if found.state is State.LATER and found.job is not None:
+        if await is_pending(store.site.client, store.site.places, found.id, found.job):
+            yield Reason("spawn", "it waits for the steward to apply the policy of its unique key")
+            return
         due = found.job.due_unix_ms
         words = f"it waits for {time_text(due)}, now {time_text(now_unix_ms)}"
         if due == UNIX_MS_MAX:

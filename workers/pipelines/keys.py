@@ -2,7 +2,8 @@
 
     pipeline/spec/ID               its definition, which never changes            value: Pipeline
     pipeline/jobs/ID/STAGE/aNNNN   listed jobs that are too many for the spec     value: Calls
-    pipeline/jobs/ID/STAGE/sSEQ    jobs added by other jobs                       value: Calls
+    pipeline/jobs/ID/STAGE/sSEQ    jobs added by other jobs, or "kHASH"           value: Calls
+    pipeline/jobs/ID/STAGE/kHASH   the added job with a unique key                value: Calls
     pipeline/live/ID               its progress, until it has ended               value: Run
     pipeline/live/ID/cancel        a request to cancel all its stages, with the reason
     pipeline/live/ID/soft-cancel   the same, except for stages with when="always"
@@ -23,6 +24,7 @@ from coord.workers.jobs.keys import is_pipeline_id as is_pipeline_id
 from coord.workers.jobs.names import PIPELINE_GROUPS
 
 INLINE_PAGE = "a0000"  # the page of the jobs in the spec itself
+KEYED_PAGES = b"k"
 
 
 @frozen

@@ -13,12 +13,12 @@ from coord.client import ops
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Compare, Put, TxnOp
-from coord.recipes.parts.interfaces import KeyStore
+from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import enqueue, limits_of
-from coord.workers.pipelines.keys import INLINE_PAGE, PipelinePlaces, group_of
+from coord.workers.pipelines.keys import INLINE_PAGE, KEYED_PAGES, PipelinePlaces, group_of
 from coord.workers.pipelines.results import Failure, endings, failures, result_of, results
 from coord.workers.pipelines.run import Calls, Cursor, StageRun, StageState, decode_calls
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Stage
@@ -81,7 +81,11 @@ class StagePages:
                 start, range_end=prefix + high.encode(), limit=PAGES_AT_ONCE
             )
             for kv in reply.kvs:
-                yield kv.key.removeprefix(prefix).decode(), decode_calls(kv.value)
+                value = kv.value
+                if value.startswith(KEYED_PAGES):
+                    keyed = only(await self.client.get(prefix + value))
+                    value = b"" if keyed is None else keyed.value
+                yield kv.key.removeprefix(prefix).decode(), decode_calls(value)
             if not reply.more:
                 return
             start = reply.kvs[-1].key + b"\0"

@@ -9,22 +9,24 @@ import msgspec
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
-from coord.protocol.requests import Put
+from coord.protocol.requests import TxnOp
 from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
-from coord.workers.pipelines.keys import PipelinePlaces, group_of, stage_of
+from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of, stage_of
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Call
 
 
-def joined(own: Job, job: Job, stage: str = "") -> Job:
+def joined(own: Job, job: Job, stage: str = "", when_taken: WhenTaken = WhenTaken.REJECT) -> Job:
     """Return a job as a member of the group it is added to, with the headers of the running job.
 
     Args:
         own: the running job.
         job: the job to add.
         stage: a stage of its pipeline; "" for its own group, if it has one.
+        when_taken: the policy of its key. The wait for a stage is a debounced job's quiet time.
 
     Raises:
         Misuse: the running job is not in a pipeline, its stage does not feed the given one, or the
@@ -42,7 +44,7 @@ def joined(own: Job, job: Job, stage: str = "") -> Job:
     if stage not in own.feeds:
         fed = ", ".join(own.feeds) or "none"
         raise _wrong(f"stage {family[1]!r} does not feed {stage!r}; it feeds: {fed}")
-    if job.due_unix_ms:
+    if job.due_unix_ms and when_taken is not WhenTaken.DEBOUNCE:
         raise _wrong(f"a job added to stage {stage!r} waits for that, it cannot be delayed too")
     return msgspec.structs.replace(job, group=group_of(family[0], stage))
 
@@ -53,12 +55,22 @@ def group_ends_in(group: str, stage: str) -> bool:
     return family is not None and family[1] == stage
 
 
-def adding(places: Places, queue: str, priority: int, job: Job) -> Put:
-    """Return the operation that adds a job from `joined` to a later stage, to be enqueued by it."""
-    family = stage_of(job.group)
+def adding(places: Places, new: NewJob) -> TxnOp:
+    """Return the operation that adds a job from `joined` to a later stage, to be enqueued by it.
+
+    A job with a unique key is stored under that key, so that the stage gets one job for each. Its
+    page only refers to it, and has the position of the first call.
+    """
+    family = stage_of(new.job.group)
     assert family is not None, "joined gave it a stage"
-    page = PipelinePlaces(places).pages(*family) + b"s"
-    return ops.put(page, encode((Call.of(queue, priority, job),)), sequence=True)
+    pages = PipelinePlaces(places).pages(*family)
+    value = encode((Call.of(new.queue, new.priority, new.job),))
+    if not new.job.unique:
+        return ops.put(pages + b"s", value, sequence=True)
+    name = KEYED_PAGES + new.job.unique.encode()
+    put = ops.put(pages + name, value)
+    first = [ops.put(pages + b"s", name, sequence=True), put]
+    return ops.txn([ops.missing(put.key)], first, [put] if new.when_taken.prefers_later else [])
 
 
 def _wrong(detail: str) -> Exception:

@@ -24,6 +24,7 @@ class Kind(Enum):
     DUE_FORGET = "due/forget"
     CANCEL = "cancel"
     UNIQUE = "unique"
+    SPAWN = "spawn"
     WAITING = "waiting"
     ADMITTED = "admitted"
     GROUP_OPEN = "group/open"
@@ -36,7 +37,7 @@ class Kind(Enum):
 _INDEX = frozenset(
     {
         Kind.DUE_RUN, Kind.DUE_EXPIRE, Kind.DUE_FORGET, Kind.CANCEL, Kind.UNIQUE, Kind.WAITING,
-        Kind.ADMITTED, Kind.GROUP_OPEN, Kind.LEFT,
+        Kind.ADMITTED, Kind.GROUP_OPEN, Kind.LEFT, Kind.SPAWN,
     }
 )  # fmt: skip
 
@@ -78,8 +79,8 @@ def spot_of(places: Places, key: bytes) -> Spot | None:
                 return Spot(Kind(f"due/{kind}"), JobId.parse(job), str(int(digits, 16)))
             case ["cancel", job]:
                 return Spot(Kind.CANCEL, JobId.parse(job))
-            case ["unique", unique, job]:
-                return Spot(Kind.UNIQUE, JobId.parse(job), unique)
+            case ["unique" | "spawn" as kind, unique, job]:
+                return Spot(Kind(kind), JobId.parse(job), unique)
             case ["limit", limit, "waiting" | "admitted" as kind, job]:
                 return Spot(Kind(kind), JobId.parse(job), limit)
             case ["group", "@error", queue, _, state, _, item]:

@@ -53,6 +53,8 @@ class Entry:
     holders: list[str] = field(factory=list)
     """The worker of each claim."""
     replays: int = 0
+    is_keyless: bool = False
+    """Whether it was woken or cancelled as a pending spawn, and so never got its unique key."""
 
 
 class JobRules:
@@ -173,7 +175,7 @@ class JobRules:
         if entry.state in ENDED:
             purged = (Cause.EXPIRED, Cause.DELETED)
             return all(e.cause in purged for e, s in changes if s.kind is Kind.DONE)
-        return entry.job.result_ttl_ms == 0
+        return entry.job.result_ttl_ms == 0 or any(spot.kind is Kind.SPAWN for _, spot in changes)
 
     def _note(
         self, job_id: JobId, entry: Entry, state: Stand, changes: list[tuple[Event, Spot]]
@@ -208,6 +210,12 @@ class JobRules:
             Kind.GROUP_OPEN: {job.group} if job.group and not is_over else set(),
             Kind.GROUP_ENDED: {job.group} if job.group and is_over else set(),
         }
+        is_pending = bool(found[Kind.SPAWN]) and state is State.LATER
+        entry.is_keyless |= bool(found[Kind.SPAWN]) and not is_pending
+        if is_pending:
+            wanted[Kind.DUE_RUN] = set()
+        if job.is_staged and job.unique and is_over and not found[Kind.GROUP_ENDED]:
+            wanted[Kind.GROUP_ENDED] = set()  # another job with its key stands for it
         if job.has_parent:  # its parent deletes the group when it ends, or saves a position
             if not found[Kind.GROUP_OPEN] and not found[Kind.GROUP_ENDED]:
                 del wanted[Kind.GROUP_OPEN], wanted[Kind.GROUP_ENDED]
@@ -221,11 +229,14 @@ class JobRules:
         if is_over and (found[Kind.DUE_EXPIRE] or found[Kind.CANCEL]):
             self._fail(job_id, f"is {state.value}, and is yet to expire or be cancelled")
         if job.unique and not job.unique_until_unix_ms:
-            # A replayed job does not get its key back, because another job may have it by then.
-            expected = set() if is_over else {job.unique}
-            is_passed_on = is_debounced(job) and not found[Kind.UNIQUE]
-            if found[Kind.UNIQUE] != expected and not (entry.replays or is_passed_on):
-                self._fail(job_id, f"is {state.value}; unique: {found[Kind.UNIQUE]}")
+            self._check_unique(job_id, entry, found[Kind.UNIQUE], has_none=is_over or is_pending)
+
+    def _check_unique(self, job_id: JobId, entry: Entry, keys: set[str], *, has_none: bool) -> None:
+        expected = set() if has_none else {entry.job.unique}
+        is_passed_on = is_debounced(entry.job) and not keys
+        # A replayed job does not get its key back, because another job may have it by then.
+        if keys != expected and not (entry.replays or entry.is_keyless or is_passed_on):
+            self._fail(job_id, f"is {entry.state.value}; unique: {keys}")
 
     def _check_shared(self, spots: list[Spot]) -> None:
         for spot in spots:

@@ -25,7 +25,6 @@ from coord.recipes.errors import SessionLost
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
-from coord.workers.child_protocol import Spawned
 from coord.workers.flows.messages import Sleep
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.durable import FlowKeys
@@ -37,17 +36,14 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     Move,
     end_held,
-    enqueue,
     leave,
     put_back,
-    queue_limit,
     retry,
     snooze,
     tell,
 )
 from coord.workers.limits.handover import Freed, Handover, Passing
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.spawning import adding
 from coord.workers.worker.fetcher import Fetched, QueueFetcher
 from coord.workers.worker.held_job import (
     End,
@@ -63,6 +59,7 @@ from coord.workers.worker.held_job import (
     claim_of,
 )
 from coord.workers.worker.pipeline_stops import stop_by
+from coord.workers.worker.spawning import spawn_steps
 
 # The second transaction travels while the first is answered, which hides a round trip. More would
 # only split the same verdicts into smaller transactions.
@@ -252,10 +249,13 @@ class Committer:
         now_unix_ms = self._timer.now_unix_ms()
         steps: list[TxnOp] = []
         size = 0
+        uniques: set[str] = set()
         for at, entry in enumerate(batch.entries):
+            contested = _contest(entry, uniques)
             step = await self._step(entry, now_unix_ms)
             size += size_bytes(step)
-            if steps and size > BATCH_BYTES_MAX:
+            # Only the next transaction can see which keys a later stage has got by this one.
+            if steps and (size > BATCH_BYTES_MAX or (contested and entry.held.job.feeds)):
                 self._entries[:0] = batch.entries[at:]
                 del batch.entries[at:]
                 break
@@ -389,6 +389,16 @@ class Committer:
         except (Unavailable, MaybeDone) as error:
             self._check_session()
             self._pause(error)
+
+
+def _contest(entry: _Entry, uniques: set[str]) -> bool:
+    """Note which keys of a verdict's spawns are in `uniques`, and add all; True if any was."""
+    if not (isinstance(entry.verdict, End) and entry.verdict.spawned):
+        return False
+    own = {each.unique for each in entry.verdict.spawned if each.unique}
+    entry.verdict = evolve(entry.verdict, contested=frozenset(own & uniques))
+    uniques |= own
+    return bool(entry.verdict.contested)
 
 
 def _left(entries: Iterable[_Entry]) -> Iterator[tuple[str, Wanted]]:
@@ -586,25 +596,9 @@ def _ending(places: Places, worker: str, held: HeldJob, verdict: End, lease: int
         return Move(move.compare, (*move.ops, stop.notice(PipelinePlaces(places), held.id)))
     if not verdict.spawned:
         return move
-    now_unix_ms, group = verdict.ending.ended_unix_ms, held.job.group
-    spawned = [_spawning(places, each, group, now_unix_ms) for each in verdict.spawned]
+    now_unix_ms = verdict.ending.ended_unix_ms
+    spawned = spawn_steps(places, held.job, verdict.spawned, verdict.contested, now_unix_ms)
     return Move(move.compare, (*move.ops, *spawned))
-
-
-def _spawning(places: Places, spawned: Spawned, group: str, now_unix_ms: int) -> TxnOp:
-    """Return the operation that enqueues a job, behind the limit of its queue if there is one.
-
-    A job of another group than its parent's belongs to a later stage, and waits for that stage.
-    """
-    job = decode_job(spawned.value)
-    assert job is not None, "a child encoded it"
-    if job.group and job.group != group:
-        return adding(places, spawned.queue, spawned.priority, job)
-    queue, priority = spawned.queue, spawned.priority
-    limits = (*job.limits, queue_limit(queue))
-    limited = msgspec.structs.replace(job, limits=limits)
-    otherwise = enqueue(places, queue, priority, limited, now_unix_ms).nested()
-    return enqueue(places, queue, priority, job, now_unix_ms).nested(otherwise)
 
 
 def _is_ours(value: bytes, held: HeldJob) -> bool:
@@ -629,7 +623,7 @@ def _without_log(verdict: Verdict, job: Job) -> Verdict:
     if isinstance(verdict, End):
         ending = msgspec.structs.replace(verdict.ending, log="", history=job.history)
         attempt = verdict.attempt and msgspec.structs.replace(verdict.attempt, log="")
-        return End(ending, attempt, verdict.spawned)
+        return evolve(verdict, ending=ending, attempt=attempt)
     if isinstance(verdict, Retry):
         return Retry(msgspec.structs.replace(verdict.attempt, log=""), verdict.due_unix_ms)
     return PutBack() if isinstance(verdict, PutBack) else verdict

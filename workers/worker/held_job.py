@@ -147,6 +147,8 @@ class End:
     ending: Ending
     attempt: Attempt | None = None
     spawned: tuple[Spawned, ...] = ()
+    contested: frozenset[str] = frozenset()
+    """Unique keys of `spawned` that other verdicts of the same transaction spawn first."""
 
 
 @frozen

@@ -42,6 +42,7 @@ from coord.workers.schedules.chore import ScheduleChore
 from coord.workers.statistics.writing import StatisticsWriter
 from coord.workers.steward.chore import Chore
 from coord.workers.steward.due import DueChore
+from coord.workers.steward.spawns import SpawnChore
 from coord.workers.steward.steward import Steward
 from coord.workers.worker.child_pool import ChildPool, Pace
 from coord.workers.worker.committer import Committer
@@ -679,6 +680,7 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
     """Return all chores of the steward."""
     return (
         DueChore(timer),
+        SpawnChore(timer),
         AdmissionChore(timer),
         GateChore(timer),
         PipelineChore(timer),

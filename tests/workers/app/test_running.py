@@ -10,9 +10,7 @@ from typing import Any
 import attrs
 import pytest
 
-from coord.errors import Misuse
 from coord.workers.app.app import App
-from coord.workers.app.call import Unique
 from coord.workers.app.context import Context
 from coord.workers.app.hooks import Hooks
 from coord.workers.app.running import Runnable
@@ -60,7 +58,7 @@ class Attempt:
 
     def report_start(self) -> None: ...
 
-    def enqueue_when_done(self, queue: str, priority: int, job: Job, stage: str = "") -> None:
+    def enqueue_when_done(self, queue: str, priority: int, job: Job, *more: object) -> None:
         self.spawned.append((queue, priority, job))
 
 
@@ -153,20 +151,6 @@ def test_spawned_jobs_are_handed_over_for_the_completion_and_count_time_from_the
     ((queue, priority, job),) = attempt.spawned
     assert (queue, priority, job.name, job.args) == ("kids", 9, "kid", {"n": 3})
     assert job.due_unix_ms == START_UNIX_MS + 10
-
-
-def test_a_job_with_a_unique_key_cannot_be_spawned() -> None:
-    app = app_with()
-
-    @app.job(unique=Unique())
-    def kid() -> None: ...
-
-    @app.job
-    def work(ctx: Context) -> None:
-        ctx.spawn(kid.call())
-
-    with pytest.raises(Misuse, match="kid"):
-        found(app, "work").call(Attempt(), {})
 
 
 def test_arguments_that_do_not_fit_are_found_before_the_function_is_called() -> None:

@@ -1,0 +1,141 @@
+"""The chore for pending spawns: enqueues each under the policy of its unique key.
+
+Keys are handled at the same time, the spawns of one key in the order of their parents' ends.
+"""
+
+import asyncio
+from collections.abc import Sequence
+
+import structlog
+from attrs import frozen
+from msgspec.structs import replace
+
+from coord.client import ops
+from coord.client.racing import first_of
+from coord.protocol.model import KeyValue
+from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.timer import Timer
+from coord.workers.jobs.enqueueing import limited, try_enqueue
+from coord.workers.jobs.errors import DuplicateJob
+from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.new_job import NewJob, Origin
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.spawns import Policy, merged, origin_of, read_entry
+from coord.workers.jobs.transitions import Move
+from coord.workers.steward.chore import LONG_AGO, SoonerNews, Tenure, make_moves
+from coord.workers.steward.reading import read_keys
+
+PAGE_ENTRIES = 256
+TRIES_MAX = 3  # in a row for one key; then the others have their turn
+STUCK_PAUSE_MS = 100  # if no spawn could be carried out
+
+log = structlog.get_logger("steward")
+
+
+@frozen
+class _Pending:
+    """A pending spawn: the job to enqueue, and where it waits."""
+
+    new: NewJob
+    origin: Origin
+
+
+class SpawnChore:
+    """The chore described in the module."""
+
+    name = "spawns"
+
+    def __init__(self, timer: Timer) -> None:
+        self._timer = timer
+
+    async def run(self, term: Tenure) -> None:
+        """Carry out pending spawns until cancelled."""
+        news = SoonerNews(term.client, term.places.spawns, lambda _: LONG_AGO)
+        # Before the first sweep, so that each entry is either read or reported.
+        revision = (await term.client.get(term.places.spawns)).revision
+        await first_of(news.follow(revision), self._work(term, news))
+
+    async def _work(self, term: Tenure, news: SoonerNews) -> None:
+        site = Site(term.client, term.places, self._timer, ExpiryLeases(term.client, self._timer))
+        while True:
+            news.clear()
+            outcomes = await _sweep(term, site)
+            if not outcomes:
+                await news.sleep(None, self._timer)
+            elif True not in outcomes:
+                await news.sleep(self._timer.now_unix_ms() + STUCK_PAUSE_MS, self._timer)
+
+
+async def _sweep(term: Tenure, site: Site) -> set[bool]:
+    """Handle the first spawns of each key; return for each whether that has succeeded."""
+    start, end = term.places.spawns, ops.prefix_end(term.places.spawns)
+    outcomes: set[bool] = set()
+    while True:
+        page = await term.client.get(start, range_end=end, limit=PAGE_ENTRIES)
+        by_key: dict[str, list[_Pending]] = {}
+        for pending in await _read(term, page.kvs):
+            by_key.setdefault(pending.new.job.unique, []).append(pending)
+        handling = (_handle(term, site, each) for each in by_key.values())
+        # All are awaited, so that none is still being sent when the chore starts again.
+        for outcome in await asyncio.gather(*handling, return_exceptions=True):
+            if isinstance(outcome, BaseException):
+                raise outcome
+            outcomes.add(outcome)
+        if not page.more:
+            return outcomes
+        start = ops.key_after(page.kvs[-1].key)
+
+
+async def _read(term: Tenure, kvs: Sequence[KeyValue]) -> list[_Pending]:
+    """Return the spawns of some entries, oldest first; delete the entries that have none."""
+    places = term.places
+    entries: list[tuple[KeyValue, JobId, Policy]] = []
+    stale: list[KeyValue] = []
+    for kv in kvs:
+        try:
+            entries.append((kv, *read_entry(places, kv)))
+        except ValueError as error:
+            log.error("deleted an invalid entry", key=kv.key, error=str(error))
+            stale.append(kv)
+    entries.sort(key=lambda entry: entry[1].item[1:])  # without the digit of the priority
+    queues = sorted({job_id.queue for _, job_id, _ in entries})
+    keys = [places.queue(queue).limit for queue in queues]
+    keys += [places.queue(job_id.queue).later + job_id.item.encode() for _, job_id, _ in entries]
+    stored = iter(await read_keys(term.client, keys))
+    under_limit = {queue for queue in queues if next(stored) is not None}
+    found = []
+    for (entry, job_id, policy), later in zip(entries, stored, strict=True):
+        revision = entry.create_revision
+        job = decode_job(later.value) if later and later.mod_revision == revision else None
+        if job is None:  # it was cancelled or woken
+            stale.append(entry)
+            continue
+        new = NewJob(job_id.queue, job, job_id.priority, policy.when_taken, policy.wait_max_ms)
+        new = limited(new) if job_id.queue in under_limit else new
+        found.append(_Pending(new, origin_of(places, job_id, entry, job)))
+    await make_moves(term, [Move((), (ops.delete(kv.key),)) for kv in stale])
+    return found
+
+
+async def _handle(term: Tenure, site: Site, spawns: Sequence[_Pending]) -> bool:
+    """Carry out the first spawn of one key that counts; return whether it is no longer pending."""
+    counting = merged([each.new for each in spawns])
+    at, *later = counting
+    own, policy = spawns[at].origin, counting[at].when_taken
+    covered = (
+        each.origin
+        for number, each in enumerate(spawns[: later[0] if later else None])
+        if number != at and each.new.when_taken is policy
+    )
+    await make_moves(term, [Move((*own.compare, *each.compare), each.ops) for each in covered])
+    new = replace(counting[at], origin=replace(own, compare=(term.guard(), *own.compare)))
+    for _ in range(TRIES_MAX):
+        try:
+            new, job_id = await try_enqueue(site, new)
+        except DuplicateJob as error:
+            job_id = error.job_id
+        if job_id is not None:
+            if job_id != own.id:  # another job stands for it
+                await make_moves(term, [Move(own.compare, own.ops)])
+            return True
+    return False
