@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Protocol
 
 from coord.errors import CoordError, ErrorCode, Misuse, NotDone, Refused, Unavailable
-from coord.recipes.parts.interfaces import KeptLease
 
 
 class SessionLost(NotDone):
@@ -66,14 +66,23 @@ class StorageUnavailable(Unavailable):
     """
 
 
-def session_lost(session: KeptLease | None) -> SessionLost:
+class _Session(Protocol):
+    """As much of a session as its errors need."""
+
+    @property
+    def lost(self) -> object:
+        """The event of its loss, which may have a `cause`."""
+        ...
+
+
+def session_lost(session: _Session | None) -> SessionLost:
     """Return the error for a session that has ended, with the cause if the session knows it."""
     cause = "" if session is None else getattr(session.lost, "cause", "")
     return SessionLost(f"{SessionLost()}: {cause}" if cause else "")
 
 
 @contextmanager
-def session_ends(session: KeptLease | None = None) -> Iterator[None]:
+def session_ends(session: _Session | None = None) -> Iterator[None]:
     """Raise SessionLost for a write that was refused because its lease has ended.
 
     The store may know of the end of a session before the session does.

@@ -13,7 +13,6 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.errors import UnknownGate
-from coord.workers.features import Feature, Features
 from coord.workers.gates.chore import changing, forgetting, noting
 from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.gates.conditions import Given, encode_given, is_new, leaves, signal_names_of
@@ -21,6 +20,7 @@ from coord.workers.gates.gate import Gate, GatePlaces, GateState, Note, check_ga
 from coord.workers.gates.reading import GateExplanation, explain
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
+from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import TRIES_MAX

@@ -20,12 +20,12 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, PutReply, Range, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
-from coord.workers.features import Feature
 from coord.workers.jobs.cancelling import WAITING, cancelled
 from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.debounce import can_join, debounced, is_debounced, join
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable
+from coord.workers.jobs.features import Feature
 from coord.workers.jobs.finding import Found, find, find_surely, range_replies
 from coord.workers.jobs.job import JobId, rank
 from coord.workers.jobs.keys import Places, QueuePlaces

@@ -10,8 +10,8 @@ from coord.client import ops
 from coord.protocol.requests import Range, RangeReply, TxnOpReply
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
-from coord.workers.features import Features
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.features import Features
 from coord.workers.jobs.functions import KnownFunctions, decode_functions
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places, QueuePlaces

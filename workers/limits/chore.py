@@ -28,8 +28,8 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
-from coord.workers.features import Feature, all_know
 from coord.workers.jobs.debounce import is_debounced, release_key
+from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.transitions import Move, admit_if, into_line, park, queue_limit

@@ -10,7 +10,7 @@ from coord.client import ops
 from coord.errors import Misuse
 from coord.protocol.requests import Put
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.features import Feature, all_know
+from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.transitions import Move
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.plan import at_their_gates

@@ -14,9 +14,9 @@ from coord.errors import ErrorCode, Unavailable, error_from
 from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Compare, PutReply, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
-from coord.workers.features import Feature, Features
 from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import Site

@@ -19,8 +19,8 @@ from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.errors import UnknownSchedule
-from coord.workers.features import Feature, Features
 from coord.workers.jobs.activity import ActivityLog, recorded
+from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import order_limit

@@ -13,7 +13,7 @@ from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, next_batch
 from coord.recipes.parts.waiting import until_gone, while_kept
-from coord.workers.features import announcing
+from coord.workers.jobs.features import announcing
 from coord.workers.jobs.functions import KnownFunctions, encode_functions
 from coord.workers.jobs.keys import Places
 from coord.workers.worker_registry import Order, WorkerEntry, read_entry, read_order

@@ -8,7 +8,7 @@ import pytest
 
 from coord.testing.local import in_loop
 from coord.workers import Gate, Job, Order, Signal
-from coord.workers.features import announcing
+from coord.workers.jobs.features import announcing
 from coord.workers.jobs.transitions import admit_if
 from coord.workers.limits.rule import Bucket
 from coord.workers.pipelines.spec import Call

@@ -4,7 +4,7 @@ import pytest
 
 from coord.errors import Refused
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers.features import Feature, Features, all_know, announcing
+from coord.workers.jobs.features import Feature, Features, all_know, announcing
 from coord.workers.jobs.keys import Places
 
 PLACES = Places()
