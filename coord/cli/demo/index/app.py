@@ -4,6 +4,7 @@ Jobs write files completely or not at all, with names derived from their input, 
 replaces a file with the same content. They change the store only with conditional transactions.
 """
 
+import asyncio
 from functools import partial
 from pathlib import Path
 
@@ -11,10 +12,11 @@ import msgspec
 
 from coord import aio, ops
 from coord.cli.demo.index import keys
+from coord.cli.demo.index.builder import index_build, request_merge
 from coord.cli.demo.index.corpus import in_batches
 from coord.cli.demo.index.files import digest_of, publish_file
-from coord.cli.demo.index.full_text import build_index, index_size
-from coord.cli.demo.index.keys import Listed, Partial, Published, Root
+from coord.cli.demo.index.full_text import index_size
+from coord.cli.demo.index.keys import Listed, MergeRequest, Partial, Published, Root
 from coord.cli.demo.index.partials import (
     Parsed,
     ParsedFile,
@@ -28,24 +30,26 @@ from coord.cli.demo.index.pipeline import index_pipeline
 from coord.errors import MaybeDone
 from coord.recipes.parts.interfaces import only
 from coord.workers.app.app import App
-from coord.workers.app.context import Context
+from coord.workers.app.context import Context, NoRetry
 from coord.workers.pipelines.store import PipelineStore
 
 BATCH_BYTES = 256 * 1024
-BATCHES_MAX = 1000
+BATCHES_MAX = 500  # the scan spawns them in one transaction
+FILES_PER_REPORT = 32  # a report is a durable write, which costs more than parsing a small file
 
 app = App(space=keys.ROOT)
 
 
 @app.job(queue=keys.QUEUE)
-def scan(roots: list[Root], directory: str, build: str) -> list[Listed]:
-    """Divide the files to index into batches, with one parse job each."""
-    batches = []
-    for batch in in_batches(build, roots, BATCH_BYTES, BATCHES_MAX):
+def scan(context: Context, roots: list[Root], directory: str, build: str) -> int:
+    """Divide the files to index into batches, spawn a parse job for each, and count them."""
+    batches = in_batches(build, roots, BATCH_BYTES, BATCHES_MAX)
+    for batch in batches:
         target = Path(directory) / f"{build}-{batch.number:05}.files"
         publish_file(target, partial(write_list, files=batch.files))
-        batches.append(Listed(build, batch.number, batch.root, str(target)))
-    return batches
+        listed = Listed(build, batch.number, batch.root, str(target))
+        context.spawn(parse.call(listed, directory), stage="parse")
+    return len(batches)
 
 
 @app.job(queue=keys.QUEUE)
@@ -54,7 +58,8 @@ def parse(context: Context, batch: Listed, directory: str) -> Partial:
     files = read_list(Path(batch.path))
     parsed = Parsed([], [])
     for place, file in enumerate(files):
-        context.progress(place, len(files), as_shown(file))
+        if place % FILES_PER_REPORT == 0:
+            context.progress(place, len(files), as_shown(file))
         match parse_file(batch.root, file):
             case ParsedFile() as found:
                 parsed.files.append(found)
@@ -66,22 +71,22 @@ def parse(context: Context, batch: Listed, directory: str) -> Partial:
 
 
 @app.job(queue=keys.BUILD_QUEUE)
-def merge(context: Context, partials: list[Partial], directory: str, build: str) -> Published:
-    """Build the index from all partials, after checking their recorded digests."""
-    paths = []
-    for one in sorted(partials, key=lambda one: one.number):
-        if digest_of(Path(one.path)) != one.digest:
-            raise ValueError(f"{one.path} is not what its job recorded")
-        paths.append(Path(one.path))
+async def merge(scanned: list[int], directory: str, build: str) -> Published:
+    """Have the elected builder merge the partials, and wait for the index."""
+    (batches,) = scanned
     target = Path(directory) / f"index-{build}.db"
-
-    def write(aside: Path) -> None:
-        build_index(aside, paths, lambda done: context.progress(done, len(paths), "merging"))
-
-    publish_file(target, write)
-    size = index_size(target)
+    async with aio.connect() as client:
+        results = PipelineStore(client, app.places).results(build, "parse")
+        partials = [msgspec.convert(result, Partial) async for result in results]
+        # A queue is also drained if some of its jobs are dead.
+        if len(partials) != batches:
+            raise NoRetry(f"only {len(partials)} of {batches} batches are parsed")
+        requested = await request_merge(client, MergeRequest(build, partials))
+        built = await index_build(client, Path(directory)).wait(after=requested, into=target)
+    size = await asyncio.to_thread(index_size, target)
+    digest = await asyncio.to_thread(digest_of, target)
     return Published(
-        build, str(target), size.files, size.terms, size.occurrences, digest_of(target)
+        build, str(target), size.files, size.terms, size.occurrences, digest, built.revision
     )
 
 

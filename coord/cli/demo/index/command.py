@@ -101,8 +101,8 @@ def index(
     """Build a search index on a cluster while some of its processes are killed.
 
     This starts nodes, workers and a pipeline. The pipeline scans the corpus and parses it in
-    batches. When all batches are done, a gate opens, and the elected builder merges and publishes
-    the index. The workers are notified by a watch and fetch it. Then the corpus changes, and an
+    batches, in a queue with a concurrency limit. When that queue is drained, a gate opens, and the
+    elected builder merges the index and hands it to all workers. Then the corpus changes, and an
     edited schedule starts a second build, during which the leader and a worker are killed. Both
     indexes are compared with a direct count. The exit code is 0 only if everything is correct.
 

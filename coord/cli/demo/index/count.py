@@ -4,8 +4,12 @@ It uses no list of files, no batches and no index. It has its own definition of 
 ASCII text; for other text, it uses that of the index.
 """
 
+import os
+from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
+
+from attrs import Factory, define
 
 from coord.cli.demo.index.corpus import read_text
 from coord.cli.demo.index.decoding import NotText
@@ -19,24 +23,56 @@ _FOLD = bytes(
     for byte in range(256)
 )
 _NOT_OURS = {"site-packages", "dist-packages", "__pycache__"}
+_TERM_BYTES_MAX = 32_768  # FTS5 cuts longer ones
 
 
-def count_directly(roots: Iterable[Root]) -> IndexSize:
-    """Read the roots and return the size that an index of them must have."""
-    files = 0
-    occurrences = 0
-    terms: set[bytes] = set()
-    for root in roots:
-        for path in Path(root.path).rglob(root.pattern):
-            if not path.is_file() or _NOT_OURS.intersection(path.relative_to(root.path).parts):
-                continue
+@define
+class DirectCount:
+    """What an index must contain: its number of files, and the counts of each term."""
+
+    files: int = 0
+    _files_with: Counter[bytes] = Factory(Counter)
+    _occurrences: Counter[bytes] = Factory(Counter)
+
+    def add(self, root: Root) -> None:
+        """Read and count the files of a root."""
+        for path in _files(root):
             try:
                 text = read_text(path)
             except NotText:
                 continue
-            plain = text.encode() if text.isascii() else words_of(text).encode()
-            words = plain.translate(_FOLD).split() if text.isascii() else plain.split()
-            files += 1
-            occurrences += len(words)
-            terms.update(words)
-    return IndexSize(files, len(terms), occurrences)
+            plain = text.encode().translate(_FOLD) if text.isascii() else words_of(text).encode()
+            words = plain.split()
+            terms = set(words)
+            if max(map(len, terms), default=0) > _TERM_BYTES_MAX:
+                words = [word[:_TERM_BYTES_MAX] for word in words]
+                terms = set(words)
+            self.files += 1
+            self._files_with.update(terms)
+            self._occurrences.update(words)
+
+    def size(self) -> IndexSize:
+        """Return the size that the index must have."""
+        return IndexSize(self.files, len(self._occurrences), self._occurrences.total())
+
+    def terms(self) -> dict[bytes, tuple[int, int]]:
+        """Return the number of files and of occurrences of each term."""
+        return {term: (self._files_with[term], count) for term, count in self._occurrences.items()}
+
+
+def count_directly(roots: Iterable[Root]) -> IndexSize:
+    """Read the roots and return the size that an index of them must have."""
+    count = DirectCount()
+    for root in roots:
+        count.add(root)
+    return count.size()
+
+
+def _files(root: Root) -> set[Path]:
+    # Not `rglob`, which would also search all installed packages.
+    found: set[Path] = set()
+    for folder, folders, _ in os.walk(root.path):
+        folders[:] = set(folders) - _NOT_OURS
+        found.update(Path(folder).glob(root.pattern))
+    ours = (path for path in found if _NOT_OURS.isdisjoint(path.relative_to(root.path).parts))
+    return set(filter(Path.is_file, ours))

@@ -19,19 +19,21 @@ from coord import aio
 from coord.cli.console_process import ConsoleProcess
 from coord.cli.demo.index import keys
 from coord.cli.demo.index.app import app
-from coord.cli.demo.index.count import count_directly
+from coord.cli.demo.index.count import DirectCount
 from coord.cli.demo.index.display import Display
 from coord.cli.demo.index.files import digest_of
-from coord.cli.demo.index.full_text import IndexSize, left_out
+from coord.cli.demo.index.full_text import IndexSize, left_out, term_counts
 from coord.cli.demo.index.pipeline import index_pipeline
 from coord.cli.demo.index.processes import Node, Processes, node_programs, worker_program
 from coord.cli.demo.index.search import search
 from coord.cli.demo.index.summary import Answer, Summary
-from coord.cli.demo.index.view import Build, View, view_of
+from coord.cli.demo.index.view import Build, View, admitted, view_of
 from coord.client.racing import first_of, unless
 from coord.errors import CoordError
 from coord.recipes.mirror import Mirror
 from coord.workers.jobs.job import Job
+from coord.workers.limits.rule import Limit
+from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.run import RUN_ENDED
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Once, Schedule
@@ -44,6 +46,8 @@ LOOK_AGAIN_S = 0.1
 SETTLE_S = 0.1
 FIRE_AFTER_MS = 500
 CHANGES = 12  # new files in the second build
+BUILDS = 2
+STARTS_PER_S = 100
 
 
 @frozen
@@ -73,6 +77,14 @@ class DemoSettings:
     linger: Callable[[], Awaitable[object]] | None = None
 
 
+@frozen
+class _Expected:
+    """What one index must contain, according to the direct count."""
+
+    size: IndexSize
+    terms: dict[bytes, tuple[int, int]]
+
+
 @define
 class _Losses:
     """The killed processes, and the builders before and after."""
@@ -98,6 +110,10 @@ class Director:
         self._console: ConsoleProcess | None = None
         self._view: View | None = None
         self._first: keys.Published | None = None
+        # The rate makes the workers take turns, so the victim gets jobs. With only a concurrency,
+        # each would pass its slot on to itself.
+        self._limit = Limit(concurrency=max(1, settings.workers - 1), rate=STARTS_PER_S)
+        self._admitted_max = 0
         self._trouble = ""
 
     async def run(self) -> Summary:
@@ -110,8 +126,8 @@ class Director:
         answers: list[Answer] = []
         try:
             await self._build(roots)
-            if self._view is not None and self._is_over(self._view, 2):
-                checks = await self._check(self._view, *await counting)
+            if self._view is not None and self._is_over(self._view, BUILDS):
+                checks = await self._check(self._view, await counting)
                 answers = self._ask(self._view)
             if self._console is not None and self._settings.linger is not None:
                 self._display.say(f"console at {self._console.address}; Enter ends everything")
@@ -149,11 +165,11 @@ class Director:
             self._console = ConsoleProcess(endpoints, options=("--space", keys.ROOT.decode()))
             await self._console.start()
             say(f"console at {self._console.address}")
+        for name in self._workers:
+            await self._processes.start(worker_program(name, endpoints, settings.directory))
+        say(f"workers: {', '.join(self._workers)}; corpus {settings.root.path}")
         async with aio.connect(endpoints, timeout_ms=1000 * settings.deadline_s) as client:
             async with Mirror(client, keys.ROOT) as mirror:
-                for name in self._workers:
-                    await self._processes.start(worker_program(name, endpoints, settings.directory))
-                say(f"workers: {', '.join(self._workers)}; corpus {settings.root.path}")
                 await self._start_first(client, roots[:1])
                 await self._follow(client, mirror, 1)
                 assert self._view is not None
@@ -165,7 +181,10 @@ class Director:
             await self._await_restarted(client)
 
     async def _start_first(self, client: aio.Client, roots: list[keys.Root]) -> None:
-        """Start the first build, and create a schedule for later ones."""
+        """Limit the queue, start the first build, and create a schedule for later ones."""
+        limits = LimitStore(client, app.places)
+        await limits.set(f"queue.{keys.QUEUE}", self._limit)
+        self._display.say(f"queue {keys.QUEUE}: {self._limit}; the merge waits until it is drained")
         schedules = ScheduleStore(client, app.places)
         await schedules.set(self._schedule(roots, Cron("0 3 * * *")), by="demo", why="nightly")
         pipeline = index_pipeline(roots, str(self._settings.directory))
@@ -195,6 +214,7 @@ class Director:
         async def keep_current() -> None:
             while True:
                 await mirror.change()
+                self._admitted_max = max(self._admitted_max, admitted(mirror.keys))
                 changed.set()
 
         async def look() -> None:
@@ -213,7 +233,7 @@ class Director:
         self._view = view
         self._display.show(view)
         builders = self._losses.builders
-        if view.builder and builders[-1:] != [view.builder]:
+        if view.builder and view.versions < BUILDS and builders[-1:] != [view.builder]:
             builders.append(view.builder)
         if view.trouble:
             raise CoordError(view.trouble)
@@ -230,30 +250,40 @@ class Director:
         return view.published.build == build.id and set(self._survivors) <= has
 
     async def _kill(self, client: aio.Client, view: View, build: Build) -> None:
-        """Kill a worker and the leader when a third of the build is done."""
-        if build.batches and 3 * build.parsed >= build.batches:
+        """Kill a worker and then the leader, when a third of the build is done."""
+        if not build.batches or 3 * build.parsed < build.batches:
+            return
+        is_parsing = build.parsed < build.batches
+        if self._wants_victim and is_parsing and not self._losses.worker:
             await self._kill_worker(client, view)
+        if self._losses.worker or not (self._wants_victim and is_parsing):
             await self._kill_leader(client)
 
+    @property
+    def _wants_victim(self) -> bool:
+        return self._settings.victim != "none" and len(self._workers) > 1
+
     async def _kill_worker(self, client: aio.Client, view: View) -> None:
-        """Kill the chosen worker once, while it holds a job."""
-        if self._losses.worker or self._settings.victim == "none" or len(self._workers) < 2:
-            return
-        holders = [name for name, count in view.held.items() if count]
+        """Kill the chosen worker if it holds a job."""
         builder_wanted = self._settings.victim == "builder"
-        chosen = [name for name in holders if (name == view.builder) is builder_wanted]
-        if not chosen:
+        chosen = [name for name in view.held if (name == view.builder) is builder_wanted]
+        if not chosen or not view.builder:
             return
         name = chosen[0]
         # The mirror is slightly late. The worker is therefore stopped first, so that it sends
-        # nothing more. A job it still holds afterwards must then be run again.
-        self._processes.freeze(name)
-        await asyncio.sleep(SETTLE_S)
-        if not await _holds(client, name):
-            self._processes.thaw(name)
-            return
-        self._losses.worker = name
-        await self._processes.kill(name)
+        # nothing more. A job it still holds afterwards must then be run again. The others are
+        # stopped too, or they could finish the build before the next try.
+        for worker in self._workers:
+            self._processes.freeze(worker)
+        try:
+            await asyncio.sleep(SETTLE_S)
+            if not await _holds(client, name):
+                return
+            self._losses.worker = name
+            await self._processes.kill(name)
+        finally:
+            for worker in self._survivors:
+                self._processes.thaw(worker)
         role = "builder and worker" if builder_wanted else "worker"
         self._display.say(f"killed -9: {role} {name}, after {view.builds[1].parsed} batches")
 
@@ -296,11 +326,14 @@ class Director:
 
     # --- the result ---
 
-    async def _check(self, view: View, first: IndexSize, second: IndexSize) -> dict[str, bool]:
+    async def _check(self, view: View, expected: list[_Expected]) -> dict[str, bool]:
         """Compare the published indexes with the independent counts and the keys in the store."""
         published = view.published
         assert published is not None
-        indexed = [_size_of(one) for one in (self._first, published) if one is not None]
+        first, second = (one.size for one in expected)
+        indexes = [one for one in (self._first, published) if one is not None]
+        indexed = [_size_of(one) for one in indexes]
+        terms = [await asyncio.to_thread(term_counts, Path(one.path)) for one in indexes]
         digest = await asyncio.to_thread(digest_of, Path(published.path))
         copies = [view.received[name] for name in self._survivors]
         jobs = [len(build.jobs) == build.batches + 3 for build in view.builds]
@@ -311,9 +344,12 @@ class Director:
             == [first.terms, second.terms],
             "occurrences are those counted directly": [one.occurrences for one in indexed]
             == [first.occurrences, second.occurrences],
+            "each term is as frequent as counted directly": terms
+            == [one.terms for one in expected],
+            "the queue kept to its limit": self._admitted_max <= self._limit.concurrency,
             "every job completed once": all(jobs) and view.lost == 0,
             "the schedule fired once": len(view.builds) == 2,
-            "each build was published once": view.publications == len(view.builds),
+            "each build was published once": view.publications == view.versions == len(view.builds),
             "the file is what was published": digest == published.digest,
             "every worker received and verified it": all(copy.verified for copy in copies),
             **self._check_losses(view.builds[1].batches),
@@ -326,7 +362,7 @@ class Director:
             checks["the leader was killed"] = self._losses.node is not None
             checks["the killed node came back and caught up"] = self._losses.caught_up
         enough = batches >= 4 * len(self._workers)
-        if self._settings.victim != "none" and len(self._workers) > 1 and enough:
+        if self._wants_victim and enough:
             checks["a worker was killed while it held a job"] = bool(self._losses.worker)
         return checks
 
@@ -365,9 +401,13 @@ class Director:
         )
 
 
-def _count_both(roots: list[keys.Root]) -> tuple[IndexSize, IndexSize]:
-    """Return the size that each of the two indexes must have."""
-    return count_directly(roots[:1]), count_directly(roots)
+def _count_both(roots: list[keys.Root]) -> list[_Expected]:
+    """Return what each of the two indexes must contain; the second has one more root."""
+    count, expected = DirectCount(), []
+    for root in roots:
+        count.add(root)
+        expected.append(_Expected(count.size(), count.terms()))
+    return expected
 
 
 def _write_changes(directory: Path) -> keys.Root:
@@ -385,9 +425,6 @@ def _size_of(published: keys.Published) -> IndexSize:
 
 
 async def _holds(client: aio.Client, worker: str) -> bool:
-    """Whether a worker holds a job, according to the cluster."""
-    for queue, name in ((keys.QUEUE, worker), (keys.BUILD_QUEUE, f"{worker}.builder")):
-        held = await client.get(app.places.queue(queue).held_by(name), prefix=True, limit=1)
-        if held.kvs:
-            return True
-    return False
+    """Whether a worker holds a job of the limited queue, according to the cluster."""
+    held = await client.get(app.places.queue(keys.QUEUE).held_by(worker), prefix=True, limit=1)
+    return bool(held.kvs)

@@ -80,6 +80,14 @@ def index_size(path: Path) -> IndexSize:
     return IndexSize(files, terms, occurrences)
 
 
+def term_counts(path: Path) -> dict[bytes, tuple[int, int]]:
+    """Return the number of files and of occurrences of each term in an index."""
+    with closing(open_index(path)) as index:
+        index.text_factory = bytes
+        rows = index.execute("SELECT term, doc, cnt FROM vocabulary")
+        return {term: (files, occurrences) for term, files, occurrences in rows}
+
+
 def left_out(path: Path) -> list[LeftOut]:
     """Return the files left out of an index, with the reasons, in order."""
     with closing(open_index(path)) as index:

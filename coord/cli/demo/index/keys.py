@@ -7,13 +7,17 @@ import msgspec
 
 ROOT = b"demo/index/"
 OFFICE = ROOT + b"builder/"
+"""The prefix of the elected build."""
+BUILDERS = ROOT + b"builders/"
+"""The progress of the elected builder, by its name."""
+REQUEST = ROOT + b"request"
 PUBLISHED = ROOT + b"published"
 MEMBERS = ROOT + b"members/"
 RECEIVED = ROOT + b"received/"
 
 QUEUE = "index"
 BUILD_QUEUE = "build"
-"""The queue from which only the elected builder takes jobs."""
+"""The queue of the stages that follow when `QUEUE` is drained."""
 SCHEDULE = "nightly-index"
 
 
@@ -51,8 +55,18 @@ class Partial(msgspec.Struct, frozen=True):
     digest: str
 
 
+class MergeRequest(msgspec.Struct, frozen=True):
+    """What the elected builder is to merge."""
+
+    build: str
+    partials: list[Partial]
+
+
 class Published(msgspec.Struct, frozen=True):
-    """A finished index; `build` is the id of its pipeline, and later builds have greater ids."""
+    """A finished index; `build` is the id of its pipeline, and later builds have greater ids.
+
+    `revision` is that of its version of the elected build.
+    """
 
     build: str
     path: str
@@ -60,6 +74,7 @@ class Published(msgspec.Struct, frozen=True):
     terms: int
     occurrences: int
     digest: str
+    revision: int = 0
 
 
 class Member(msgspec.Struct, frozen=True):

@@ -42,27 +42,26 @@ def main(arguments: list[str]) -> None:
 
 
 async def _serve(endpoints: str, name: str, directory: Path) -> None:
-    crew = CrewSettings(APP)
     async with aio.connect(endpoints) as client:
         settings = WorkerSettings(
-            name=name, crew=crew, queues=(keys.QUEUE,), ttl_ms=TTL_MS, places=app.places
+            name=name,
+            crew=CrewSettings(APP),
+            queues=(keys.QUEUE, keys.BUILD_QUEUE),
+            ttl_ms=TTL_MS,
+            places=app.places,
         )
         worker = Worker(client, settings)
-        builds = Tally()
         shut_down_on_signals(worker.shutdown)
         async with asyncio.TaskGroup() as group:
-            others = [
-                group.create_task(_take_part(client, name, crew, builds)),
-                group.create_task(_receive(client, name, directory, (worker.tally, builds))),
-            ]
+            taking_part = group.create_task(_take_part(client, name, directory, worker.tally))
             group.create_task(worker.run())
             await worker.shutdown.at_least(Urgency.STOP)
-            for task in others:
-                task.cancel()
+            taking_part.cancel()
 
 
-async def _take_part(client: aio.Client, name: str, crew: CrewSettings, builds: Tally) -> None:
-    """Register as a member and take part in the election, with a new session if one is lost."""
+async def _take_part(client: aio.Client, name: str, directory: Path, tally: Tally) -> None:
+    """Register as a member and take part in every build, with a new session if one is lost."""
+    after = 0
     while True:
         try:
             async with client.session(ttl_ms=TTL_MS) as session:
@@ -70,21 +69,11 @@ async def _take_part(client: aio.Client, name: str, crew: CrewSettings, builds: 
                 with session_ends():
                     await client.put(keys.MEMBERS + name.encode(), member, lease=session.lease)
                 while True:
-                    await build_when_elected(client, session, name, crew, TTL_MS, builds)
+                    built = await build_when_elected(client, session, name, directory, after)
+                    await receive(client, name, built, tally)
+                    after = built.revision
         except SessionLost:
             continue
-        except (Unavailable, MaybeDone):
-            await asyncio.sleep(PAUSE_S)
-
-
-async def _receive(
-    client: aio.Client, name: str, directory: Path, tallies: tuple[Tally, ...]
-) -> None:
-    received = directory / "received"
-    received.mkdir(exist_ok=True)
-    while True:
-        try:
-            await receive(client, name, received, tallies)
         except (Unavailable, MaybeDone):
             await asyncio.sleep(PAUSE_S)
 

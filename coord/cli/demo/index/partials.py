@@ -72,4 +72,4 @@ def parse_file(root: Root, file: str) -> ParsedFile | LeftOut:
         text = read_text(Path(root.path, file))
     except NotText as error:
         return LeftOut(name, error.reason, error.detail)
-    return ParsedFile(name, words_of(text), zlib.compress(text.encode()))
+    return ParsedFile(name, words_of(text), zlib.compress(text.encode(), zlib.Z_BEST_SPEED))

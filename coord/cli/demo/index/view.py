@@ -1,5 +1,6 @@
 """The state of the builds, from a mirror of all their keys. Pure functions."""
 
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping
 from typing import TypeVar
@@ -9,13 +10,15 @@ from attrs import frozen
 
 from coord.cli.demo.index import keys
 from coord.cli.demo.index.pipeline import STAGES
+from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.progress import Progress
 from coord.workers.jobs.job import Ending, decode_ending
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
-from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, StageState, decode_run
+from coord.workers.pipelines.results import result_of
+from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, decode_run
 
 T = TypeVar("T")
 _PLACES = Places(keys.ROOT)
@@ -39,9 +42,8 @@ class Build:
     @property
     def batches(self) -> int:
         """Number of batches; 0 until all are known."""
-        parse = self.run.stages["parse"]
-        known = parse.state not in (StageState.WAITING, StageState.OPEN)
-        return parse.released if known else 0
+        scans = (ending for ending in self.endings["scan"] if ending.state is State.DONE)
+        return sum(msgspec.convert(result_of(ending), int) for ending in scans)
 
     @property
     def parsed(self) -> int:
@@ -68,11 +70,12 @@ class View:
         builds: all builds, oldest first.
         builder: the elected builder; empty if there is none.
         members: the living workers, by name.
-        held: number of jobs held by each worker.
+        held: number of jobs of the limited queue held by each worker.
         dead: the dead jobs.
-        progress: progress reports, by job.
+        progress: progress reports, by job; that of the builder by its name.
         published: the published index, if there is one.
         publications: how often its key was written; more than once per build is an error.
+        versions: number of indexes that elected builders have published.
         received: what each worker reported about its copy.
     """
 
@@ -84,6 +87,7 @@ class View:
     progress: dict[str, Progress]
     published: keys.Published | None
     publications: int
+    versions: int
     received: dict[str, keys.Received]
 
     @property
@@ -116,21 +120,17 @@ class View:
 
 def view_of(found: Mapping[bytes, KeyValue]) -> View:
     """Return the state of the builds from their keys."""
+    ordered = sorted(found)
 
     def below(prefix: bytes) -> dict[str, KeyValue]:
-        return {
-            key.removeprefix(prefix).decode(): kv
-            for key, kv in sorted(found.items())
-            if key.startswith(prefix)
-        }
+        first, end = (bisect_left(ordered, key) for key in (prefix, ops.prefix_end(prefix)))
+        return {key.removeprefix(prefix).decode(): found[key] for key in ordered[first:end]}
 
     published = found.get(keys.PUBLISHED)
-    line = sorted(below(keys.OFFICE).values(), key=lambda kv: kv.create_revision)
-    held = (
-        name.partition("/")[0].removesuffix(".builder")
-        for queue in (keys.QUEUE, keys.BUILD_QUEUE)
-        for name in below(_PLACES.queue(queue).held)
-    )
+    version = below(keys.OFFICE).get("result")
+    builders = below(keys.BUILDERS)
+    reports = below(_PLACES.progress) | builders
+    held = (name.partition("/")[0] for name in below(_PLACES.queue(keys.QUEUE).held))
     runs = {
         name: run
         for prefix in (_PIPELINES.ended, _PIPELINES.live)
@@ -147,7 +147,7 @@ def view_of(found: Mapping[bytes, KeyValue]) -> View:
             Build(name, runs[name], {stage: endings(name, stage) for stage in STAGES})
             for name in sorted(runs)
         ),
-        builder=line[0].value.decode() if line else "",
+        builder=max(builders, key=lambda name: builders[name].create_revision, default=""),
         members={name: _read(kv, keys.Member) for name, kv in below(keys.MEMBERS).items()},
         held=Counter(held),
         dead=tuple(
@@ -155,11 +155,19 @@ def view_of(found: Mapping[bytes, KeyValue]) -> View:
             for queue in (keys.QUEUE, keys.BUILD_QUEUE)
             for item in below(_PLACES.queue(queue).dead)
         ),
-        progress={name: _read(kv, Progress) for name, kv in below(_PLACES.progress).items()},
+        progress={name: _read(kv, Progress) for name, kv in reports.items()},
         published=_read(published, keys.Published) if published else None,
         publications=published.version if published else 0,
+        versions=version.version if version else 0,
         received={name: _read(kv, keys.Received) for name, kv in below(keys.RECEIVED).items()},
     )
+
+
+def admitted(found: Mapping[bytes, KeyValue]) -> int:
+    """Return the number of ready and running jobs of the limited queue."""
+    queue = _PLACES.queue(keys.QUEUE)
+    places = (queue.ready, queue.held)
+    return sum(key.startswith(places) for key in found)
 
 
 def _read(kv: KeyValue, kind: type[T]) -> T:

@@ -1,6 +1,7 @@
 """The jobs of the build, called as functions, and what a worker does about their outcome."""
 
 import asyncio
+from contextlib import AsyncExitStack
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -8,16 +9,19 @@ import msgspec
 import pytest
 
 from coord.cli.demo.index import keys
-from coord.cli.demo.index.app import app, merge, parse, scan
-from coord.cli.demo.index.count import count_directly
-from coord.cli.demo.index.full_text import IndexSize
-from coord.cli.demo.index.keys import Published, Root
+from coord.cli.demo.index.app import app, parse, scan
+from coord.cli.demo.index.builder import build_when_elected, merge_partials, request_merge
+from coord.cli.demo.index.count import DirectCount, count_directly
+from coord.cli.demo.index.files import digest_of
+from coord.cli.demo.index.full_text import index_size, term_counts
+from coord.cli.demo.index.keys import Listed, MergeRequest, Partial, Published, Root
 from coord.cli.demo.index.pipeline import index_pipeline
 from coord.cli.demo.index.receiver import receive
 from coord.cli.demo.index.search import search
 from coord.cli.demo.index.view import view_of
+from coord.recipes.build import Built
 from coord.recipes.mirror import Mirror
-from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
+from coord.testing.local import LocalCluster, in_loop
 from coord.workers.pipelines.checks import check
 from coord.workers.worker.telemetry import Tally
 
@@ -32,32 +36,40 @@ def roots(tmp_path: Path) -> list[Root]:
     return [Root(str(tmp_path / "one"), "*"), Root(str(tmp_path / "two"), "*", "two")]
 
 
-def build(roots: list[Root], directory: Path) -> Published:
-    """Do what the pipeline's jobs do, here."""
-    batches = scan(roots, str(directory), "b1")
-    partials = [parse(Mock(), batch, str(directory)) for batch in batches]
-    published = merge(Mock(), list(reversed(partials)), str(directory), "b1")
-    assert isinstance(published, Published)
-    return published
+def parsed(roots: list[Root], directory: Path) -> list[Partial]:
+    """Do what the scan and the parse jobs do, here."""
+    context = Mock()
+    batches = scan(context, roots, str(directory), "b1")
+    assert batches == context.spawn.call_count
+    lists = sorted(directory.glob("b1-*.files"))
+    listed = [Listed("b1", number, roots[number], str(path)) for number, path in enumerate(lists)]
+    return [parse(Mock(), batch, str(directory)) for batch in listed]
 
 
 def test_the_index_of_two_roots_is_what_a_direct_count_says(
     roots: list[Root], tmp_path: Path
 ) -> None:
-    published = build(roots, tmp_path)
-    indexed = IndexSize(published.files, published.terms, published.occurrences)
-    assert indexed == count_directly(roots)
-    hits = search(Path(published.path), "shared a", limit=9)
+    (tmp_path / "one" / "long.txt").write_text(f"{'x' * 40_000} Größe größe {'x' * 50_000}")
+    (tmp_path / "two" / "long.txt").write_text("y" * 40_000)
+    index = tmp_path / "index.db"
+    merge_partials(parsed(roots, tmp_path)[::-1], index, Mock())
+    count = DirectCount()
+    for root in roots:
+        count.add(root)
+    assert index_size(index) == count.size() == count_directly(roots)
+    assert term_counts(index) == count.terms()
+    assert (count.terms()[b"shared"], count.terms()[b"grosse"]) == ((6, 6), (1, 2))
+    hits = search(index, "shared a", limit=9)
     assert {hit.path for hit in hits} == {"a.txt", "two/a.txt"}
 
 
 def test_a_partial_that_is_not_what_its_job_recorded_is_refused(
     roots: list[Root], tmp_path: Path
 ) -> None:
-    partial = parse(Mock(), scan(roots, str(tmp_path), "b1")[0], str(tmp_path))
-    Path(partial.path).write_bytes(b"damaged")
+    partials = parsed(roots, tmp_path)
+    Path(partials[0].path).write_bytes(b"damaged")
     with pytest.raises(ValueError, match="is not what its job recorded"):
-        merge(Mock(), [partial], str(tmp_path), "b1")
+        merge_partials(partials, tmp_path / "index.db", Mock())
 
 
 def test_the_pipeline_can_run_and_every_job_it_names_is_declared(roots: list[Root]) -> None:
@@ -67,29 +79,47 @@ def test_the_pipeline_can_run_and_every_job_it_names_is_declared(roots: list[Roo
 
 
 @in_loop
-async def test_a_worker_fetches_each_index_and_says_whether_it_is_whole(
+async def test_the_next_builder_merges_if_the_elected_one_is_lost_and_all_get_the_index(
     roots: list[Root], tmp_path: Path
 ) -> None:
     client = LocalCluster().client()
-    out = tmp_path / "out"
-    out.mkdir()
-    receiving = asyncio.create_task(receive(client, "w9", out, [Tally(done=3), Tally(done=1)]))
-    published = build(roots, tmp_path)
-    await client.put(keys.PUBLISHED, msgspec.json.encode(published))
-    received = await told(client, "b1")
-    assert (received.verified, received.done) == (True, 4)
-    damaged = msgspec.structs.replace(published, build="b2", digest="0" * 64)
-    await client.put(keys.PUBLISHED, msgspec.json.encode(damaged))
-    assert not (await told(client, "b2")).verified
-    receiving.cancel()
-    await settle()
-
-
-async def told(client: LocalClient, build: str) -> keys.Received:
-    """Wait until worker w9 has told of a build."""
-    async with Mirror(client, keys.ROOT) as mirror:
-        while True:
-            received = view_of(mirror.keys).received.get("w9")
-            if received is not None and received.build == build:
-                return received
+    async with AsyncExitStack() as stack:
+        mirror = await stack.enter_async_context(Mirror(client, keys.ROOT))
+        names = ("w1", "w2", "w3")
+        sessions = {
+            name: await stack.enter_async_context(client.session(ttl_ms=60_000)) for name in names
+        }
+        workers = {
+            name: asyncio.create_task(build_when_elected(client, session, name, tmp_path, 0))
+            for name, session in sessions.items()
+        }
+        while not (elected := view_of(mirror.keys).builder):
             await mirror.change()
+        workers.pop(elected).cancel()
+        while view_of(mirror.keys).builder in ("", elected):
+            await mirror.change()
+        request = MergeRequest("b1", parsed(roots, tmp_path))
+        revision = await request_merge(client, request)
+        copies = await asyncio.gather(*workers.values())
+        assert await request_merge(client, request) == revision
+    assert [built.version for built in copies] == [1, 1]
+    assert [index_size(Path(str(built.path))) for built in copies] == [count_directly(roots)] * 2
+
+
+@in_loop
+async def test_a_worker_says_whether_its_copy_is_what_was_published(tmp_path: Path) -> None:
+    client, copy = LocalCluster().client(), tmp_path / "w9.db"
+    copy.write_bytes(b"an index")
+
+    async def told(revision: int, published: Published) -> keys.Received:
+        await asyncio.gather(
+            receive(client, "w9", Built(b"", revision, path=copy), Tally(done=4)),
+            client.put(keys.PUBLISHED, msgspec.json.encode(published)),
+        )
+        async with Mirror(client, keys.ROOT) as mirror:
+            return view_of(mirror.keys).received["w9"]
+
+    first = await told(5, Published("b1", "", 0, 0, 0, digest_of(copy), 5))
+    assert (first.build, first.verified, first.done) == ("b1", True, 4)
+    second = await told(6, Published("b2", "", 0, 0, 0, "0" * 64, 6))
+    assert (second.build, second.verified) == ("b2", False)

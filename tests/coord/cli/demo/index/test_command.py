@@ -55,7 +55,9 @@ def test_the_index_is_complete_though_the_leader_and_a_worker_were_killed(
     assert summary["retries"] >= 1
     assert summary["killed_node"]
     assert summary["killed_worker"]
-    assert len(summary["builders"]) == (2 if victim == "builder" else 1)
+    if victim == "builder":
+        assert summary["builders"][-2] == summary["killed_worker"]
+    assert summary["builders"][-1] != summary["killed_worker"]
 
 
 def test_poems_in_many_encodings_are_indexed_and_found(tmp_path: Path) -> None:

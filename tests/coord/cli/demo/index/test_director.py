@@ -24,6 +24,7 @@ def test_it_looks_at_the_newest_state_and_not_at_each_on_the_way(tmp_path, monke
     monkeypatch.setattr(
         director, "view_of", lambda count: SimpleNamespace(count=count, builder="", trouble="")
     )
+    monkeypatch.setattr(director, "admitted", lambda count: 0)
     monkeypatch.setattr(Director, "_is_over", lambda _, view, number: view.count == 1000)
     settings = DemoSettings(keys.Root(str(tmp_path), "*", "corpus"), tmp_path)
     follower: Any = Director(settings, SimpleNamespace(show=lambda view: shown.append(view.count)))
