@@ -1,6 +1,8 @@
 # Every target first creates the environment if needed; a new checkout only needs Python 3.11.
 VENV ?= .venv
 BIN := $(VENV)/bin
+# The demo has a small environment of its own, so that it need not wait for the tools of the tests.
+DEMO_VENV := build/demo-venv
 SEEDS ?= 1000
 SECONDS ?= 60
 # Number of test processes; most tests spend their time waiting for processes they start.
@@ -27,8 +29,13 @@ $(VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
 	@VENV=$(VENV) PYTHON="$(PYTHON)" .ci/set-up
 	@touch $@
 
-demo: bytecode ## build a search index on a cluster while the leader and a worker are killed
-	$(BIN)/coord demo index
+$(DEMO_VENV)/.stamp: requirements-dev.lock .ci/demo-packages .ci/set-up
+	@VENV=$(DEMO_VENV) PYTHON="$(PYTHON)" .ci/set-up demo
+	@touch $@
+
+# Its processes compile the modules that they import, and must be allowed to keep the result.
+demo: $(DEMO_VENV)/.stamp ## build a search index on a cluster while the leader and a worker are killed
+	PYTHONDONTWRITEBYTECODE= $(DEMO_VENV)/bin/python -m coord.cli demo index $(OPTIONS)
 
 # Tests start thousands of processes. Where PYTHONDONTWRITEBYTECODE is set, as in most containers,
 # each would compile coord anew, which takes longer than all else that it does.

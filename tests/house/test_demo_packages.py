@@ -1,0 +1,40 @@
+"""The small environment of `make demo` has every package that its processes import."""
+
+import re
+import subprocess
+import sys
+import tomllib
+from importlib.metadata import packages_distributions
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+LINES = (ROOT / ".ci" / "demo-packages").read_text().splitlines()[1:]
+PROGRAMS = """
+import sys
+sys.modules.update(dict.fromkeys(sys.argv[1:]))  # importing one of these now fails
+import coord.cli.main, coord.cli.demo.command, coord.cli.demo.index.member
+import coord.cli.serve, coord.node.serve, coord.workers.child.__main__
+"""
+
+
+def name_of(requirement: str) -> str:
+    return re.split(r"[^\w-]", requirement)[0].lower().replace("_", "-")
+
+
+def test_its_programs_can_be_imported_without_any_other_package() -> None:
+    listed = {"coord", *map(name_of, LINES)}
+    others = [
+        module
+        for module, distributions in packages_distributions().items()
+        if listed.isdisjoint(map(name_of, distributions)) and module not in sys.stdlib_module_names
+    ]
+    assert "cryptography" in others
+    subprocess.run([sys.executable, "-c", PROGRAMS, *others], cwd=ROOT, check=True, timeout=60)
+
+
+def test_a_package_is_installed_on_the_same_systems_as_by_the_distribution() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    required = [*project["dependencies"], *project["optional-dependencies"]["demo"]]
+    markers = {name_of(line): line.partition(";")[2] for line in required}
+    for line in LINES:
+        assert line.partition(";")[2] == markers.get(name_of(line), ""), line
