@@ -199,6 +199,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         is_misfit: whether the function was not called because it is unknown here or has other
             parameters.
         is_lost: whether it ended with its process, so that no hook has seen its end.
+        had_company: for a call, whether its process crashed with more than one job in it.
     """
 
     run: int
@@ -211,6 +212,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     replace: bool = False
     is_misfit: bool = False
     is_lost: bool = False
+    had_company: bool = False
 
 
 class PutOff(msgspec.Struct, frozen=True, array_like=True, tag=15):

@@ -471,10 +471,14 @@ class App:
             options: see JobOptions. The soft and hard limits apply to the whole call.
 
         Raises:
-            Misuse: as for `job`; or the function is durable, or does not take one list.
+            Misuse: as for `job`; or the function is durable or does not take one list, or all
+                its jobs have the same order key.
         """
         given = JobOptions().changed(cast("OptionChanges", options))
-        hopeless, batching = _error_types(no_retry_for), checked_batching(size, wait_ms)
+        hopeless, batching = (
+            _error_types(no_retry_for),
+            checked_batching(size, wait_ms, given.order),
+        )
 
         def declare(function: Callable[..., Any]) -> JobType[..., Any]:
             if isinstance(function, JobType):

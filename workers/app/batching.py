@@ -23,6 +23,7 @@ from coord.workers.app.context import Context, Running, part_of
 from coord.workers.app.function import JobType
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.functions import Batching
+from coord.workers.jobs.order import Order
 
 SIZE_MAX = 10_000
 WAIT_MS_MAX = 3_600_000  # a worker holds the jobs meanwhile; a gate waits longer, in the store
@@ -36,7 +37,7 @@ Steps = Generator[object, object, object]
 
 
 class BadOutcomes(Exception):
-    """A batch function did not return one outcome for each job."""
+    """A batch function did not return one outcome for each job, in their order."""
 
 
 class Seat:
@@ -99,23 +100,30 @@ class BatchFunction:
         """Return one outcome for each item; a coroutine for that, if the function returns one.
 
         Raises:
-            BadOutcomes: the function has returned anything else.
+            BadOutcomes: the function has returned anything else, or has reordered the items.
         """
-        context, count = Context(running, self._timer), len(items)  # it may change the list
+        context, given = Context(running, self._timer), list(items)  # it may change the list
         context.is_coroutine = self.is_async
         with part_of(context):
-            found = self._function(*([context] if self._takes_context else ()), items)
+            found = self._function(*([context] if self._takes_context else ()), given)
         if isinstance(found, Coroutine):
-            return self._finish(context, found, count)
-        return self._outcomes(found, count)
+            return self._finish(context, found, items, given)
+        return self._outcomes(found, items, given)
 
     async def _finish(
-        self, context: Context, work: Coroutine[Any, Any, object], count: int
+        self,
+        context: Context,
+        work: Coroutine[Any, Any, object],
+        items: list[object],
+        given: list[object],
     ) -> Sequence[object]:
         with part_of(context):
-            return self._outcomes(await work, count)
+            return self._outcomes(await work, items, given)
 
-    def _outcomes(self, found: object, count: int) -> Sequence[object]:
+    def _outcomes(
+        self, found: object, items: list[object], given: list[object]
+    ) -> Sequence[object]:
+        count = len(items)
         if found is None and self._returns_nothing:
             return [None] * count
         if not isinstance(found, list | tuple):
@@ -124,17 +132,30 @@ class BatchFunction:
             raise BadOutcomes(f"the function returned {what} for {count} jobs; {detail}")
         if len(found) != count:
             raise BadOutcomes(f"the function returned {len(found)} outcomes for {count} jobs")
+        if _is_reordered(items, given) and any(each is not found[0] for each in found):
+            detail = "so it is unknown whose each outcome is; sort a copy"
+            raise BadOutcomes(f"the function has reordered its list of {count} jobs, {detail}")
         return found
 
 
-def checked_batching(size: int, wait_ms: int) -> Batching:
+def _is_reordered(items: list[object], given: list[object]) -> bool:
+    """Tell whether a list has the same objects in another order."""
+    before, after = list(map(id, items)), list(map(id, given))
+    return before != after and sorted(before) == sorted(after)
+
+
+def checked_batching(size: int, wait_ms: int, order: Order | None) -> Batching:
     """Return when a call starts.
 
     Raises:
-        Misuse: a number is out of range.
+        Misuse: a number is out of range, or all jobs have the same order key.
     """
     check_whole("size", size, 1, SIZE_MAX)
     check_whole("wait_ms", wait_ms, 0, WAIT_MS_MAX)
+    if order is not None and "{" not in order.key and size > 1:
+        detail = "jobs with one order key run one at a time, so they never share a call"
+        advice = "use a template such as 'account.{id}'"
+        raise Misuse(f"order {order.key!r:.100}: {detail}; {advice}", ErrorCode.INVALID_OPTION)
     return Batching(size, wait_ms)
 
 

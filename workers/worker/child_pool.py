@@ -573,9 +573,12 @@ class ChildPool:
             log.error("a child ended before it was ready", cause=cause)
         guilty = jobs if child.concurrent else jobs[:1]
         log_text = last_words(child)
+        is_shared = not child.killed_for and sum(len(jobs_of(each)) for each in guilty) > 1
         for held in guilty:
             held.stop_clocks()
-            self._tell_end(held, Failed(held.run, 0, cause, log=log_text, is_lost=True))
+            had_company = is_shared and isinstance(held, HeldCall)
+            lost = Failed(held.run, 0, cause, log=log_text, is_lost=True, had_company=had_company)
+            self._tell_end(held, lost)
         if not child.concurrent:
             self._return(jobs[1:])
         if not self._stopping:

@@ -6,7 +6,7 @@ job, and its jobs are returned if it waits too long.
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 import structlog
@@ -18,13 +18,16 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.queues import PAUSE
 from coord.workers.limits.rule import Limit, queue_of
 from coord.workers.limits.store import read_limits
 from coord.workers.worker.child_pool import ChildPool
 from coord.workers.worker.gathering import Gathering, Gatherings
 from coord.workers.worker.held_call import HeldCall
 from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.isolation import runs_alone
 
+FRESH_MS = 250  # for so long, a claim shows that its queue is not paused, as for prefetched jobs
 SIZES_MAX = 4096  # queues; a worker for a pattern meets any number of them
 
 log = structlog.get_logger("workers")
@@ -40,6 +43,10 @@ class GathererOwner(Protocol):
 
     def is_drained(self, queue: str) -> bool:
         """Tell whether the queue was last found empty or closed, and its jobs have all arrived."""
+        ...
+
+    def put_back(self, held: HeldJob) -> None:
+        """Return a job to its queue."""
         ...
 
     def gathered(self) -> None:
@@ -69,7 +76,7 @@ class Gatherer:
         self._owner = owner
         self._gatherings = Gatherings()
         self._sizes: dict[str, int] = {}
-        """By queue, the size of a call if its last claim had only batch jobs; else 0."""
+        """By queue, the size of a call if its last claim had only jobs that share calls; else 0."""
         self._changed = asyncio.Event()
 
     @property
@@ -97,7 +104,7 @@ class Gatherer:
 
     def take_all(self) -> list[HeldJob]:
         """Give up all jobs."""
-        self._add_calls(self._gatherings.close_all())
+        self._add_calls(map(self._gatherings.close, list(self._gatherings.open.values())))
         return self.take_calls(lambda _: True)
 
     def take_calls(self, is_wanted: Callable[[HeldCall], bool]) -> list[HeldJob]:
@@ -114,17 +121,18 @@ class Gatherer:
 
     # --- claiming ---
 
-    def claimed(self, queue: str, names: Sequence[str]) -> None:
-        """Learn from the functions of some claimed jobs what the next claim is likely to bring."""
-        if names:
+    def claimed(self, queue: str, jobs: Sequence[HeldJob]) -> None:
+        """Learn from some claimed jobs what the next claim is likely to bring."""
+        if jobs:
             if len(self._sizes) >= SIZES_MAX and queue not in self._sizes:
                 del self._sizes[next(iter(self._sizes))]
-            self._sizes[queue] = self._size(names)
+            names = [held.job.name for held in jobs]
+            self._sizes[queue] = 0 if any(map(runs_alone, jobs)) else self._size(names)
 
     def missing(self, queue: str) -> int:
         """Return how many jobs of a queue are likely to fit into one slot, by filling a call.
 
-        It is 0 for a queue that has other jobs, too: those would only have to be returned.
+        It is 0 for a queue with jobs that need a slot each: those would only have to be returned.
         """
         application = self._pool.application
         if not application.batches or self.calls:
@@ -174,8 +182,26 @@ class Gatherer:
             return not (each in expecting or is_unread) and self._owner.is_drained(each.queue)
 
         if due := self._gatherings.due(now_unix_ms, is_drained):
-            self._add_calls(due)
+            stale = {each.queue for each in due if now_unix_ms - each.opened_unix_ms > FRESH_MS}
+            paused = await self._paused(sorted(stale)) if stale else ()
+            for each in due:
+                jobs = self._gatherings.close(each)
+                if each.queue in paused:
+                    for held in jobs:
+                        self._owner.put_back(held)
+                elif jobs:
+                    self._add_calls([jobs])
             self._owner.gathered()
+
+    async def _paused(self, queues: Sequence[str]) -> list[str]:
+        """Return those of some queues that are paused. Gates have released their claimed jobs."""
+        reads = [ops.get(self._places.queue(each).shut + PAUSE) for each in queues]
+        try:
+            replies = range_replies(await self._client.txn(success=reads))
+        except (Unavailable, MaybeDone) as error:  # held jobs go on during an outage
+            log.warning("cluster unavailable", worker=self._worker, error=str(error))
+            return []
+        return [queue for queue, reply in zip(queues, replies, strict=True) if reply.kvs]
 
     async def _read_limits(self, gathering: Gathering) -> None:
         """Find out how many jobs a call can get, so that it does not wait for more in vain.
@@ -208,7 +234,7 @@ class Gatherer:
         own = tuple(prefixes[1::2])
         return entries > sum(h.taken[1].startswith(own) for h in self._owner.held if h.taken)
 
-    def _add_calls(self, calls: Sequence[Sequence[HeldJob]]) -> None:
+    def _add_calls(self, calls: Iterable[Sequence[HeldJob]]) -> None:
         self.calls += (HeldCall.of(jobs, asyncio.get_running_loop().time()) for jobs in calls)
 
 

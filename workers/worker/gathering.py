@@ -12,11 +12,12 @@ from attrs import Factory, define
 from coord.workers.jobs.functions import Batching
 from coord.workers.jobs.job import Job
 from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.isolation import runs_alone
 
 CALL_BYTES_MAX = 16 * 1024 * 1024  # of stored jobs; a call that reaches it starts
-OPEN_MAX = 64  # gatherings of a worker; beyond that, the oldest starts early
+OPEN_MAX = 64  # gatherings of a worker; beyond that, the oldest start early
+OPEN_BYTES_MAX = 64 * 1024 * 1024  # of their stored jobs; likewise
 CLAIMING_MS = 100  # that a call has at least for its claims, however short its wait
-ALONE_EVERY = 5
 
 Key = tuple[str, str, int, int]
 """What the jobs of a call share: queue, function, soft limit, hard limit."""
@@ -27,6 +28,7 @@ class Gathering:
     """The jobs that wait for one call.
 
     Attributes:
+        opened_unix_ms: when it got its first job.
         due_unix_ms: from then on, it starts as soon as no more jobs are coming.
         latest_unix_ms: then it starts in any case.
         limits: the limits that all its jobs are under.
@@ -36,6 +38,7 @@ class Gathering:
 
     key: Key
     size: int
+    opened_unix_ms: int
     due_unix_ms: int
     latest_unix_ms: int
     limits: frozenset[str]
@@ -56,15 +59,6 @@ class Gathering:
         )
 
 
-def runs_alone(held: HeldJob) -> bool:
-    """Tell whether a job gets a call of its own, so that no other job can fail this attempt.
-
-    A job that fails whole calls would otherwise take its neighbours along to their last attempt.
-    """
-    is_last = held.attempt >= held.job.attempts_max
-    return held.attempt > 1 and (is_last or held.attempt % ALONE_EVERY == 0)
-
-
 def _key(held: HeldJob) -> Key:
     job = held.job
     return held.id.queue, job.name, job.soft_limit_ms, job.hard_limit_ms
@@ -79,7 +73,7 @@ def _latest_unix_ms(job: Job, wait_ms: int, now_unix_ms: int) -> int:
 
 
 class Gatherings:
-    """The gatherings of one worker. Methods return the jobs of each call that is to start."""
+    """The gatherings of one worker."""
 
     def __init__(self) -> None:
         self.open: dict[Key, Gathering] = {}
@@ -87,7 +81,7 @@ class Gatherings:
         """How many jobs they have."""
 
     def add(self, held: HeldJob, batching: Batching, now_unix_ms: int) -> list[list[HeldJob]]:
-        """Add a job."""
+        """Add a job; return the jobs of the calls that are full now."""
         if runs_alone(held):
             return [[held]]
         job, key = held.job, _key(held)
@@ -97,7 +91,7 @@ class Gatherings:
         found = self.open.get(key)
         if found is None:
             limits = frozenset(job.limits)
-            found = Gathering(key, batching.size, due_unix_ms, latest_unix_ms, limits)
+            found = Gathering(key, batching.size, now_unix_ms, due_unix_ms, latest_unix_ms, limits)
             self.open[key] = found
         found.due_unix_ms = min(found.due_unix_ms, due_unix_ms)
         found.latest_unix_ms = min(found.latest_unix_ms, latest_unix_ms)
@@ -105,9 +99,8 @@ class Gatherings:
             found.limits, found.size_by_limits = found.limits.intersection(job.limits), None
         found.jobs[held] = None
         self._note(found, held, 1)
-        if len(found.jobs) >= found.size or found.size_bytes >= CALL_BYTES_MAX:
-            return [self._close(found)]
-        return [self._close(next(iter(self.open.values())))] if len(self.open) > OPEN_MAX else []
+        is_full = len(found.jobs) >= found.size or found.size_bytes >= CALL_BYTES_MAX
+        return [self.close(found)] if is_full else []
 
     def remove(self, held: HeldJob) -> bool:
         """Remove a job; return whether it was here."""
@@ -117,17 +110,23 @@ class Gatherings:
         del found.jobs[held]
         self._note(found, held, -1)
         if not found.jobs:
-            self._close(found)
+            self.close(found)
         return True
 
-    def due(self, now_unix_ms: int, is_drained: Callable[[Gathering], bool]) -> list[list[HeldJob]]:
-        """End the waits that are over; `is_drained` tells that no more jobs are coming now."""
-        return [
-            self._close(each)
-            for each in list(self.open.values())
-            if now_unix_ms >= each.latest_unix_ms
-            or (each.has_waited(now_unix_ms) and is_drained(each))
-        ]
+    def due(self, now_unix_ms: int, is_drained: Callable[[Gathering], bool]) -> list[Gathering]:
+        """Return those whose wait is over; `is_drained` tells that no more jobs are coming now."""
+        due, kept, kept_bytes = [], 0, 0
+        for each in reversed(self.open.values()):
+            if (
+                now_unix_ms >= each.latest_unix_ms
+                or (each.has_waited(now_unix_ms) and is_drained(each))
+                or kept >= OPEN_MAX
+                or kept_bytes + each.size_bytes > OPEN_BYTES_MAX
+            ):
+                due.append(each)
+            else:
+                kept, kept_bytes = kept + 1, kept_bytes + each.size_bytes
+        return due[::-1]
 
     def next_unix_ms(self, now_unix_ms: int) -> int | None:
         """Return the next time at which `due` may return more; None if there is none."""
@@ -135,16 +134,15 @@ class Gatherings:
         times += [each.due_unix_ms for each in self.open.values() if each.due_unix_ms > now_unix_ms]
         return min(times, default=None)
 
-    def close_all(self) -> list[list[HeldJob]]:
-        """End all waits."""
-        return [self._close(each) for each in list(self.open.values())]
+    def close(self, found: Gathering) -> list[HeldJob]:
+        """End a wait, and return its jobs; none if it has ended already."""
+        if self.open.get(found.key) is not found:
+            return []
+        del self.open[found.key]
+        self.count -= len(found.jobs)
+        return list(found.jobs)
 
     def _note(self, found: Gathering, held: HeldJob, sign: int) -> None:
         self.count += sign
         found.size_bytes += sign * len(held.kv.value)
         found.taken = max(0, found.taken + sign * (held.taken is not None))
-
-    def _close(self, found: Gathering) -> list[HeldJob]:
-        del self.open[found.key]
-        self.count -= len(found.jobs)
-        return list(found.jobs)

@@ -66,6 +66,7 @@ from coord.workers.worker.held_job import (
     interrupted,
     judge,
 )
+from coord.workers.worker.isolation import spared, startable
 from coord.workers.worker.job_requests import Cancels, LogFeeds, Requests
 from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
@@ -277,8 +278,7 @@ class WorkerSession:
         for kv in fetched.kvs:
             self._take(source, kv, fetched)
         if self._pool.application.batches:
-            names = [self._held[claim_of(kv)].job.name for kv in fetched.kvs]
-            self._gatherer.claimed(source.queue, names)
+            self._gatherer.claimed(source.queue, [self._held[claim_of(kv)] for kv in fetched.kvs])
             self._gatherer.look()
         self._fetcher.look(source)
         self._give()
@@ -379,6 +379,10 @@ class WorkerSession:
         """See GathererOwner."""
         return self._fetcher.is_drained(queue) and not self._stops.is_checking
 
+    def put_back(self, held: HeldJob) -> None:
+        """See GathererOwner."""
+        self._put_back(held)
+
     def gathered(self) -> None:
         """See GathererOwner."""
         self._give()
@@ -411,6 +415,8 @@ class WorkerSession:
             if held.flow is not None and held.flow.left.cancelled is not None:
                 held.cancel_reason = held.flow.left.cancelled
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
+        if isinstance(outcome, Failed) and outcome.had_company:
+            verdict = spared(held, outcome, self._name, now_unix_ms) or verdict
         self._settle(held, verdict)
         self._give_soon()
         if isinstance(outcome, Failed) and outcome.is_lost:
@@ -494,10 +500,9 @@ class WorkerSession:
     def _give(self) -> None:
         """Give waiting jobs to the children that have room."""
         self._giving = False
-        if self._gatherer.calls and self._pool.owner is self:
-            self._give_calls()
-        # A call needs an idle child, which short jobs behind it would never leave it.
-        if self._backlog and not self._gatherer.calls and self._pool.owner is self:
+        if self._gatherer.calls and self._pool.owner is self and not self._give_calls():
+            return  # a call needs an idle child, which short jobs behind it would never leave it
+        if self._backlog and self._pool.owner is self:
             if self._stops.has_checked:
                 # After a pause of this process, their pipelines may have stopped unheard.
                 self._return([held for held in self._waiting_too_long() if held.stage is not None])
@@ -519,19 +524,23 @@ class WorkerSession:
                 return
             self._settle(backlog.popleft(), ending)
 
-    def _give_calls(self) -> None:
+    def _give_calls(self) -> bool:
+        """Give calls to children; return whether there was room for all that may start."""
         calls, now_unix_ms = self._gatherer.calls, self._timer.now_unix_ms()
         for held in [held for call in calls for held in call.members]:
             if (ending := before_start(held, self._name, now_unix_ms)) is not None:
                 self._gatherer.remove(held)  # it has expired while it waited
                 self._settle(held, ending)
-        for _ in range(self._pool.give(iter(calls))):
-            given = calls.popleft()
+        wanted = list(startable(calls, self._pool.calls, self._pool.functions))
+        count = self._pool.give(iter(wanted))
+        for given in wanted[:count]:
+            calls.remove(given)
             if self._log_feeds.requests.keys:
                 for held in given.members:
                     self._log_feeds.started(held)
             self._fetcher.look_for_room()
             self._committer.look()  # its jobs now take only one slot
+        return count == len(wanted)
 
     def said(self, held: HeldJob, said: Said) -> None:
         """See PoolOwner."""

@@ -35,6 +35,7 @@ from coord.workers import (
     Snooze,
     Stage,
     State,
+    Unique,
     current_job,
     listed,
     template,
@@ -158,6 +159,23 @@ def test_missing_or_surplus_outcomes_fail_every_job(table: Table, returned: obje
             assert "for 3 jobs" in cause(handle)
 
 
+def test_outcomes_for_a_list_sorted_in_place_go_to_no_wrong_job(table: Table) -> None:
+    def work(rows: list[Row]) -> list[int]:
+        rows.sort(key=lambda row: row.n)
+        return doubled(rows)
+
+    put = table.declare(work, attempts_max=1)
+    with Kit(table.app):
+        for handle in [put.enqueue(n) for n in (3, 1, 2)]:
+            assert "reordered" in cause(handle)
+
+
+def test_a_function_may_use_up_its_list(table: Table) -> None:
+    put = table.declare(lambda rows: [rows.pop(0).n for _ in range(len(rows))])
+    with Kit(table.app):
+        assert [each.result() for each in [put.enqueue(n) for n in (3, 1, 2)]] == [3, 1, 2]
+
+
 def test_a_job_that_fails_whole_calls_does_not_kill_its_neighbours(table: Table) -> None:
     put = table.declare(lambda rows: [6 // row.n for row in rows], attempts_max=3)
     with Kit(table.app) as kit:
@@ -195,6 +213,106 @@ def test_a_cancelled_job_leaves_its_call(table: Table) -> None:
         kit.advance(seconds=5)
         assert (first.status().state, second.result()) == (State.CANCELLED, 4)
         assert table.calls == [[2]]
+
+
+def test_no_call_starts_in_a_queue_that_was_paused_during_its_wait() -> None:
+    table = Table("def")
+    put = table.declare(queue="rows")
+
+    @table.app.job(delay_ms=1000)
+    def pause() -> None:
+        table.app.jobs.pause("rows")
+
+    with Kit(table.app) as kit:
+        handles = [put.enqueue(1), put.enqueue(2)]
+        pause.enqueue()
+        kit.advance(minutes=1)
+        assert not table.calls
+        table.app.jobs.resume("rows")
+        assert [each.wait().attempt for each in handles] == [1, 1]
+        assert table.calls == [[1, 2]]
+
+
+def test_a_worker_gathers_a_bounded_amount(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("coord.workers.worker.gathering.OPEN_BYTES_MAX", 25_000)
+    table = Table("def")
+    put = table.declare()
+    with Kit(table.app) as kit:
+        for n in range(4):  # each waits for a call of its own
+            put.options(hard_limit_ms=60_000 + n, headers={"pad": "x" * 7000}).enqueue(n)
+        kit.run()
+        assert table.calls == [[0]]
+
+
+def test_a_unique_key_is_taken_while_its_job_waits_for_a_call(table: Table) -> None:
+    put = table.declare(unique=Unique(policy="keep"))
+    ids: list[str] = []
+
+    @table.app.job(delay_ms=1000)
+    def again() -> None:
+        ids.append(put.enqueue(1).id)
+
+    with Kit(table.app) as kit:
+        first = put.enqueue(1)
+        again.enqueue()
+        kit.advance(minutes=1)
+        assert (ids, table.calls) == ([first.id], [[1]])
+
+
+def test_jobs_of_one_order_key_never_share_a_call(table: Table) -> None:
+    fails = {0}
+
+    def work(rows: list[Row]) -> list[object]:
+        found: list[object] = [ValueError() if row.n in fails else None for row in rows]
+        fails.clear()
+        return found
+
+    put = table.declare(work, size=10)
+    with Kit(table.app) as kit:
+        table.app.enqueue_many(put.options(order=f"key{n % 3}").call(n) for n in range(9))
+        kit.advance(minutes=1)
+        assert kit.counts()[State.DONE] == 9
+    assert table.calls[0] == [0, 1, 2]
+    assert all(len({n % 3 for n in call}) == len(call) for call in table.calls)
+    assert [n for call in table.calls for n in call if n % 3 == 0] == [0, 0, 3, 6]
+
+
+@pytest.mark.parametrize("wait_ms", [0, 500])
+def test_retries_that_pass_a_closed_gate_share_a_call(wait_ms: int) -> None:
+    table = Table("def")
+
+    def work(rows: list[Row]) -> list[object]:
+        return [ValueError() if row.ctx.attempt == 1 else None for row in rows]
+
+    put = table.declare(work, size=500, wait_ms=wait_ms, queue="rows", attempts_max=5)
+    with Kit(table.app) as kit:
+        kit.gates.set(Gate("full", Signal("go"), queue="rows", rearm="empty"))
+        table.app.enqueue_many(put.call(n) for n in range(100))
+        kit.gates.signal("full", "go")
+        kit.advance(ms=600)
+        assert not kit.gates.explain("full").state.is_open
+        put.enqueue(100)
+        kit.advance(minutes=1)
+        assert table.sizes == [100, 100]
+        assert kit.counts()[State.DONE] == 100
+
+
+def test_a_stopped_pipeline_takes_only_its_jobs_out_of_a_call() -> None:
+    table = Table("def")
+    put = table.declare(size=10)
+
+    @table.app.job(delay_ms=1000)
+    def stop() -> None:
+        table.app.pipelines.cancel(pipeline)
+
+    with Kit(table.app) as kit:
+        stage = Stage("put", jobs=listed(put.call(1), put.call(2)))
+        pipeline = kit.pipelines.start(Pipeline("load", (stage,)))
+        put.enqueue(3)
+        stop.enqueue()
+        kit.advance(minutes=1)
+        assert table.calls == [[3]]
+        assert kit.counts()[State.CANCELLED] == 2
 
 
 def test_a_job_does_not_expire_because_it_waits_for_a_call(table: Table) -> None:
@@ -404,6 +522,7 @@ def durable_item(flow: Flow, n: int) -> None: ...
         (Row, doubled, {"size": 10_001}, "size"),
         (Row, doubled, {"wait_ms": -1}, "wait_ms"),
         (Row, doubled, {"version": 2}, "version"),
+        (Row, doubled, {"order": "all"}, "order key"),
         (Row, doubled, {"run_in": "loop"}, "block"),
     ],
 )

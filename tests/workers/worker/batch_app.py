@@ -38,7 +38,7 @@ def _outcomes(rows: list[Row]) -> list[int | Exception]:
 def blocking(ctx: Context, rows: list[Row]) -> list[int | Exception]:
     _begin(ctx, rows)
     for row in rows:
-        if row.way == "deaf":
+        if row.way == "deaf" or (row.way == "once" and row.ctx.attempt == 1):
             threading.Event().wait(LONG_S)
         elif row.way == "hang":
             row.ctx.cancelled.wait(LONG_S)

@@ -3,12 +3,14 @@
 import asyncio
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
+from coord.protocol.model import EventKind
+from coord.recipes.parts.interfaces import next_batch
 from coord.testing.local import in_loop
-from coord.workers import Backoff, Ending, Job, JobId, NewJob, State
+from coord.workers import Backoff, Ending, Job, JobId, Limit, LimitStore, NewJob, State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, shows, working
 from coord.workers.worker.held_job import INTERRUPTED
@@ -85,6 +87,49 @@ async def test_a_job_that_crashes_its_process_dies_alone(store: JobStore, name: 
     assert "in a call of 3 jobs" in first.history[0].cause
 
 
+@pytest.mark.parametrize(
+    ("name", "attempts_max"), [("child", 1), ("thread", 1), ("loop", 1), ("loop", 2)]
+)
+@in_loop
+async def test_a_crash_in_their_last_attempt_kills_no_neighbours(
+    store: JobStore, name: str, attempts_max: int
+) -> None:
+    options: dict[str, Any] = {"attempts_max": attempts_max, "backoff": Backoff(base_ms=0)}
+    ids = await put(store, name, ["crash", "", "crash"], **options)
+    async with working(store.client, APP, slots=3):
+        found = await endings(store, ids)
+    assert [each.state for each in found] == [State.DEAD, State.DONE, State.DEAD]
+    assert [each.attempt for each in found] == [attempts_max] * 3
+
+
+@in_loop
+async def test_jobs_that_run_alone_are_not_claimed_by_the_hundred(store: JobStore) -> None:
+    ids = await put(store, "hundred", ["hang"] * 100, "rows", attempts_max=2, tries=1)
+    ready = store.places.queue("rows").ready
+    async with (
+        asyncio.timeout(60),
+        store.client.watch(ready, prefix=True) as watch,
+        working(store.client, APP, queues=("rows",)),
+    ):
+        returned = 0
+        while returned < 99:  # the first claim could not know
+            events = (await next_batch(watch)).events
+            returned += sum(each.kind is EventKind.PUT for each in events)
+        await store.cancel(ids[0], "next")
+        assert len((await next_batch(watch)).events) == 1
+
+
+@pytest.mark.parametrize("name", KINDS)
+@in_loop
+async def test_jobs_under_a_rate_give_way_when_their_call_starts(
+    store: JobStore, name: str
+) -> None:
+    await LimitStore(store.client).set("api", Limit(rate=30, burst=3))
+    await put(store, name, ["deaf"] * 6, limits=("api",))
+    async with working(store.client, APP, slots=2):
+        await shows(store, "running", times=6)  # the second call needs the tokens of the first
+
+
 @pytest.mark.parametrize("name", KINDS)
 @in_loop
 async def test_the_cancel_of_one_job_lets_the_call_go_on(store: JobStore, name: str) -> None:
@@ -138,6 +183,17 @@ async def test_a_stop_returns_running_and_waiting_jobs(store: JobStore, name: st
     jobs = [each.job for each in found if each.job]
     assert [job.position for job in jobs] == ["0", "1", "2", "", ""]
     assert [[run.cause for run in job.history] for job in jobs] == [[INTERRUPTED]] * 3 + [[]] * 2
+
+
+@in_loop
+async def test_the_jobs_of_a_lost_worker_share_a_call_again(store: JobStore) -> None:
+    await LimitStore(store.client).set("api", Limit(rate=30, burst=3))
+    ids = await put(store, "child", ["once"] * 3, limits=("api",))
+    async with working(store.client, APP):
+        await shows(store, "running", times=3)
+        held = await store.client.get(store.places.queue("default").held, prefix=True)
+        await cast(Any, store.client).revoke(held.kvs[0].lease)
+        assert [(result(each), each.attempt) for each in await endings(store, ids)] == [(3, 2)] * 3
 
 
 @in_loop
