@@ -181,6 +181,8 @@ class Finished(msgspec.Struct, frozen=True, array_like=True, tag=13):
     log: str = ""
     spawned: tuple[Spawned, ...] = ()
     rss_bytes: int = 0
+    pages: tuple[tuple[int, bytes], ...] = ()
+    """In place of the result, if that is a large list; see `result_pages`."""
 
 
 class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):

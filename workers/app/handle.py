@@ -212,9 +212,10 @@ def result_of(
 
     Raises:
         JobFailed: the job did not succeed.
+        NotKept: its result is stored in pages with its pipeline.
     """
-    if ending.state is not State.DONE:
-        raise _failed(job_id, ending, codecs)
+    if error := _error_of(job_id, ending, codecs):
+        raise error
     if ending.result_msgpack:
         plain = msgspec.msgpack.decode(ending.result_msgpack)
     else:
@@ -229,7 +230,15 @@ def result_of(
         return plain
 
 
-def _failed(job_id: JobId, ending: Ending, codecs: Codecs | None) -> JobFailed:
+def _error_of(job_id: JobId, ending: Ending, codecs: Codecs | None) -> CoordError | None:
+    """Return why an ending has no result; None if it has one."""
+    if ending.pages:
+        return NotKept(
+            f"job {job_id} has returned a list of {sum(ending.pages)} items, which only its "
+            "pipeline keeps: read it with app.pipelines.results(id, stage)"
+        )
+    if ending.state is State.DONE:
+        return None
     if codecs is not None:
         cause = codecs.decode_output(ending.name, ending.cause)
         ending = msgspec.structs.replace(ending, cause=cause)
@@ -321,8 +330,7 @@ def _result(
         end = missing(handle, end)
     if not isinstance(end, Ending):
         return JobResult(handle, None, end)
-    failed = None if end.state is State.DONE else _failed(handle.id, end, handle.codecs)
-    return JobResult(handle, end, failed)
+    return JobResult(handle, end, _error_of(handle.id, end, handle.codecs))
 
 
 @contextmanager

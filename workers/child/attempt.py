@@ -60,9 +60,17 @@ from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
 from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.headers import trace_id_of
-from coord.workers.jobs.job import RESULT_BYTES_MAX, Job, decode_job, encode_job, is_json
+from coord.workers.jobs.job import (
+    NOT_INLINE,
+    RESULT_BYTES_MAX,
+    Job,
+    decode_job,
+    encode_job,
+    is_json,
+)
 from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.spawns import spawn_bytes
+from coord.workers.pipelines.result_pages import Page, paginate
 from coord.workers.pipelines.spawning import joined
 
 CAUSE_CHARS_MAX = 8000
@@ -517,7 +525,7 @@ class Attempt:
             return self.raised(WorkerStopping())
         self._close()
         try:
-            as_json, as_msgpack = encode_result(result)
+            as_json, as_msgpack, pages = _encode_or_paginate(result, self.job)
         except BadResult as error:
             return self.failed(str(error), again=False)
         return Finished(
@@ -528,6 +536,7 @@ class Attempt:
             self._log(),
             tuple(self.context.spawned),
             self._rss_bytes(),
+            pages,
         )
 
     def raised(self, error: BaseException) -> Outcome:
@@ -698,12 +707,39 @@ class BadResult(Exception):
     """The result of a job cannot be stored."""
 
 
+class _TooLarge(BadResult):
+    """The result, `plain` in plain form, does not fit into one value."""
+
+    def __init__(self, plain: object, size_bytes: int) -> None:
+        super().__init__(
+            f"the result takes {size_bytes} bytes; {RESULT_BYTES_MAX} are allowed: "
+            "store it elsewhere, and return where"
+        )
+        self.plain = plain
+
+
+def _encode_or_paginate(result: object, job: Job) -> tuple[bytes, bytes, tuple[Page, ...]]:
+    """Return a result like `encode_result`, or the pages of a large list in a pipeline."""
+    try:
+        return *encode_result(result), ()
+    except _TooLarge as error:
+        if not (job.is_staged and isinstance(error.plain, list | tuple)):
+            raise
+        items = error.plain
+    try:
+        return b"null", NOT_INLINE, paginate(items)
+    except ValueError as error:
+        way_out = "let several jobs return a part each, or store the items elsewhere"
+        raise BadResult(f"the result cannot be kept: {error}: {way_out}") from None
+
+
 def encode_result(result: object) -> tuple[bytes, bytes]:
     """Return a result as JSON and as msgpack; one of the two is empty.
 
     Raises:
         BadResult: it can be encoded in neither way, or is too large; the message says which.
     """
+    plain = result
     try:
         if type(result) in _PLAIN:
             encoded = (_json.encode(result), b"")
@@ -720,8 +756,5 @@ def encode_result(result: object) -> tuple[bytes, bytes]:
         raise BadResult(f"the result cannot be kept: {said}") from None
     size_bytes = 4 * math.ceil(len(encoded[1]) / 3) if encoded[1] else len(encoded[0])  # base64
     if size_bytes > RESULT_BYTES_MAX:
-        raise BadResult(
-            f"the result takes {size_bytes} bytes; {RESULT_BYTES_MAX} are allowed: "
-            "store it elsewhere, and return where"
-        )
+        raise _TooLarge(plain, size_bytes)
     return encoded

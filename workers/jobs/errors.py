@@ -44,7 +44,7 @@ class JobFailed(CoordError):
 
 
 class NotKept(NotDone):
-    """The ending of this job is not stored (its result_ttl_ms is 0), so nobody can wait for it."""
+    """The ending of this job is not stored (result_ttl_ms is 0), or only its pipeline has it."""
 
     @classmethod
     def of(cls, job_id: JobId) -> Self:

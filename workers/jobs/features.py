@@ -21,6 +21,7 @@ class Feature(Enum):
     SOFT_CANCEL = "soft-cancel"  #: a cancelled pipeline still runs its stages with when="always"
     ORDER = "order"  #: jobs with one order key run one at a time, oldest first
     METERED_STARTS = "metered-starts"  #: workers report the start of a job under a rate
+    PAGED_RESULTS = "paged-results"  #: a job of a pipeline returns a list larger than one value
 
 
 def announcing(places: Places, worker: str, lease: int) -> list[Put]:

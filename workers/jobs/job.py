@@ -92,6 +92,8 @@ _ITEM = re.compile(r"[0-9][0-7][0-9a-f]{19}")  # revisions have 63 bits
 HISTORY_MAX = 10  # attempts stored in full; older ones are only counted
 ARGS_KEPT_BYTES_MAX = 16 * 1024  # in an ending, which stays in the memory of every member
 RESULT_BYTES_MAX = VALUE_BYTES_MAX - 1024  # the rest is for the names and times in its ending
+# Invalid in msgpack, so that a reader which does not know pages fails instead of finding None.
+NOT_INLINE = b"\xc1"
 NOT_KEPT = "(not kept:"  # starts what stands in place of such an argument
 DAY_MS = 86_400_000
 FLOW = "@flow"  # starts the names of the arguments that mark a durable job; see `durable`
@@ -347,6 +349,8 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
             job itself is kept, as a dead one is, or if the result leaves no room.
         limits, group, snoozes: see Job; stored with the arguments.
         journal: the last calls of a durable function.
+        pages: for a list that is stored in pages with its pipeline, the number of items of each.
+            `result_msgpack` is then NOT_INLINE.
     """
 
     state: State
@@ -368,11 +372,12 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
     group: str = ""
     snoozes: int = 0
     journal: tuple[JournalLine, ...] = ()
+    pages: tuple[int, ...] = ()
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield all details by name in plain form, so that `dict(ending)` is ready for JSON."""
         shown = msgspec.structs.asdict(self)
-        del shown["result_msgpack"]
+        del shown["result_msgpack"], shown["pages"]
         shown.update(
             state=self.state.value,
             result=plain_result(self),
@@ -454,7 +459,9 @@ def plain_value(value: object) -> Any:
 
 
 def plain_result(ending: Ending) -> Any:
-    """Return the result of a job in plain form, with bytes in base64."""
+    """Return the result of a job in plain form, with bytes in base64; for pages, a note."""
+    if ending.pages:
+        return f"(a list of {sum(ending.pages)} items, stored with its pipeline)"
     if ending.result_msgpack:
         return msgspec.to_builtins(msgspec.msgpack.decode(ending.result_msgpack), str_keys=True)
     return msgspec.json.decode(ending.result)

@@ -95,7 +95,7 @@ async def clear(
 async def clear_stage(
     client: KeyStore, places: PipelinePlaces, pipeline: str, stage: Stage, guards: Sequence[Compare]
 ) -> bool:
-    """Delete a slice of a stage's endings, failed jobs, and the jobs it added to other stages.
+    """Delete a slice of a stage's results, failed jobs, and the jobs it added to other stages.
 
     Returns:
         Whether to call again; False if nothing is left, or one of `guards` failed.
@@ -106,7 +106,7 @@ async def clear_stage(
     )
     ended = space.group_ended(group)
     # The endings come last, because the steward takes their absence for the end of this work.
-    for prefix in (*added, space.group_kept(group), ended):
+    for prefix in (*added, places.results(pipeline, stage.name), space.group_kept(group), ended):
         some = ops.get(prefix, prefix=True, limit=SLICE_JOBS, keys_only=True)
         if kvs := range_replies(await client.txn(success=[some]))[0].kvs:
             names = [kv.key.removeprefix(ended).decode() for kv in kvs] if prefix == ended else []

@@ -4,6 +4,7 @@
     pipeline/jobs/ID/STAGE/aNNNN   listed jobs that are too many for the spec     value: Calls
     pipeline/jobs/ID/STAGE/sSEQ    jobs added by other jobs, or "kHASH"           value: Calls
     pipeline/jobs/ID/STAGE/kHASH   the added job with a unique key                value: Calls
+    pipeline/jobs/ID/STAGE/rJOB/TOKEN/NNNN   a page of a job's result; see `result_pages`
     pipeline/live/ID               its progress, until it has ended               value: Run
     pipeline/live/ID/cancel        a request to cancel all its stages, with the reason
     pipeline/live/ID/soft-cancel   the same, except for stages with when="always"
@@ -100,12 +101,16 @@ class PipelinePlaces:
         return self.space.pipelines + b"once/" + key.encode() + b"/"
 
     def jobs(self, pipeline: str) -> bytes:
-        """Return the prefix of all its listed or added jobs that are not in the spec."""
+        """Return the prefix of all its listed or added jobs outside the spec, and paged results."""
         return self.space.pipelines + b"jobs/" + pipeline.encode() + b"/"
 
     def pages(self, pipeline: str, stage: str) -> bytes:
-        """Return the prefix of these jobs for one stage."""
+        """Return the prefix of these for one stage."""
         return self.jobs(pipeline) + stage.encode() + b"/"
+
+    def results(self, pipeline: str, stage: str) -> bytes:
+        """Return the prefix of the paged results of a stage's jobs."""
+        return self.pages(pipeline, stage) + b"r"
 
     def groups(self, pipeline: str) -> bytes:
         """Return the prefix of the groups of its stages."""

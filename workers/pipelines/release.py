@@ -4,7 +4,9 @@ A crash between two batches neither loses nor duplicates jobs, because the curso
 jobs before it are written at the same revision.
 """
 
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from functools import partial
+from typing import TypeVar
 
 import msgspec
 from attrs import define, field, frozen
@@ -14,12 +16,13 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.jobs.job import is_json
+from coord.workers.jobs.job import Ending, is_json
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import enqueue, limits_of
 from coord.workers.pipelines.keys import INLINE_PAGE, KEYED_PAGES, PipelinePlaces, group_of
-from coord.workers.pipelines.results import Failure, endings, failures, result_of, results
+from coord.workers.pipelines.result_pages import items_of, pages_prefix
+from coord.workers.pipelines.results import Failure, endings, failures, results, whole_result
 from coord.workers.pipelines.run import Calls, Cursor, StageRun, StageState, decode_calls
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Stage
 
@@ -28,6 +31,10 @@ CAUSES_BYTES_MAX = 128 * 1024  # of failed jobs from stages that a `Collect` doe
 PAGES_AT_ONCE = 4
 OPS_MAX = 900  # per transaction; each job needs two, and one per limit
 VALUES_BYTES_MAX = 768 * 1024
+
+T = TypeVar("T")
+PageCalls = Callable[[int], AsyncIterator[Call]]
+"""Yields the calls of a page, from a position."""
 
 
 @frozen
@@ -51,7 +58,7 @@ class StagePages:
     is_fed: bool
     causes: Mapping[str, str] = field(factory=dict)
 
-    async def after(self, page: str) -> AsyncIterator[tuple[str, Calls]]:
+    async def after(self, page: str) -> AsyncIterator[tuple[str, PageCalls]]:
         """Yield the name and calls of each page after `page`.
 
         Raises:
@@ -59,19 +66,19 @@ class StagePages:
         """
         if self.stage.jobs:
             if page < INLINE_PAGE:
-                yield INLINE_PAGE, self._told(self.stage.jobs)
+                yield INLINE_PAGE, partial(_from, self._told(self.stage.jobs))
         elif self.stage.for_each is not None:
             async for found in self._each(self.stage.for_each, page):
                 yield found
         elif self.stage.collect is not None:
             if page < "c":
-                yield "c", self._told((await self._collect(self.stage.collect),))
+                yield "c", partial(_from, self._told((await self._collect(self.stage.collect),)))
         else:
             async for name, calls in self._kept(page, "a", "b"):
-                yield name, self._told(calls)
+                yield name, partial(_from, self._told(calls))
         if self.is_fed:
-            async for found in self._kept(page, "s", "t"):
-                yield found
+            async for name, calls in self._kept(page, "s", "t"):
+                yield name, partial(_from, calls)
 
     async def _kept(self, page: str, low: str, high: str) -> AsyncIterator[tuple[str, Calls]]:
         prefix = self.places.pages(self.pipeline, self.stage.name)
@@ -90,19 +97,30 @@ class StagePages:
                 return
             start = reply.kvs[-1].key + b"\0"
 
-    async def _each(self, each: ForEach, page: str) -> AsyncIterator[tuple[str, Calls]]:
+    async def _each(self, each: ForEach, page: str) -> AsyncIterator[tuple[str, PageCalls]]:
         after = page.removeprefix("e") if page.startswith("e") else ""
         if page >= "s":
             return
         space = self.places.space
         async for job, ending in endings(self.client, space, self.pipeline, each.stage, after):
-            if ending.state is not State.DONE:
-                continue
-            found = result_of(ending)
+            if ending.state is State.DONE:
+                yield f"e{job}", partial(self._calls_for, each, job, ending)
+
+    async def _calls_for(
+        self, each: ForEach, job: str, ending: Ending, first: int
+    ) -> AsyncIterator[Call]:
+        """Yield the calls for one result, each made only when it is taken."""
+        space, group = self.places.space, group_of(self.pipeline, each.stage)
+        if ending.pages and not each.whole:
+            prefix = pages_prefix(space, group, job, ending.token)
+            parts = items_of(self.client, prefix, ending, first)
+        else:
+            found = await whole_result(self.client, space, group, job, ending)
             if found is None:
-                continue
-            parts = found if isinstance(found, list) and not each.whole else [found]
-            yield f"e{job}", self._told(tuple(each.call.with_arg(each.arg, p) for p in parts))
+                return
+            parts = _from(found if isinstance(found, list) and not each.whole else [found], first)
+        async for part in parts:
+            yield self._told((each.call.with_arg(each.arg, part),))[0]
 
     async def _collect(self, collect: Collect) -> Call:
         call = collect.call
@@ -140,6 +158,11 @@ class StagePages:
         if not self.stage.id_arg:
             return calls
         return tuple(call.with_arg(self.stage.id_arg, self.pipeline) for call in calls)
+
+
+async def _from(items: Sequence[T], first: int) -> AsyncIterator[T]:
+    for item in items[first:]:
+        yield item
 
 
 async def _all(items: AsyncIterator[object]) -> list[object]:
@@ -213,7 +236,7 @@ async def next_batch(
     filling = _Filling(space, group, feeds, now_unix_ms, at, tags)
     cursor, item = at.cursor, at.cursor.item
     async for name, calls in pages.after(cursor.page):
-        for call in calls[item:]:
+        async for call in calls(item):
             try:
                 fits = filling.add(call, call.queue in limited)
             except Misuse as error:

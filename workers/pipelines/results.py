@@ -17,6 +17,7 @@ from coord.workers.jobs.job import Ending, JobId, decode_ending, decode_job, enc
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import group_of
+from coord.workers.pipelines.result_pages import items_of, pages_prefix
 from coord.workers.pipelines.stops import STOPPED
 
 PAGE_ENDINGS = 64
@@ -90,9 +91,9 @@ async def results(
     client: KeyStore, places: Places, pipeline: str, stage: str, codecs: Codecs | None = None
 ) -> AsyncIterator[object]:
     """Yield the result of each successful job of a stage, including None."""
-    async for _, ending in endings(client, places, pipeline, stage):
+    async for job, ending in endings(client, places, pipeline, stage):
         if ending.state is State.DONE:
-            found = result_of(ending)
+            found = await whole_result(client, places, group_of(pipeline, stage), job, ending)
             if codecs is not None:
                 found = await unblocking(codecs, partial(codecs.decode, ending.name, RESULT, found))
             yield found
@@ -121,8 +122,18 @@ async def failures(
         yield Failure.of_stage(stage, cause)
 
 
+async def whole_result(
+    client: KeyStore, places: Places, group: str, job: str, ending: Ending
+) -> object:
+    """Return the result of a job of a stage, also if it is stored in pages."""
+    if not ending.pages:
+        return result_of(ending)
+    prefix = pages_prefix(places, group, job, ending.token)
+    return [item async for item in items_of(client, prefix, ending)]
+
+
 def result_of(ending: Ending) -> object:
-    """Return the result of the job function, decoded from JSON or msgpack."""
+    """Return the result in an ending without pages, decoded from JSON or msgpack."""
     if ending.result_msgpack:
         return msgspec.msgpack.decode(ending.result_msgpack)
     return msgspec.json.decode(ending.result)

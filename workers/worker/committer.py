@@ -28,8 +28,9 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.flows.messages import Sleep
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.durable import FlowKeys
+from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.functions import Wanted
-from coord.workers.jobs.job import Job, decode_ending, decode_job
+from coord.workers.jobs.job import RESULT_BYTES_MAX, Job, decode_ending, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.sending import send
 from coord.workers.jobs.states import State
@@ -44,6 +45,7 @@ from coord.workers.jobs.transitions import (
 )
 from coord.workers.limits.handover import Freed, Handover, Passing
 from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.result_pages import discarding, drafting, keeping, pages_prefix
 from coord.workers.worker.fetcher import Fetched, QueueFetcher
 from coord.workers.worker.held_job import (
     End,
@@ -105,6 +107,8 @@ class _Entry:
     verdict: Verdict
     alone: bool = False
     """Whether to send it by itself, because a transaction with it and others was refused."""
+    drafts: int | None = None
+    """How many pages of its result are known to be written; None if none was sent."""
 
 
 @define(eq=False)
@@ -251,6 +255,8 @@ class Committer:
         size = 0
         uniques: set[str] = set()
         for at, entry in enumerate(batch.entries):
+            if isinstance(entry.verdict, End) and entry.verdict.pages:
+                await self._draft(entry, entry.verdict.pages)
             contested = _contest(entry, uniques)
             step = await self._step(entry, now_unix_ms)
             size += size_bytes(step)
@@ -284,9 +290,37 @@ class Committer:
                 self._entries.append(_Entry(entry.held, PutBack()))
             else:
                 self._owner.settled(entry.held, entry.verdict, how)
+            if entry.drafts is not None and self._group is not None:
+                self._spawn(partial(self._discard_drafts, entry.held))
         hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in batch.entries)
         for source, limit in batch.claims:
             self._owner.fetched(source, source.claimed(next(replies), limit, hides=hides))
+
+    async def _draft(self, entry: _Entry, pages: tuple[bytes, ...]) -> None:
+        """Write the missing pages of a result; bury the job if a worker could not read them."""
+        held = entry.held
+        if not (entry.drafts or await all_know(self._client, self._places, Feature.PAGED_RESULTS)):
+            cause = (
+                f"the result cannot be kept: a list of more than {RESULT_BYTES_MAX} bytes needs "
+                "all workers to be upgraded first, and a worker of an older version is running"
+            )
+            entry.verdict = bury(held, cause, self._worker, self._timer.now_unix_ms())
+            return
+        prefix = _pages_of(self._places, held)
+        entry.drafts = entry.drafts or 0
+        for number in range(entry.drafts, len(pages)):
+            step = drafting(prefix, number, pages[number], held.kv, self._session.lease)
+            if not (await self._client.txn(step.compare, step.success)).succeeded:
+                return  # the claim has ended, so the verdict fails too
+            entry.drafts = number + 1
+
+    async def _discard_drafts(self, held: HeldJob) -> None:
+        """Delete the pages of a result if its verdict has not kept them."""
+        step = discarding(_pages_of(self._places, held), self._session.lease)
+        try:
+            await self._client.txn(step.compare, step.success)
+        except CoordError as error:
+            log.warning("unused pages may stay until the worker stops", job=held.id, why=str(error))
 
     def _claim_behind(self, batch: _Batch, queues: Collection[str]) -> None:
         """Send the claims of a batch that admits jobs right behind it, without awaiting its reply.
@@ -594,11 +628,17 @@ def _ending(places: Places, worker: str, held: HeldJob, verdict: End, lease: int
     move = end_held(places, held.id, job, worker, verdict.ending, lease)
     if held.stage is not None and (stop := stop_by(held, verdict)) is not None:
         return Move(move.compare, (*move.ops, stop.notice(PipelinePlaces(places), held.id)))
+    if verdict.pages:
+        move = Move(move.compare, (*move.ops, keeping(_pages_of(places, held), len(verdict.pages))))
     if not verdict.spawned:
         return move
     now_unix_ms = verdict.ending.ended_unix_ms
     spawned = spawn_steps(places, held.job, verdict.spawned, verdict.contested, now_unix_ms)
     return Move(move.compare, (*move.ops, *spawned))
+
+
+def _pages_of(places: Places, held: HeldJob) -> bytes:
+    return pages_prefix(places, held.job.group, str(held.id), held.token)
 
 
 def _is_ours(value: bytes, held: HeldJob) -> bool:

@@ -149,6 +149,8 @@ class End:
     spawned: tuple[Spawned, ...] = ()
     contested: frozenset[str] = frozenset()
     """Unique keys of `spawned` that other verdicts of the same transaction spawn first."""
+    pages: tuple[bytes, ...] = ()
+    """The pages of its result, which must be written first; see `result_pages`."""
 
 
 @frozen
@@ -203,7 +205,12 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
     """Return the verdict on an attempt with this outcome."""
     # A job that succeeds in spite of a request to cancel it has succeeded.
     if isinstance(outcome, Finished):
-        return End(_done(held, outcome, worker, now_unix_ms), spawned=outcome.spawned)
+        ending = _done(held, outcome, worker, now_unix_ms)
+        if not outcome.pages:
+            return End(ending, spawned=outcome.spawned)
+        counts, pages = zip(*outcome.pages, strict=True)
+        ending = msgspec.structs.replace(ending, pages=counts)
+        return End(ending, spawned=outcome.spawned, pages=pages)
     if held.cancel_reason is not None:
         return cancelled(held, worker, now_unix_ms, outcome.log)
     if isinstance(outcome, Stopped) or (held.is_interrupted and isinstance(outcome, Failed)):

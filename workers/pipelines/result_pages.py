@@ -1,0 +1,111 @@
+"""Paged results: a list that a job of a pipeline returns, and that is too large for one value.
+
+The child splits the list into pages. The worker writes them ahead of its verdict, each on the
+condition of its claim and under its lease, so they vanish with a lost worker. The verdict detaches
+them from the lease, and its ending says how many items each has. They are deleted with the stage.
+
+A page is an array in JSON, or in msgpack if JSON cannot represent the list.
+"""
+
+from collections.abc import AsyncIterator, Sequence
+
+import msgspec
+
+from coord.client import ops
+from coord.errors import ErrorCode, error_from
+from coord.protocol.limits import KIB, MIB
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import Txn
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.job import RESULT_BYTES_MAX, Ending, is_json
+from coord.workers.jobs.keys import Places
+from coord.workers.pipelines.keys import PipelinePlaces, stage_of
+
+PAGE_BYTES = 256 * KIB  # the steward reads one for each batch of jobs
+LIST_BYTES_MAX = 32 * MIB  # a child sends it in one message, and one transaction detaches its pages
+LIST_ITEMS_MAX = 1_000_000  # the steward keeps the id of each job of a pipeline in memory
+
+Page = tuple[int, bytes]
+"""The number of items of a page, and its value."""
+
+
+def paginate(items: Sequence[object]) -> tuple[Page, ...]:
+    """Split a list in plain form into pages of about PAGE_BYTES at most, or with a single item.
+
+    Raises:
+        ValueError: the list or an item is beyond a limit; the message names it.
+    """
+    if len(items) > LIST_ITEMS_MAX:
+        raise ValueError(f"the list has {len(items)} items; {LIST_ITEMS_MAX} are allowed")
+    encode = msgspec.json.encode if is_json(items) else msgspec.msgpack.encode
+    if (size_bytes := len(encode(items))) > LIST_BYTES_MAX:
+        raise ValueError(f"the list takes {size_bytes} bytes; {LIST_BYTES_MAX} are allowed")
+    pages: list[Page] = []
+    first = page_bytes = 0
+    for at, item in enumerate(items):
+        if (size_bytes := len(encode(item))) > RESULT_BYTES_MAX:
+            raise ValueError(f"item {at} takes {size_bytes} bytes; {RESULT_BYTES_MAX} are allowed")
+        if at > first and page_bytes + size_bytes > PAGE_BYTES:
+            pages.append((at - first, encode(items[first:at])))
+            first, page_bytes = at, 0
+        page_bytes += size_bytes + 1
+    return (*pages, (len(items) - first, encode(items[first:])))
+
+
+def pages_prefix(places: Places, group: str, job: str, token: int) -> bytes:
+    """Return the prefix of the pages that a job of a stage has written under one claim."""
+    family = stage_of(group)
+    assert family is not None, "only jobs of pipelines have pages"
+    return PipelinePlaces(places).results(*family) + f"{job}/{token:016x}/".encode()
+
+
+def drafting(prefix: bytes, number: int, value: bytes, claim: KeyValue, lease: int) -> Txn:
+    """Return the transaction that writes a page under a lease, if the claim still holds."""
+    is_held = ops.created(claim.key, "==", claim.create_revision)
+    return ops.txn([is_held], [ops.put(_key(prefix, number), value, lease=lease)])
+
+
+def keeping(prefix: bytes, count: int) -> Txn:
+    """Return the operation of a verdict that detaches the pages from their lease."""
+    return ops.txn((), [ops.put(_key(prefix, each), ignore_value=True) for each in range(count)])
+
+
+def discarding(prefix: bytes, lease: int) -> Txn:
+    """Return the transaction that deletes the pages, unless a verdict has kept them."""
+    return ops.txn([ops.leased(_key(prefix, 0), "==", lease)], [ops.delete(prefix, prefix=True)])
+
+
+async def items_of(
+    client: KeyStore, prefix: bytes, ending: Ending, first: int = 0
+) -> AsyncIterator[object]:
+    """Yield the items of a paged result from position `first`; earlier pages are not read.
+
+    Raises:
+        Misuse: a page is missing or invalid.
+    """
+    for number, count in enumerate(ending.pages):
+        if first < count:
+            key = _key(prefix, number)
+            items = _decode(only(await client.get(key)))
+            if len(items) != count:
+                detail = f"a page of the result of {ending.name} is deleted or damaged: {key!r}"
+                raise error_from(ErrorCode.INVALID_OPTION, detail)
+            for item in items[first:]:
+                yield item
+        first = max(0, first - count)
+
+
+def _decode(kv: KeyValue | None) -> list[object]:
+    """Return the items of a page; none if it is not a page."""
+    value = b"" if kv is None else kv.value
+    try:
+        if value[:1] == b"[":
+            return msgspec.json.decode(value, type=list[object])
+        return msgspec.msgpack.decode(value, type=list[object])
+    except UNREADABLE:
+        return []
+
+
+def _key(prefix: bytes, number: int) -> bytes:
+    return prefix + b"%04d" % number
