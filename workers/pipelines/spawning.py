@@ -13,7 +13,7 @@ from coord.protocol.requests import TxnOp
 from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of, stage_of
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Call
@@ -55,22 +55,24 @@ def group_ends_in(group: str, stage: str) -> bool:
     return family is not None and family[1] == stage
 
 
-def adding(places: Places, new: NewJob) -> TxnOp:
+def adding(
+    places: Places, queue: str, priority: int, job: Job, when_taken: WhenTaken = WhenTaken.REJECT
+) -> TxnOp:
     """Return the operation that adds a job from `joined` to a later stage, to be enqueued by it.
 
     A job with a unique key is stored under that key, so that the stage gets one job for each. Its
     page only refers to it, and has the position of the first call.
     """
-    family = stage_of(new.job.group)
+    family = stage_of(job.group)
     assert family is not None, "joined gave it a stage"
     pages = PipelinePlaces(places).pages(*family)
-    value = encode((Call.of(new.queue, new.priority, new.job),))
-    if not new.job.unique:
+    value = encode((Call.of(queue, priority, job),))
+    if not job.unique:
         return ops.put(pages + b"s", value, sequence=True)
-    name = KEYED_PAGES + new.job.unique.encode()
+    name = KEYED_PAGES + job.unique.encode()
     put = ops.put(pages + name, value)
     first = [ops.put(pages + b"s", name, sequence=True), put]
-    return ops.txn([ops.missing(put.key)], first, [put] if new.when_taken.prefers_later else [])
+    return ops.txn([ops.missing(put.key)], first, [put] if when_taken.prefers_later else [])
 
 
 def _wrong(detail: str) -> Exception:

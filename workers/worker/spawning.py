@@ -47,7 +47,9 @@ def spawn_steps(
         else:
             behind_limit = placing(places, limited(new), now_unix_ms).nested()
             steps.append(placing(places, new, now_unix_ms).nested(behind_limit))
-    return [*steps, *(adding(places, new) for new in staged.values())]
+    for new in staged.values():
+        steps.append(adding(places, new.queue, new.priority, new.job, new.when_taken))
+    return steps
 
 
 def _new_job(spawned: Spawned) -> NewJob:
