@@ -18,7 +18,7 @@ CHART := docs/operations/kubernetes/chart
 PATHS := $(wildcard coord tests examples)
 
 .DEFAULT_GOAL := help
-.PHONY: help bytecode proto demo test test-macos test-long test-planted check check-newest check-python check-oldest format sim sim-recipes sim-jobs bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
+.PHONY: help bytecode proto demo test test-macos test-long test-planted check check-newest check-python check-oldest format sim sim-recipes sim-jobs sim-combinations bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
 .PHONY: image manifests test-chart test-web test-keyboard bench-outbox
 .PHONY: bench-first bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-flows bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
 
@@ -85,6 +85,10 @@ sim-recipes: $(VENV)/.stamp ## simulate SEEDS (500) clusters with faults and pro
 sim-jobs: SEEDS = 500
 sim-jobs: $(VENV)/.stamp ## simulate SEEDS (500) clusters with faults, workers and stewards
 	$(BIN)/python -m coord.workers.testing.sim --seeds $(SEEDS)
+
+sim-combinations: SEEDS = 3000
+sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job features with faults
+	$(BIN)/python -m coord.workers.testing.sim.combinations --seeds $(SEEDS)
 
 bench: $(VENV)/.stamp ## measure throughput and latency of a local three-node cluster
 	$(BIN)/python -m tests.bench.coord_only

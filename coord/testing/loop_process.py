@@ -4,6 +4,7 @@ It can be paused and continued, as by a signal, and killed.
 """
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -117,17 +118,17 @@ class LoopProcess:
 
     def _unwind(self) -> None:
         """Complete the remaining tasks without any effect outside."""
-        turns = 0
-        while self._loop.living and turns < _UNWIND_TURNS_MAX:
-            turns += 1
-            wait_s = self._loop.turn()
-            if wait_s is None or self._own_s + wait_s > _UNWIND_S:
-                break
-            self._own_s += wait_s
-        self.left = self.tasks
-        self._cancel_all()
-        self._loop.turn()
-        self._loop.close()
+        with contextlib.closing(self._loop):  # also if a turn finds a violation
+            turns = 0
+            while self._loop.living and turns < _UNWIND_TURNS_MAX:
+                turns += 1
+                wait_s = self._loop.turn()
+                if wait_s is None or self._own_s + wait_s > _UNWIND_S:
+                    break
+                self._own_s += wait_s
+            self.left = self.tasks
+            self._cancel_all()
+            self._loop.turn()
 
     def _cancel_all(self) -> None:
         for task in list(self._loop.living):

@@ -21,8 +21,15 @@ from coord.workers.gates.conditions import AnyOf, Signal, Time
 from coord.workers.jobs.job import Backoff, decode_ending
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import PIPELINE_GROUPS
-from coord.workers.pipelines.keys import PipelinePlaces, stage_of
-from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, decode_pipeline, decode_run
+from coord.workers.pipelines.keys import PipelinePlaces, group_of, stage_of
+from coord.workers.pipelines.run import (
+    RUN_ENDED,
+    STAGE_ENDED,
+    Run,
+    RunState,
+    decode_pipeline,
+    decode_run,
+)
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
 from coord.workers.pipelines.stops import Stop, read_notice
 from coord.workers.pipelines.store import PipelineStore
@@ -229,6 +236,7 @@ class PipelineLog:
         self._places = PipelinePlaces(places)
         self._once = places.pipelines + b"once/"
         self._specs: dict[str, Pipeline] = {}
+        self._has_ended: dict[str, bool] = {}
         self._open: dict[str, set[str]] = defaultdict(set)
 
     def take(self, event: Event) -> None:
@@ -248,8 +256,8 @@ class PipelineLog:
         elif kv.key.startswith(places.stops):
             stop = read_notice(places, kv)
             self._stops[stop.pipeline].append((stop, kv.mod_revision))
-        elif kv.key == places.run(last) and kv.version == 1:
-            self._check_start(last, decode_run(kv.value))
+        elif kv.key == places.run(last):
+            self._take_run(last, kv)
         elif kv.key.startswith(self._once):
             name = kv.key.split(b"/")[-2].decode()
             if name in self.started:
@@ -261,6 +269,13 @@ class PipelineLog:
                 raise Violation(f"{kv} is no end of a pipeline")
             self.ends[last] = run.state
             self._stops.pop(last, None)  # a user may replay its dead jobs
+
+    def _take_run(self, made: str, kv: KeyValue) -> None:
+        run = decode_run(kv.value)
+        for name, at in run.stages.items() if run else ():
+            self._has_ended[group_of(made, name)] = at.state in STAGE_ENDED
+        if kv.version == 1:
+            self._check_start(made, run)
 
     def _check_start(self, made: str, run: Run | None) -> None:
         """Check that a schedule starts one pipeline for a due time, after the previous one."""
@@ -295,6 +310,8 @@ class PipelineLog:
         if event.kind is EventKind.DELETE:
             self._open[group].discard(job)
             return
+        if self._has_ended.get(group):
+            return  # a user has replayed a dead job, which does not open its stage again
         self._check_order(group, job)
         self._open[group].add(job)
 
