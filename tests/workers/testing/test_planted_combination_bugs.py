@@ -14,11 +14,12 @@ from coord.workers.limits import queue_access
 from coord.workers.limits.chore import _Metering
 from coord.workers.limits.revoking import Revoker
 from coord.workers.pipelines import job_explaining
+from coord.workers.testing.sim.combinations.plan import draw_plan
 from coord.workers.testing.sim.combinations.run import run_seed
 from coord.workers.worker.held_job import HeldJob
 
 pytestmark = pytest.mark.slow
-_SEEDS = 200  # each mistake is found long before
+_SEEDS = 1_000  # each mistake is found long before
 Plant = Callable[[pytest.MonkeyPatch], None]
 
 
@@ -26,6 +27,11 @@ def _returned_jobs_stay_behind(patch: pytest.MonkeyPatch) -> None:
     """A batch gate closes once its jobs are claimed, and those that come back stay behind it."""
     for module in (released, chore):
         patch.setattr(module, "lets_released_pass", lambda *_: False)
+
+
+def _prefetched_jobs_stay_behind(patch: pytest.MonkeyPatch) -> None:
+    """Likewise, but only the jobs that a busy worker has claimed ahead and returned."""
+    patch.setattr(released, "is_released", lambda kv, job: kv.claims > 0 or job.was_started)
 
 
 def _parked_jobs_do_not_count(patch: pytest.MonkeyPatch) -> None:
@@ -88,23 +94,26 @@ def _pause_is_not_explained(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("plant", "said"),
+    ("plant", "needs", "said"),
     [
-        (_returned_jobs_stay_behind, "(?s)waits without a reason.*held shut by gate"),
-        (_parked_jobs_do_not_count, r"gate \w+ stays shut without a reason"),
-        (_batch_ends_before_its_parked_jobs, "of its batch behind"),
-        (_rate_binds_admissions, "jobs started within"),
-        (_restart_needs_no_token, "jobs started within"),
-        (_closed_queue_keeps_its_slots, "(?s)waits without a reason.*is full"),
-        (_order_is_only_a_limit, "is out of order"),
-        (_pause_is_not_explained, "but is explained as"),
+        (_returned_jobs_stay_behind, {"gates"}, "(?s)without a reason.*held shut by gate"),
+        (_prefetched_jobs_stay_behind, {"gates", "prefetch"}, "waits without a reason"),
+        (_parked_jobs_do_not_count, {"gates", "limits"}, r"gate \w+ stays shut without a reason"),
+        (_batch_ends_before_its_parked_jobs, {"gates", "limits"}, "of its batch behind"),
+        (_rate_binds_admissions, {"rates"}, "jobs started within"),
+        (_restart_needs_no_token, {"rates"}, "jobs started within"),
+        (_closed_queue_keeps_its_slots, {"limits", "pause"}, "(?s)without a reason.*is full"),
+        (_order_is_only_a_limit, {"order"}, "is out of order"),
+        (_pause_is_not_explained, {"pause"}, "but is explained as"),
     ],
 )
 def test_a_planted_mistake_is_found(
-    monkeypatch: pytest.MonkeyPatch, plant: Plant, said: str
+    monkeypatch: pytest.MonkeyPatch, plant: Plant, needs: set[str], said: str
 ) -> None:
     plant(monkeypatch)
-    found = next((seed for seed in range(_SEEDS) if re.search(said, run_seed(seed).failure)), None)
+    # Seeds without the features are skipped only to save time.
+    seeds = (seed for seed in range(_SEEDS) if needs <= set(draw_plan(seed).features))
+    found = next((seed for seed in seeds if re.search(said, run_seed(seed).failure)), None)
     assert found is not None
     monkeypatch.undo()
     assert run_seed(found).failure == ""

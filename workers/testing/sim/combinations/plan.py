@@ -284,8 +284,11 @@ def _faults(luck: Random, seats: tuple[Seat, ...]) -> tuple[Fault, ...]:
     struck += [
         (Blow.DEPLOY, n) for n, seat in enumerate(seats) if seat.is_old and luck.random() < 0.9
     ]
-    faults = (
+    faults = [
         Fault(luck.randrange(100, FAULTS_END_MS), blow, seat, luck.choice(_FAULTS_MS))
         for blow, seat in struck
-    )
+    ]
+    if luck.random() < 0.4:  # all at once, and so late that no new job hides what is left behind
+        at_ms = luck.randrange(FAULTS_END_MS * 2 // 3, FAULTS_END_MS)
+        faults += [Fault(at_ms, Blow.BUSY, seat, FAULT_MS_MAX) for seat in range(len(seats))]
     return tuple(sorted(faults, key=lambda each: each.at_ms))
