@@ -518,7 +518,7 @@ def purge_dead(places: Places, job_id: JobId, kv: KeyValue, job: Job | None) -> 
     done = places.queue(job_id.queue).done + job_id.item.encode()
     steps: list[TxnOp] = [ops.delete(kv.key), ops.delete(done)]
     if job is not None:
-        if job.group and not job.is_staged:
+        if job.group and not (job.is_staged or job.has_parent):  # these delete it themselves
             steps.append(ops.delete(places.group_ended(job.group) + job_id.encode()))
         if job.is_durable:
             steps += FlowKeys(places, job_id).forgetting()

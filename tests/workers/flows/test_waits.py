@@ -214,6 +214,23 @@ def test_a_failed_child_ends_its_parent_until_both_are_retried(shop: Shop, kit: 
     assert handle.result() == 5
 
 
+def test_a_parent_learns_of_a_failed_child_that_was_purged_since(shop: Shop, kit: Kit) -> None:
+    @shop.app.job
+    def child() -> int:
+        raise NoRetry("no")
+
+    async def parent(flow: Any) -> Any:
+        handle = await shop.enqueue(child)
+        await do(flow.sleep(ms=1_000))
+        return (await do(handle.wait())).state.value
+
+    handle = shop.durable(parent).enqueue()
+    kit.advance(seconds=0.5)
+    assert shop.app.jobs.purge("default", State.DEAD) == 1
+    kit.advance(seconds=1)
+    assert handle.result() == "dead"
+
+
 def test_unique_keys_of_children_and_of_sleeping_functions(shop: Shop, kit: Kit) -> None:
     only = shop.app.job(name="only", delay_ms=1_000)(lambda: shop.note("only"))
 
