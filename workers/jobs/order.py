@@ -146,6 +146,8 @@ async def dead_heads(client: KeyStore, places: Places, limits: Iterable[str]) ->
     for limit in sorted(limits):
         if first := await first_in_line(client, places, limit):
             dead = places.queue(first.queue).dead + first.item.encode()
-            if (await client.get(dead, count_only=True)).count:
+            # It may have died since, and left the line because it is skipped.
+            blocks = [ops.exists(dead), ops.exists(line_key(places, limit, first))]
+            if (await client.txn(blocks)).succeeded:
                 blocked.add(limit)
     return blocked

@@ -24,6 +24,7 @@ from coord.workers import (
     listed,
     template,
 )
+from coord.workers.jobs import order
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.revoking import CLAIM_TIMEOUT_MS
@@ -225,3 +226,20 @@ async def test_explain_names_the_dead_job_that_blocks_a_key():
         (reason,) = (await explain_job(kit.pipelines, last.id)).reasons
         assert (reason.what, reason.name, reason.value) == ("order", first.id, 2)
         assert reason.words.endswith("is dead: retry or delete it")
+
+
+@in_loop
+async def test_a_job_that_dies_and_is_skipped_between_two_reads_blocks_no_key(monkeypatch):
+    async with at_work(JobWorld(), AdmissionChore) as world:
+        for _ in range(2):
+            await world.enqueue(Job("f", limits=ORDERED.limits, skip_if_dead=True))
+        (held,) = await world.start_all()
+        honest = order.first_in_line
+
+        async def then_it_dies(*args):
+            first = await honest(*args)
+            assert await world.end(held, State.DEAD)
+            return first
+
+        monkeypatch.setattr(order, "first_in_line", then_it_dies)
+        assert await order.dead_heads(world.client, world.places, ORDERED.limits) == set()
