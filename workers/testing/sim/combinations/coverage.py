@@ -141,11 +141,12 @@ def _from_its_claims(record: Record, trail: Trail) -> Iterator[JobFeature]:
             for other, _ in waiting
         ):
             yield JobFeature.PRIORITY
-        held = history.jobs(claim.revision, State.HELD)
         before = [
-            o
-            for o, s in held
-            if s.worker == claim.worker and (s.revision, o.id) < (claim.revision, trail.id)
+            other
+            for other, stay in history.jobs(claim.revision, State.HELD)
+            if stay.worker == claim.worker
+            if (stay.revision, other.id) < (claim.revision, trail.id)
+            if not record.requests[stay.label].function.batch  # those share a slot
         ]
         if seat.ahead and len(before) >= seat.slots:
             yield JobFeature.PREFETCH

@@ -68,7 +68,7 @@ def _check_calls(record: Record) -> None:
             raise Violation(f"{label} was rejected, and made {made[label][0].id}")
         if trail not in made[label] and not _shares_key(record, request, trail):
             raise Violation(f"{label} was told of {trail.id}, the job of another call")
-        if request.function.is_debounced:
+        if request.function.is_debounced and not request.is_rejected:
             _check_debounced(record, request, trail)
     for start in record.starts:
         if start.spawned:

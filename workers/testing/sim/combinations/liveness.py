@@ -105,12 +105,11 @@ class Rest:
             yield from (("limit", name) for name in stay.job.limits if self._is_taken(name, trail))
 
     def _is_to_be_cancelled(self, trail: Trail) -> bool:
-        """Tell whether a cancel was acknowledged that needs no worker."""
+        """Tell whether a job sleeps although a cancel was acknowledged."""
         replayed = trail.replayed(self._revision)
-        return not trail.last.job.is_durable and any(
+        return trail.last.state is State.LATER and any(
             each.job == trail.id and each.answer is State.HELD and each.asked_revision > replayed
             for each in self._record.cancels
-            if trail.last.state is State.LATER
         )
 
     def _sleeps(self, trail: Trail) -> bool:
