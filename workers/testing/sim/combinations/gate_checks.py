@@ -37,9 +37,6 @@ def check_gates(record: Record) -> None:
         for claim in trail.entries(State.HELD):
             if shut := holding_back(history, trail.id.queue, claim, claim.revision - 1):
                 raise Violation(f"{trail.id} was claimed while shut by {shut} ({claim.revision})")
-            record.counts["claims past a closed batch gate"] += bool(
-                history.shut_by(trail.id.queue, claim.revision - 1)
-            )
     for name in dict.fromkeys(gate.name for gate in record.plan.gates):
         for (since, _), (revision, _) in pairwise(history.changes(GATES.state(name))):
             _check_change(record, name, since, revision)

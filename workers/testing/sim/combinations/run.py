@@ -153,4 +153,4 @@ class _Run:
             flows.feed(events)
         read_pipelines(told, PLACES, may_overlap=record.plan.overlap is Overlap.ALLOW)
         check_books(log, PLACES.space)
-        record.counts.update(jobs.counts)
+        record.counts.update(+jobs.counts)  # without the counters of other simulations
