@@ -208,7 +208,9 @@ class Keeper:
             wake_unix_ms = None
             if kv is not None and state is not None and not self._is_settled(state):
                 now_unix_ms = self.timer.now_unix_ms()
-                reading = await read_gate(self.term.client, self._places, self.gate, now_unix_ms)
+                reading = await read_gate(
+                    self.term.client, self._places, self.gate, now_unix_ms, state
+                )
                 after = await self._after(state, reading, now_unix_ms)
                 if after is not None:
                     await self._change(kv, after, reading)

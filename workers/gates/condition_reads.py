@@ -28,7 +28,7 @@ from coord.workers.gates.conditions import (
     time_text,
 )
 from coord.workers.jobs.finding import held_keys, held_reads, range_replies
-from coord.workers.jobs.job import PRIORITY_MAX, JobId, decode_job
+from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job
 from coord.workers.jobs.keys import Places, is_pipeline_id
 
 _UNFINISHED = ("ready", "parked", "running", "delayed or awaiting a retry")
@@ -141,7 +141,8 @@ def _reads(places: Places, leaf: StoreLeaf) -> list[Range]:
             prefixes = (places.live_pipelines, places.ended_pipelines)
             if is_pipeline_id(pipeline):
                 return [ops.get(prefix + pipeline.encode()) for prefix in prefixes]
-            return [_newest_run(prefix, pipeline) for prefix in prefixes]
+            newest = [_newest_run(prefix, pipeline) for prefix in prefixes]
+            return [*newest, ops.get(places.deleted_pipeline(pipeline))]
 
 
 def _first_arrival(prefix: bytes) -> Range:
@@ -211,7 +212,7 @@ class _Reader:
 
     async def _waited(self, leaf: Waited, first_arrivals: Sequence[KeyValue]) -> LeafState:
         if not first_arrivals:
-            return LeafState(0, 1, by="no job waits")
+            return waited_state(leaf, None, self._now_unix_ms)
         # The oldest job is the first of its priority, unless a delayed job is before it. Then it
         # has arrived first. Reading only these keeps the cost independent of the queue's length.
         reads = [ops.get(kv.key, revision=self._revision) for kv in first_arrivals]
@@ -222,13 +223,11 @@ class _Reader:
             for rank in range(PRIORITY_MAX + 1)
         ]
         found = range_replies(await self._client.txn(success=reads))
-        since_unix_ms = min(_waiting_since_unix_ms(kv) for each in found for kv in each.kvs)
-        at_unix_ms = since_unix_ms + leaf.for_ms
-        if at_unix_ms <= self._now_unix_ms:
-            return LeafState(1, 1, at_unix_ms)
-        self._wakes_unix_ms.append(at_unix_ms)
-        waited = duration_text(max(0, self._now_unix_ms - since_unix_ms))
-        return LeafState(0, 1, by=f"the oldest has waited {waited}; due {time_text(at_unix_ms)}")
+        since_unix_ms = min(
+            waiting_since_unix_ms(decode_job(kv.value)) for each in found for kv in each.kvs
+        )
+        self._wakes_unix_ms.append(since_unix_ms + leaf.for_ms)
+        return waited_state(leaf, since_unix_ms, self._now_unix_ms)
 
     async def _is_there(self, leaf: JobThere, replies: Sequence[TxnOpReply]) -> bool:
         is_stored = any(_counts(replies[:3]))
@@ -238,13 +237,21 @@ class _Reader:
         at, items = self._places.queue(job.queue), [job.item.encode()]
         return bool(await held_keys(self._client, at, items, replies[3:], self._revision))
 
-    def _done(self, leaf: PipelineDone, live: KeyValue | None, ended: KeyValue | None) -> LeafState:
+    def _done(
+        self,
+        leaf: PipelineDone,
+        live: KeyValue | None,
+        ended: KeyValue | None,
+        deleted: KeyValue | None = None,
+    ) -> LeafState:
         if live is not None:
             return LeafState(0, 1, by=f"{_id_of(live)} has not ended")
         if ended is None:
             if is_pipeline_id(leaf.pipeline):
                 self._impossible.add(leaf)
             return LeafState(0, 1, by="there is no such pipeline, or it was deleted")
+        if deleted is not None and (last := deleted.value.decode(errors="replace")) > _id_of(ended):
+            return LeafState(0, 1, by=f"the last one, {last}, was deleted")
         try:
             outcome = msgspec.json.decode(ended.value, type=_Outcome)
         except UNREADABLE:
@@ -258,8 +265,19 @@ class _Reader:
         return LeafState(1, 1, at_unix_ms, told)
 
 
-def _waiting_since_unix_ms(kv: KeyValue) -> int:
-    job = decode_job(kv.value)
+def waited_state(leaf: Waited, since_unix_ms: int | None, now_unix_ms: int) -> LeafState:
+    """Return the state of a Waited, given since when the oldest job waits; None if none does."""
+    if since_unix_ms is None:
+        return LeafState(0, 1, by="no job waits")
+    at_unix_ms = since_unix_ms + leaf.for_ms
+    if at_unix_ms <= now_unix_ms:
+        return LeafState(1, 1, at_unix_ms)
+    waited = duration_text(max(0, now_unix_ms - since_unix_ms))
+    return LeafState(0, 1, by=f"the oldest has waited {waited}; due {time_text(at_unix_ms)}")
+
+
+def waiting_since_unix_ms(job: Job | None) -> int:
+    """Return since when a job in line has been waiting; 0 for one that cannot be read."""
     return 0 if job is None else max(job.created_unix_ms, job.due_unix_ms)
 
 

@@ -3,15 +3,16 @@
 An explanation has each part of the condition, with its value, target, time and user.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import aclosing
 
 import msgspec
 from attrs import frozen
 
 from coord.client import ops
 from coord.protocol.requests import Compare
-from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.gates.condition_reads import observe
+from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
+from coord.workers.gates.condition_reads import observe, waited_state, waiting_since_unix_ms
 from coord.workers.gates.condition_reads import queue_place as queue_place
 from coord.workers.gates.condition_watches import triggers
 from coord.workers.gates.conditions import (
@@ -21,6 +22,7 @@ from coord.workers.gates.conditions import (
     QueueSize,
     Signal,
     Time,
+    Waited,
     decode_given,
     evaluate,
     leaves,
@@ -32,6 +34,8 @@ from coord.workers.gates.conditions import (
     time_text,
 )
 from coord.workers.gates.gate import Gate, GatePlaces, GateState
+from coord.workers.gates.released import held_back
+from coord.workers.jobs.job import Job
 
 # --- evaluating -----------------------------------------------------------------------------------
 
@@ -58,9 +62,25 @@ class GateReading:
 
 
 async def read_gate(
-    client: KeyStore, places: GatePlaces, gate: Gate, now_unix_ms: int
+    client: KeyStore,
+    places: GatePlaces,
+    gate: Gate,
+    now_unix_ms: int,
+    gate_state: GateState | None = None,
 ) -> GateReading:
-    """Evaluate a gate's condition at one revision."""
+    """Evaluate a gate's condition at one revision.
+
+    With its state, a closed batch gate is not opened by jobs that it does not hold back. They are
+    read only if the condition holds with them.
+    """
+    while True:
+        with UntilCompacted():
+            return await _read_gate(client, places, gate, now_unix_ms, gate_state)
+
+
+async def _read_gate(
+    client: KeyStore, places: GatePlaces, gate: Gate, now_unix_ms: int, gate_state: GateState | None
+) -> GateReading:
     own = [QueueSize(gate.queue, 1, "claimable"), QueueSize(gate.queue, 1, "parked")]
     wanted = [*store_leaves(gate.condition), *(own if gate.queue else ())]
     names = signal_names_of(gate.condition)
@@ -76,11 +96,68 @@ async def read_gate(
         return states.get(leaf, LeafState(0, 1, by="has no meaning here"))
 
     claimable, parked = (state(leaf).value for leaf in own)
-    wakes = (found.wake_unix_ms, next_time(gate.condition, now_unix_ms))
-    wake_unix_ms = min((each for each in wakes if each is not None), default=None)
+    wakes = [found.wake_unix_ms, next_time(gate.condition, now_unix_ms)]
     verdict = evaluate(gate.condition, state)
+    batch = _NextBatch(gate)
+    if verdict.holds and batch.leaves and gate_state is not None and not gate_state.is_open:
+        reading = held_back(client, places.space, gate, gate_state, found.revision)
+        async with aclosing(reading) as pages:
+            async for jobs, others in pages:
+                batch.add(jobs, others)
+                if evaluate(gate.condition, batch.states(now_unix_ms, state)).holds:
+                    break
+        if batch.others:
+            verdict = evaluate(gate.condition, batch.states(now_unix_ms, state))
+            wakes += batch.wakes_unix_ms(now_unix_ms)
+    wake_unix_ms = min((each for each in wakes if each is not None), default=None)
     ready = claimable + parked
     return GateReading(verdict, ready, found.revision, parked, wake_unix_ms, found.guards)
+
+
+class _NextBatch:
+    """The leaves of a batch gate about its own queue, counted by the jobs that it holds back."""
+
+    def __init__(self, gate: Gate) -> None:
+        found = leaves(gate.condition) if gate.rearm == "empty" else ()
+        self.leaves = [
+            leaf
+            for leaf in found
+            if isinstance(leaf, Waited) or (isinstance(leaf, QueueSize) and leaf.place == "ready")
+            if leaf.queue == gate.queue
+        ]
+        self.others = 0
+        """How many waiting jobs were found not to count."""
+        self._count = 0
+        self._since_unix_ms: int | None = None
+
+    def add(self, jobs: Sequence[Job], others: int) -> None:
+        """Add a page of `held_back`."""
+        self._count += len(jobs)
+        self.others += others
+        known = [] if self._since_unix_ms is None else [self._since_unix_ms]
+        self._since_unix_ms = min((*known, *map(waiting_since_unix_ms, jobs)), default=None)
+
+    def states(
+        self, now_unix_ms: int, usual: Callable[[Leaf], LeafState]
+    ) -> Callable[[Leaf], LeafState]:
+        """Return the states of all leaves, by the jobs that were added so far."""
+        by = f"without {self.others} that were released before, or wait behind a dead job"
+
+        def state(leaf: Leaf) -> LeafState:
+            if isinstance(leaf, Waited) and leaf in self.leaves:
+                return waited_state(leaf, self._since_unix_ms, now_unix_ms)
+            if isinstance(leaf, QueueSize) and leaf in self.leaves:
+                return LeafState(self._count, leaf.at_least, by=by)
+            return usual(leaf)
+
+        return state
+
+    def wakes_unix_ms(self, now_unix_ms: int) -> list[int]:
+        """Return when the clock alone makes one of the leaves hold."""
+        if (since_unix_ms := self._since_unix_ms) is None:
+            return []
+        times = (since_unix_ms + leaf.for_ms for leaf in self.leaves if isinstance(leaf, Waited))
+        return [time for time in times if time > now_unix_ms]
 
 
 def watched(places: GatePlaces, gate: Gate) -> dict[bytes, bool]:
@@ -138,8 +215,9 @@ class GateExplanation(msgspec.Struct, frozen=True):
         if self.gate.queue:
             holds = "lets queue" if self.state.is_open else "holds queue"
             end = "pass" if self.state.is_open else "shut"
-            parked = f" ({self.parked} of them parked)" if self.parked else ""
-            yield f"it {holds} {self.gate.queue} {end}, {self.ready} jobs ready{parked}"
+            parked = f", {self.parked} parked" if self.parked else ""
+            counts = f"{self.ready - self.parked} jobs ready{parked}"
+            yield f"it {holds} {self.gate.queue} {end}, {counts}"
         for other in self.others:
             yield f"queue {self.gate.queue} is also held shut by {other}"
         yield self._next_change()
@@ -160,7 +238,7 @@ async def explain(
     client: KeyStore, places: GatePlaces, gate: Gate, state: GateState, now_unix_ms: int
 ) -> GateExplanation:
     """Return an explanation of a gate from its condition and its queue."""
-    reading = await read_gate(client, places, gate, now_unix_ms)
+    reading = await read_gate(client, places, gate, now_unix_ms, state)
     others: tuple[str, ...] = ()
     if gate.queue:
         prefix = places.space.queue(gate.queue).shut

@@ -7,7 +7,8 @@ order, so the steward writes an entry for each, and workers claim them one by on
 """
 
 import itertools
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
+from contextlib import aclosing
 
 from attrs import frozen
 
@@ -16,6 +17,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.workers.gates.gate import Gate, GatePlaces, GateState, decode
+from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import PRIORITY_MAX, Job, decode_job, enqueued_revision
 from coord.workers.jobs.keys import Places
@@ -87,18 +89,32 @@ async def is_passable(client: KeyStore, places: Places, reason: bytes) -> bool:
 # --- for the steward ------------------------------------------------------------------------------
 
 
-async def is_held_back(client: KeyStore, places: Places, gate: Gate, state: GateState) -> bool:
-    """Tell whether any job waits that needs a batch gate to be open.
+async def held_back(
+    client: KeyStore, places: Places, gate: Gate, state: GateState, revision: int = 0
+) -> AsyncGenerator[tuple[list[Job], int], None]:
+    """Yield page by page the waiting jobs that need a batch gate to be open, and how many do not.
 
-    Released jobs do not count, as they pass anyway. Nor do jobs behind a dead one of their order
-    key: they would keep the gate open until somebody replays that.
+    Released jobs do not, as they pass anyway. Nor do jobs behind a dead one of their order key:
+    they cannot start until somebody replays that. The jobs are read at `revision`; 0 for now.
     """
     at, may_pass = places.queue(gate.queue), lets_released_pass(gate, state)
+    is_blocked = {"": False}
     for place in (at.ready, at.parked):
-        async for kvs in _pages(client, place, ops.prefix_end(place), FIRST_PAGE_JOBS):
+        async for kvs in _pages(client, place, ops.prefix_end(place), FIRST_PAGE_JOBS, revision):
             jobs = ((kv, decode_job(kv.value) or Job("")) for kv in kvs)
-            keys = {order_limit(job) for kv, job in jobs if not (may_pass and is_released(kv, job))}
-            if "" in keys or keys != await dead_heads(client, places, keys):
+            new = [job for kv, job in jobs if not (may_pass and is_released(kv, job))]
+            keys = set(map(order_limit, new)) - is_blocked.keys()
+            blocked = await dead_heads(client, places, keys)
+            is_blocked.update({key: key in blocked for key in keys})
+            counted = [job for job in new if not is_blocked[order_limit(job)]]
+            yield counted, len(kvs) - len(counted)
+
+
+async def is_held_back(client: KeyStore, places: Places, gate: Gate, state: GateState) -> bool:
+    """Tell whether `held_back` has any job."""
+    async with aclosing(held_back(client, places, gate, state)) as pages:
+        async for jobs, _ in pages:
+            if jobs:
                 return True
     return False
 
@@ -154,11 +170,12 @@ async def _write_entries(term: Tenure, queue: str, kvs: Iterable[KeyValue]) -> N
 
 
 async def _pages(
-    client: KeyStore, start: bytes, end: bytes, count: int
+    client: KeyStore, start: bytes, end: bytes, count: int, revision: int = 0
 ) -> AsyncIterator[Sequence[KeyValue]]:
     """Yield the keys of a range, `count` at first."""
     while True:
-        page = await client.get(start, range_end=end, limit=count)
+        read = ops.get(start, range_end=end, limit=count, revision=revision)
+        (page,) = range_replies(await client.txn(success=[read]))
         yield page.kvs
         if not page.more:
             return

@@ -51,6 +51,15 @@ def debounced(job: Job, wait_max_ms: int, waiting: Job | None = None) -> Job:
     )
 
 
+def can_stand_for(job: Job, other: Job) -> bool:
+    """Tell whether one debounced job may run in place of another.
+
+    Not across the border of a stage: that would no longer wait for the run, or take it along when
+    its pipeline stops.
+    """
+    return job.group == other.group or not (job.is_staged or other.is_staged)
+
+
 def can_join(queue: str, waiting: Job, job: Job) -> bool:
     """Tell whether the index entries of a waiting job are also those of `job`."""
 

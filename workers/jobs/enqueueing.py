@@ -22,7 +22,7 @@ from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.cancelling import WAITING, cancelled
 from coord.workers.jobs.checks import check_job
-from coord.workers.jobs.debounce import can_join, debounced, is_debounced, join
+from coord.workers.jobs.debounce import can_join, can_stand_for, debounced, is_debounced, join
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable
 from coord.workers.jobs.features import Feature
@@ -223,13 +223,15 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
         return has_it
     if new.when_taken is WhenTaken.REJECT:
         raise DuplicateJob(has_it)
+    found = await find(site, has_it)
     if (origin := new.origin) is not None:
-        if _last_call(taken) > origin.revision:
+        is_debounce = new.when_taken is WhenTaken.DEBOUNCE
+        is_apart = is_debounce and found and found.job and not can_stand_for(found.job, new.job)
+        if _last_call(taken) > origin.revision and not is_apart:
             return has_it
         no_call_since = ops.modified(taken.key, "==", taken.mod_revision)
         origin = msgspec.structs.replace(origin, compare=(*origin.compare, no_call_since))
         new = msgspec.structs.replace(new, origin=origin)
-    found = await find(site, has_it)
     if new.when_taken is WhenTaken.DEBOUNCE and found and found.job and is_debounced(found.job):
         return await _debounce(site, new, taken, found)
     if found is None or found.job is None or found.state not in WAITING or found.job.is_durable:
@@ -245,7 +247,8 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: Found) -> J
     assert found.job is not None
     # A job that was lost with its worker may have no attempt left.
     is_running = found.state not in WAITING or found.job.is_durable
-    if is_running or found.kv.claims or found.cancel_reason is not None:
+    is_unsure = is_running or found.kv.claims or found.cancel_reason is not None
+    if is_unsure or not can_stand_for(new.job, found.job):
         return await _take_key(site, new, taken, Move((), (ops.delete(taken.key),)))
     job = debounced(new.job, new.wait_max_ms, found.job)
     has_same_id = (found.id.queue, found.id.priority) == (new.queue, new.priority)

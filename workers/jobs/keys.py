@@ -392,6 +392,10 @@ class Places:
         """The prefix of the runs of pipelines that have ended."""
         return self.pipelines + b"ended/"
 
+    def deleted_pipeline(self, name: str) -> bytes:
+        """Return the key with the id of the last deleted pipeline of a name."""
+        return self.pipelines + b"deleted/" + name.encode()
+
     @property
     def gates(self) -> bytes:
         """The prefix of gates."""

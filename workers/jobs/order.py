@@ -14,7 +14,14 @@ import msgspec
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, CompareResult, CompareTarget, DeleteRange, Put
+from coord.protocol.requests import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    DeleteRange,
+    Put,
+    TxnReply,
+)
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
@@ -140,14 +147,19 @@ async def first_in_line(client: KeyStore, places: Places, limit: str) -> JobId |
     return job_in_line(kv) if kv else None
 
 
-async def dead_heads(client: KeyStore, places: Places, limits: Iterable[str]) -> set[str]:
-    """Return those of these order keys that a dead job blocks."""
-    blocked = set()
-    for limit in sorted(limits):
-        if first := await first_in_line(client, places, limit):
-            dead = places.queue(first.queue).dead + first.item.encode()
-            # It may have died since, and left the line because it is skipped.
-            blocks = [ops.exists(dead), ops.exists(line_key(places, limit, first))]
-            if (await client.txn(blocks)).succeeded:
-                blocked.add(limit)
-    return blocked
+async def dead_heads(client: KeyStore, places: Places, limits: Iterable[str]) -> dict[str, JobId]:
+    """Return those of some hundred order keys that a dead job blocks, each with that job."""
+    names = sorted(limits)
+    if not names:
+        return {}
+    reads = [ops.get(places.line(limit), prefix=True, limit=1) for limit in names]
+    found = zip(names, map(only, (await client.txn(success=reads)).replies), strict=True)
+    firsts = {limit: job_in_line(kv) for limit, kv in found if kv is not None}
+    # A job may have died since, and left its line because it is skipped.
+    checks = [
+        ops.txn([ops.exists(dead), ops.exists(line_key(places, limit, job))])
+        for limit, job in firsts.items()
+        for dead in [places.queue(job.queue).dead + job.item.encode()]
+    ]
+    replies = zip(firsts.items(), (await client.txn(success=checks)).replies, strict=True)
+    return dict(first for first, each in replies if isinstance(each, TxnReply) and each.succeeded)

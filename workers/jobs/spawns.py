@@ -19,6 +19,7 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs import order
+from coord.workers.jobs.debounce import can_stand_for
 from coord.workers.jobs.enqueueing import placing
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
@@ -78,7 +79,7 @@ def merged(news: Sequence[NewJob]) -> dict[int, NewJob]:
     for at, new in enumerate(news):
         found[at] = new
         before = latest.get(new.job.unique)
-        if before is not None and found[before].when_taken is new.when_taken:
+        if before is not None and _is_alike(found[before], new):
             if not new.when_taken.prefers_later:
                 del found[at]
                 continue
@@ -89,6 +90,11 @@ def merged(news: Sequence[NewJob]) -> dict[int, NewJob]:
         if new.job.unique:
             latest[new.job.unique] = at
     return found
+
+
+def _is_alike(first: NewJob, second: NewJob) -> bool:
+    is_apart = first.when_taken is WhenTaken.DEBOUNCE and not can_stand_for(second.job, first.job)
+    return first.when_taken is second.when_taken and not is_apart
 
 
 def read_entry(places: Places, kv: KeyValue) -> tuple[JobId, Policy]:

@@ -14,6 +14,7 @@ from coord.workers.gates.conditions import check as check_condition
 from coord.workers.jobs.checks import TIME_MS_MAX, check_job, check_types, check_whole
 from coord.workers.jobs.job import encode_job, rank
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.order import skips_dead
 from coord.workers.jobs.templates import without
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
 
@@ -52,6 +53,7 @@ def check(pipeline: Pipeline) -> None:
         _check_when(stage, pipeline)
     _check_order(pipeline)
     _check_store_leaves(pipeline)
+    _check_order_keys(pipeline)
 
 
 def check_call(what: str, call: Call, awaited: Collection[str] = ()) -> None:
@@ -140,6 +142,33 @@ def _check_when(stage: Stage, pipeline: Pipeline) -> None:
     gate = () if stage.gate is None else tuple(leaves(stage.gate))
     if any(isinstance(leaf, Ended | Size) for leaf in gate):
         raise _wrong(f"{what}: its gate cannot wait for stages; name them in `after`")
+
+
+def _check_order_keys(pipeline: Pipeline) -> None:
+    """Refuse stages that would wait for ever for jobs behind a dead one of their order key."""
+    blocking: dict[str, set[str]] = {}
+    for stage in pipeline.stages:
+        keys = {call.order.key for call in stage.calls if call.order and not skips_dead(call.order)}
+        blocking[stage.name] = keys
+        if keys and stage.on_failure != "stop":
+            detail = f"with on_failure={stage.on_failure!r}, its order keys need on_dead='skip'"
+            raise _wrong(f"stage {stage.name!r}: {detail}, or a dead job would block it")
+    for stage in pipeline.stages:
+        keys = {call.order.key for call in stage.calls if call.order and stage.when != "success"}
+        for name, others in blocking.items():
+            if name != stage.name and _may_meet(keys, others):
+                detail = f"a dead job of stage {name!r} would block its order key"
+                raise _wrong(f"stage {stage.name!r} runs after a failure, but {detail}")
+
+
+def _may_meet(keys: set[str], others: set[str]) -> bool:
+    """Tell whether two sets of order keys, some of them templates, may give the same key."""
+    starts = [{key.partition("{")[0] for key in each if "{" in key} for each in (keys, others)]
+    return (
+        not keys.isdisjoint(others)
+        or any(key.startswith(tuple(starts[1])) for key in keys)
+        or any(key.startswith(tuple(starts[0])) for key in others)
+    )
 
 
 def _check_store_leaves(pipeline: Pipeline) -> None:

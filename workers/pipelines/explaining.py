@@ -23,6 +23,9 @@ from coord.workers.gates.conditions import (
     time_text,
 )
 from coord.workers.jobs.finding import range_replies
+from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.names import ORDER_LIMITS
+from coord.workers.jobs.order import dead_heads, order_limit
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
@@ -30,6 +33,7 @@ from coord.workers.pipelines.plan import EMPTY, Facts, verdict
 from coord.workers.pipelines.results import PAGE_FAILURES, endings
 from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED_WELL, Run, StageRun, StageState
 from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.steward.reading import read_keys
 from coord.workers.worker_registry import Knowing, knowing_workers, left_unrun, unrun_text
 
 FAILED_TOLD = 10  # failed jobs listed
@@ -216,7 +220,10 @@ async def explain(
     living = await knowing_workers(site.client, site.places) if is_open else []
     stages = []
     for stage in spec.stages:
-        unrun = await _unrun(site, pipeline, stage.name, living) if counts[stage.name].open else ()
+        unrun: tuple[str, ...] = ()
+        if counts[stage.name].open:
+            unrun = await _unrun(site, pipeline, stage.name, living)
+            unrun += await _blocked(site, pipeline, stage.name)
         stages.append(_stage(stage, run, facts, unrun))
     return PipelineExplanation(pipeline, run, tuple(stages))
 
@@ -240,6 +247,20 @@ async def _unrun(
                 text = unrun_text(wanted.name, wanted.why)
                 said.append(f"{text}; {count} of its jobs wait")
     return tuple(said)
+
+
+async def _blocked(site: Site, pipeline: str, stage: str) -> tuple[str, ...]:
+    """Return messages about the dead jobs that the first open jobs of a stage wait behind."""
+    prefix = site.places.group_open(group_of(pipeline, stage))
+    first = await site.client.get(prefix, prefix=True, limit=FAILED_TOLD)
+    ids = [JobId.parse(kv.key.removeprefix(prefix).decode()) for kv in first.kvs]
+    keys = [site.places.queue(each.queue).parked + each.item.encode() for each in ids]
+    jobs = (decode_job(kv.value) for kv in await read_keys(site.client, keys) if kv)
+    limits = {limit for job in jobs if job and (limit := order_limit(job))}
+    return tuple(
+        f"its jobs with order key {limit.removeprefix(ORDER_LIMITS)} wait behind the dead job {job}"
+        for limit, job in (await dead_heads(site.client, site.places, limits)).items()
+    )
 
 
 async def _facts(

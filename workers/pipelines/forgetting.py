@@ -16,6 +16,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
+from coord.workers.gates.condition_reads import run_prefix
 from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
@@ -67,6 +68,7 @@ async def _forget_one(term: Tenure, places: PipelinePlaces, entry: KeyValue) -> 
     # A retry deletes the entry, so a pipeline that runs again is not deleted under its jobs.
     guards = [term.guard(), ops.modified(entry.key, "==", entry.mod_revision)]
     steps = removal(places, pipeline, "" if run is None else run.once)
+    steps += [] if run is None else await tombstone(term.client, places, pipeline, run.name)
     done = (await term.client.txn(guards, steps)).succeeded
     done = done and await clear(term.client, places, pipeline, guards)
     done = done and (await term.client.txn(guards, [ops.delete(entry.key)])).succeeded
@@ -132,6 +134,25 @@ def removal(places: PipelinePlaces, pipeline: str, once: str) -> list[TxnOp]:
     if once:
         steps.append(ops.delete(places.once(once) + pipeline.encode()))
     return steps
+
+
+async def tombstone(
+    client: KeyStore, places: PipelinePlaces, pipeline: str, name: str
+) -> list[TxnOp]:
+    """Return operations for `removal`, so that no older pipeline passes for the last one."""
+    key, own = places.space.deleted_pipeline(name), pipeline.encode()
+    marked = only(await client.get(key))
+    last = own if marked is None else max(own, marked.value)
+    older = [
+        ops.get(at, range_end=at + last, limit=2, value_prefix=run_prefix(name))
+        for at in (places.live, places.space.ended_pipelines)
+    ]
+    found = range_replies(await client.txn(success=older))
+    if any(not kv.key.endswith(own) for each in found for kv in each.kvs):
+        return [ops.txn([ops.value(key, ">", own)], (), [ops.put(key, own)])]
+    if marked is None:
+        return []
+    return [ops.txn([ops.modified(key, "==", marked.mod_revision)], [ops.delete(key)])]
 
 
 def forget_unix_ms(places: PipelinePlaces, key: bytes) -> int:

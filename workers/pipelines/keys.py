@@ -11,6 +11,7 @@
     pipeline/live/ID/signal/NAME   a signal for its gates                         value: Given
     pipeline/stop/ID/STAGE/JOB     tells workers that it stops, with the cause; see `stops`
     pipeline/ended/ID              how it ended                                   value: Run
+    pipeline/deleted/NAME          the id of a deleted one, while older ones of its name are kept
     pipeline/forget/MS/ID          when to delete all its data
     pipeline/once/KEY/ID           the pipeline that was started with this key
     pipeline/draft/ID              being written, under its writer's lease

@@ -33,7 +33,7 @@ from coord.workers.pipelines import explaining, starting
 from coord.workers.pipelines import results as reading
 from coord.workers.pipelines.cancelling import cancelling
 from coord.workers.pipelines.explaining import PipelineExplanation
-from coord.workers.pipelines.forgetting import clear, removal
+from coord.workers.pipelines.forgetting import clear, removal, tombstone
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.plan import later_than as later_than
 from coord.workers.pipelines.plan import taken_up as taken_up
@@ -292,9 +292,9 @@ class PipelineStore:
             raise PipelineRuns
         entry = self.places.forget_at(run.ended_unix_ms + run.keep_ms, pipeline)
         client = self.site.client
-        reply = await client.txn(
-            [ops.missing(self.places.run(pipeline))], removal(self.places, pipeline, run.once)
-        )
+        steps = removal(self.places, pipeline, run.once)
+        steps += await tombstone(client, self.places, pipeline, run.name)
+        reply = await client.txn([ops.missing(self.places.run(pipeline))], steps)
         if not reply.succeeded:
             raise PipelineRuns
         await clear(client, self.places, pipeline)

@@ -170,7 +170,7 @@ class Gatherer:
         expecting = set()
         try:
             for each in list(self._gatherings.open.values()):
-                if each.limits and each.size_by_limits is None and each.due_unix_ms > now_unix_ms:
+                if each.limits and each.size_by_limits is None:
                     await self._read_limits(each)
                 if each.taken and each.has_waited(now_unix_ms) and await self._has_more_left(each):
                     expecting.add(each)
@@ -204,7 +204,7 @@ class Gatherer:
         return [queue for queue, reply in zip(queues, replies, strict=True) if reply.kvs]
 
     async def _read_limits(self, gathering: Gathering) -> None:
-        """Find out how many jobs a call can get, so that it does not wait for more in vain.
+        """Find out how many jobs a call can get, and how soon; it does not wait for more in vain.
 
         Jobs under other limits may still join, as those of other tenants. So a limit that is not
         that of the queue or the function counts only if it holds jobs back.
@@ -220,7 +220,10 @@ class Gatherer:
             if view.rule and (view.waiting_count or name in declared or queue_of(name))
         ]
         if gathering.limits == limits:
-            gathering.size_by_limits = min([gathering.size, *sizes])
+            size = gathering.size_by_limits = min([gathering.size, *sizes])
+            rules = (view.rule for view in views.values() if view.rule and view.waiting_count)
+            fills_ms = [size * rule.period_ms // rule.rate for rule in rules if rule.rate]
+            gathering.filled_unix_ms = gathering.opened_unix_ms + max(fills_ms, default=0)
 
     async def _has_more_left(self, gathering: Gathering) -> bool:
         """Tell whether more jobs of its kinds are left to this worker; they arrive one by one."""

@@ -33,6 +33,7 @@ class Gathering:
         latest_unix_ms: then it starts in any case.
         limits: the limits that all its jobs are under.
         size_by_limits: how many of them these limits admit at a time; None until that is known.
+        filled_unix_ms: until then, a rate that holds jobs back is still admitting more for it.
         taken: how many of its jobs were left by other workers, or released by a gate.
     """
 
@@ -43,6 +44,7 @@ class Gathering:
     latest_unix_ms: int
     limits: frozenset[str]
     size_by_limits: int | None = None
+    filled_unix_ms: int = 0
     taken: int = 0
     size_bytes: int = 0
     jobs: dict[HeldJob, None] = Factory(dict)
@@ -54,7 +56,7 @@ class Gathering:
 
     def has_waited(self, now_unix_ms: int) -> bool:
         """Tell whether it has waited long enough, or its limits admit no further job."""
-        return now_unix_ms >= self.due_unix_ms or len(self.jobs) >= (
+        return now_unix_ms >= max(self.due_unix_ms, self.filled_unix_ms) or len(self.jobs) >= (
             self.size_by_limits or self.size
         )
 
@@ -131,7 +133,8 @@ class Gatherings:
     def next_unix_ms(self, now_unix_ms: int) -> int | None:
         """Return the next time at which `due` may return more; None if there is none."""
         times = [each.latest_unix_ms for each in self.open.values()]
-        times += [each.due_unix_ms for each in self.open.values() if each.due_unix_ms > now_unix_ms]
+        waits = (max(each.due_unix_ms, each.filled_unix_ms) for each in self.open.values())
+        times += [time for time in waits if time > now_unix_ms]
         return min(times, default=None)
 
     def close(self, found: Gathering) -> list[HeldJob]:

@@ -12,6 +12,8 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import NUMBER_MAX, Rule, check_rule_name
 from coord.workers.limits.store import LimitStore, LimitView, Standing
+from coord.workers.pipelines.job_explaining import explain_job
+from coord.workers.pipelines.store import PipelineStore
 
 COLUMNS = ("limit", "at once", "rate", "per s", "burst", "admitted", "waiting", "rule of")
 NUMBER = click.IntRange(1, NUMBER_MAX)
@@ -150,6 +152,10 @@ async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
     else:
         for standing in standings:
             click.echo(_sentence(standing))
+        pipelines = PipelineStore(store.client, store.places, store.site.timer)
+        for reason in (await explain_job(pipelines, job_id)).reasons:
+            if reason.what in ("order", "gate", "pause"):
+                click.echo(reason.words)
 
 
 def _limits(store: JobStore) -> LimitStore:

@@ -6,7 +6,20 @@ import pytest
 
 from coord.errors import Misuse
 from coord.testing.local import in_loop, settle
-from coord.workers import App, AsyncKit, Gate, Kit, Limit, NoRetry, QueueSize, Signal, Snooze, State
+from coord.workers import (
+    AnyOf,
+    App,
+    AsyncKit,
+    Gate,
+    Kit,
+    Limit,
+    NoRetry,
+    QueueSize,
+    Signal,
+    Snooze,
+    State,
+    Waited,
+)
 from coord.workers.gates.chore import GateChore
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.functions import RELEASED
@@ -171,3 +184,31 @@ async def test_a_new_steward_finds_a_job_that_was_lost_with_its_worker():
     async with at_work(world, GateChore):
         assert not (await gates.explain("batch")).state.is_open
         assert await world.items(world.q.left(RELEASED.kind)) == [lost.item]
+
+
+def test_a_retry_does_not_count_for_the_next_batch():
+    app, parse, ran, fates = _app()
+    fates[0] = ConnectionError()
+    with Kit(app) as kit:
+        app.gates.set(_batches(2))
+        app.enqueue_many(parse.call(number) for number in range(2))
+        kit.run()
+        parse.enqueue(2)
+        kit.advance(hours=1)
+        assert ran == [1, 0]
+
+
+def test_jobs_behind_a_dead_one_count_for_neither_size_nor_wait():
+    app, parse, ran, fates = _app()
+    fates[0] = NoRetry("no")
+    condition = AnyOf((QueueSize("parse", 3), Waited("parse", 60_000)))
+    with Kit(app) as kit:
+        app.gates.set(Gate("batch", condition, queue="parse", rearm="empty"))
+        app.enqueue_many(parse.options(order="a").call(number) for number in range(3))
+        kit.advance(hours=1)
+        parse.enqueue(7)
+        kit.advance(seconds=59)
+        assert ran == []
+        assert "1 of 3 (without 2 that" in "".join(app.gates.explain("batch").lines())
+        kit.advance(seconds=1)
+        assert ran == [7]

@@ -234,12 +234,15 @@ async def test_a_job_that_dies_and_is_skipped_between_two_reads_blocks_no_key(mo
         for _ in range(2):
             await world.enqueue(Job("f", limits=ORDERED.limits, skip_if_dead=True))
         (held,) = await world.start_all()
-        honest = order.first_in_line
+        reader, dying = world.cluster.client(), [held]
+        honest = reader.txn
 
-        async def then_it_dies(*args):
-            first = await honest(*args)
-            assert await world.end(held, State.DEAD)
-            return first
+        async def then_it_dies(*args, **named):
+            reply = await honest(*args, **named)
+            while dying:
+                assert await world.end(dying.pop(), State.DEAD)
+            return reply
 
-        monkeypatch.setattr(order, "first_in_line", then_it_dies)
-        assert await order.dead_heads(world.client, world.places, ORDERED.limits) == set()
+        monkeypatch.setattr(reader, "txn", then_it_dies)
+        assert await order.dead_heads(reader, world.places, ORDERED.limits) == {}
+        assert not dying

@@ -531,3 +531,20 @@ def test_what_makes_no_sense_is_refused_when_declared(
 ) -> None:
     with pytest.raises(Misuse, match=said):
         App().batch(item, **{"size": 2, "wait_ms": 0, **options})(function)
+
+
+def test_a_backlog_under_a_rate_runs_in_full_calls_at_the_full_rate():
+    app, sizes = App(), []
+
+    def row(number: int) -> int:
+        return number
+
+    @app.batch(row, size=10, wait_ms=2_000, limits=("db",))
+    def insert(numbers: list[int]) -> None:
+        sizes.append(len(numbers))
+
+    with Kit(app) as kit:
+        app.limits.set("db", Limit(rate=10, burst=10))
+        app.enqueue_many(insert.call(number) for number in range(80))
+        kit.advance(seconds=7)
+        assert sizes == [10] * 8

@@ -28,7 +28,7 @@ export function body(gate, refresh) {
     gate.note ? h("p", null, gate.note) : null,
     h("p", { class: "quiet" }, `${gate.state.is_open ? "Open" : "Shut"} `, elapsedTime(gate.state.since_unix_ms),
       gate.state.by.length ? `: ${gate.state.by.join("; ")}` : "", ". ",
-      gate.queue ? [gate.state.is_open ? "It does not block " : "It blocks ", link(`/jobs?queue=${gate.queue}`, `queue ${gate.queue}`), gate.ready ? `, ${plural(gate.ready, "job")} ready` : "", gate.parked ? ` (${gate.parked} of them parked)` : ""] : null),
+      gate.queue ? [gate.state.is_open ? "It does not block " : "It blocks ", link(`/jobs?queue=${gate.queue}`, `queue ${gate.queue}`), gate.ready ? `, ${plural(gate.ready - gate.parked, "job")} ready` : "", gate.parked ? `, ${gate.parked} parked` : ""] : null),
     gate.shut_by_others?.map((other) => h("p", { class: "bad" }, `The queue is also blocked by ${other}`)),
     gate.verdict ? conditions(gate.verdict) : null,
     h("div", { class: "acts" },

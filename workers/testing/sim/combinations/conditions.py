@@ -1,5 +1,7 @@
 """Evaluates the conditions of gates and stages from the history, apart from the product."""
 
+from collections.abc import Sequence
+
 from attrs import frozen
 
 from coord.workers.gates.conditions import (
@@ -23,11 +25,12 @@ from coord.workers.testing.sim.combinations.history import (
     PLACES,
     History,
     Stay,
+    Trail,
     run_ms,
 )
 
 PIPELINES = PipelinePlaces(PLACES)
-_STATES = {"ready": IN_LINE, "claimable": (State.READY,)}
+_STATES = {"claimable": (State.READY,)}
 
 
 def runs(history: History, revision: int) -> dict[str, Run]:
@@ -59,6 +62,7 @@ class Moment:
 
     Attributes:
         is_strict: whether a job has waited only since its last move; `Waited` may count so.
+        batch: for a closed batch gate, its queue and the jobs in line that it holds back.
     """
 
     history: History
@@ -67,6 +71,7 @@ class Moment:
     gate: str = ""
     pipeline: str = ""
     is_strict: bool = False
+    batch: tuple[str, Sequence[Trail]] = ("", ())
 
     def holds(self, condition: Condition) -> bool:
         """Tell whether a condition is true."""
@@ -76,11 +81,13 @@ class Moment:
                 return any(map(self.holds, parts))
             case AllOf(parts):
                 return all(map(self.holds, parts))
+            case QueueSize(queue, at_least, "ready"):
+                return len(self._in_line(queue)) >= at_least
             case QueueSize(queue, at_least, place):
                 states = _STATES.get(place) or (State(place),)
                 return len(history.jobs(revision, *states, queue=queue)) >= at_least
             case Waited(queue, for_ms):
-                stays = (stay for _, stay in history.jobs(revision, *IN_LINE, queue=queue))
+                stays = self._in_line(queue)
                 return any(self._since_ms(stay) + for_ms <= self.now_ms for stay in stays)
             case Drained(queue):
                 return not history.jobs(revision, *IN_LINE, State.HELD, State.LATER, queue=queue)
@@ -99,6 +106,12 @@ class Moment:
                 return run_ms(at_unix_ms) <= self.now_ms
             case _:
                 raise AssertionError(f"no run draws {condition}")
+
+    def _in_line(self, queue: str) -> list[Stay]:
+        gated, held_back = self.batch
+        found = self.history.jobs(self.revision, *IN_LINE, queue=queue)
+        ids = {trail.id for trail in held_back}
+        return [stay for trail, stay in found if queue != gated or trail.id in ids]
 
     def _since_ms(self, stay: Stay) -> float:
         due_ms = run_ms(max(stay.job.created_unix_ms, stay.job.due_unix_ms))

@@ -57,12 +57,19 @@ def holding_back(history: History, queue: str, stay: Stay, revision: int) -> lis
 
 def unreleased(record: Record, gate: Gate, revision: int) -> list[Trail]:
     """Return the jobs for which a batch gate has to stay open."""
+    _, state = record.history.gate(gate.name, revision) or (None, None)
+    holds_all = gate.hold_returned or not (state and state.openings)
     return [
         trail
         for trail, stay in record.history.jobs(revision, *IN_LINE, queue=gate.queue)
-        if gate.hold_returned or not stay.is_released
+        if holds_all or not stay.is_released
         if not _is_behind_dead(record, trail, revision)
     ]
+
+
+def next_batch(record: Record, gate: Gate, revision: int) -> tuple[str, list[Trail]]:
+    """Return `Moment.batch` for a closed gate."""
+    return (gate.queue, unreleased(record, gate, revision)) if gate.rearm == "empty" else ("", [])
 
 
 def _is_behind_dead(record: Record, trail: Trail, revision: int) -> bool:
@@ -85,7 +92,7 @@ def _check_change(record: Record, name: str, since: int, revision: int) -> None:
         return
     # The read came at some time before the change, so the gate gets the benefit of the doubt.
     moments = (
-        Moment(history, each, now_ms, gate=name)
+        Moment(history, each, now_ms, gate=name, batch=next_batch(record, gate, each))
         if state.is_open
         else Moment(history, each, record.cluster.seen_ms[each], gate=name, is_strict=True)
         for each in range(revision - 1, since - 1, -1)

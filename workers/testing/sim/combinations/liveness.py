@@ -21,6 +21,7 @@ from coord.workers.testing.sim.combinations.gate_checks import (
     GATE,
     awaits_stages,
     holding_back,
+    next_batch,
     spec_of,
     unreleased,
 )
@@ -158,7 +159,9 @@ class Rest:
             raise Violation(f"gate {name} is {state.word}, and its queue is not")
         if state.is_open and (state.by_hand or gate.rearm == "never"):
             return
-        holds = Moment(self._history, self._revision, self._now_ms, gate=name).holds(gate.condition)
+        batch = next_batch(self._record, gate, self._revision)
+        moment = Moment(self._history, self._revision, self._now_ms, gate=name, batch=batch)
+        holds = moment.holds(gate.condition)
         if gate.rearm == "empty":
             is_needed = bool(unreleased(self._record, gate, self._revision))
             is_ready = bool(self._history.jobs(self._revision, State.READY, queue=gate.queue))

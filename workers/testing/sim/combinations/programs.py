@@ -9,7 +9,9 @@ from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from functools import partial
 
-from coord.errors import MaybeDone, Refused, Unavailable
+from msgspec.structs import replace
+
+from coord.errors import MaybeDone, Misuse, Refused, Unavailable
 from coord.recipes.errors import Contended
 from coord.recipes.testing.journal import Receipt
 from coord.testing.loop_process import LoopProcess
@@ -30,6 +32,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
+from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
@@ -282,4 +285,23 @@ class User:
             gate=luck.choice((None, None, gate())),
             when=luck.choice(("success", "failure", "always")),
         )
-        return Pipeline(name, (first, second, last))
+        return _accepted(Pipeline(name, (first, second, last)))
+
+
+def _accepted(pipeline: Pipeline) -> Pipeline:
+    """Return a pipeline without the ways to go on after a failure that its order keys rule out."""
+    first, second, last = pipeline.stages
+    stopping = (
+        replace(stage, on_failure="stop", retries=0)
+        if any(call.order and call.order.on_dead == "block" for call in stage.calls)
+        else stage
+        for stage in (first, second)
+    )
+    pipeline = replace(pipeline, stages=(*stopping, last))
+    try:
+        check(pipeline)
+    except Misuse as error:
+        if "would block its order key" not in str(error):
+            raise
+        return replace(pipeline, stages=(*pipeline.stages[:2], replace(last, when="success")))
+    return pipeline
