@@ -152,7 +152,12 @@ async def test_prefetched_jobs_run_although_they_return_after_the_gate_has_close
     monkeypatch.setattr("coord.workers.testing.kit_world.SLOTS", 2)
     monkeypatch.setattr(Pace, "ahead", lambda *_: 20)
     app, returned, put_back = App(), asyncio.Event(), WorkerSession._put_back
-    monkeypatch.setattr(WorkerSession, "_put_back", lambda *args: (put_back(*args), returned.set()))
+
+    def noting(*args):
+        put_back(*args)
+        returned.set()
+
+    monkeypatch.setattr(WorkerSession, "_put_back", noting)
 
     @app.job(queue="parse")
     async def parse(number: int) -> None:

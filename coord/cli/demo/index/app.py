@@ -12,10 +12,10 @@ import msgspec
 
 from coord import aio, ops
 from coord.cli.demo.index import keys
-from coord.cli.demo.index.builder import index_build, request_merge
 from coord.cli.demo.index.corpus import in_batches
+from coord.cli.demo.index.elected_build import index_build, request_merge
 from coord.cli.demo.index.files import digest_of, publish_file
-from coord.cli.demo.index.full_text import index_size
+from coord.cli.demo.index.full_text import build_index, index_size
 from coord.cli.demo.index.keys import Listed, MergeRequest, Partial, Published, Root
 from coord.cli.demo.index.partials import (
     Parsed,
@@ -41,7 +41,7 @@ app = App(space=keys.ROOT)
 
 
 @app.job(queue=keys.QUEUE)
-def scan(context: Context, roots: list[Root], directory: str, build: str) -> int:
+def divide(context: Context, roots: list[Root], directory: str, build: str) -> int:
     """Divide the files to index into batches, spawn a parse job for each, and count them."""
     batches = in_batches(build, roots, BATCH_BYTES, BATCHES_MAX)
     for batch in batches:
@@ -71,7 +71,7 @@ def parse(context: Context, batch: Listed, directory: str) -> Partial:
 
 
 @app.job(queue=keys.BUILD_QUEUE)
-async def merge(scanned: list[int], directory: str, build: str) -> Published:
+async def request_index(scanned: list[int], directory: str, build: str) -> Published:
     """Have the elected builder merge the partials, and wait for the index."""
     (batches,) = scanned
     target = Path(directory) / f"index-{build}.db"
@@ -122,3 +122,37 @@ async def rebuild(context: Context, roots: list[Root], directory: str) -> str:
         return await pipelines.start(
             index_pipeline(roots, directory), once=context.id.replace(":", ".")
         )
+
+
+# --- for pipelines of earlier releases, and programs that import these ---
+
+
+@app.job(queue=keys.QUEUE)
+def scan(roots: list[Root], directory: str, build: str) -> list[Listed]:
+    """Divide the files to index into batches, with one parse job each."""
+    batches = []
+    for batch in in_batches(build, roots, BATCH_BYTES, BATCHES_MAX):
+        target = Path(directory) / f"{build}-{batch.number:05}.files"
+        publish_file(target, partial(write_list, files=batch.files))
+        batches.append(Listed(build, batch.number, batch.root, str(target)))
+    return batches
+
+
+@app.job(queue=keys.BUILD_QUEUE)
+def merge(context: Context, partials: list[Partial], directory: str, build: str) -> Published:
+    """Build the index from all partials, after checking their recorded digests."""
+    paths = []
+    for one in sorted(partials, key=lambda one: one.number):
+        if digest_of(Path(one.path)) != one.digest:
+            raise ValueError(f"{one.path} is not what its job recorded")
+        paths.append(Path(one.path))
+    target = Path(directory) / f"index-{build}.db"
+
+    def write(aside: Path) -> None:
+        build_index(aside, paths, lambda done: context.progress(done, len(paths), "merging"))
+
+    publish_file(target, write)
+    size = index_size(target)
+    return Published(
+        build, str(target), size.files, size.terms, size.occurrences, digest_of(target)
+    )

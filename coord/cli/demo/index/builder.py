@@ -1,116 +1,51 @@
-"""The elected builder: every worker takes part in one `Build`, and one of them merges the index.
+"""An elected worker for the merge queue, kept for programs that import it; see `elected_build`.
 
-The builder is a plain blocking function. It is elected in advance, and blocks until the pipeline
-requests a merge. If it is killed, the next in line takes over. Each index is a version of the
-`Build`, which hands it to all workers as a file.
+It takes jobs while it holds the office, and none once it does not. A builder that was replaced
+without noticing does no harm, because its results are refused.
 """
 
 import asyncio
-from collections.abc import Callable
-from concurrent.futures import Future, wait
-from pathlib import Path
 
-import msgspec
 import structlog
 
 from coord.cli.demo.index import keys
-from coord.cli.demo.index.files import digest_of
-from coord.cli.demo.index.full_text import build_index
-from coord.cli.demo.index.keys import MergeRequest, Partial
-from coord.client import ops
-from coord.recipes.blobs import BlobStore
-from coord.recipes.build import Build, Built
-from coord.recipes.election import Leadership
-from coord.recipes.errors import NotLeader
-from coord.recipes.mirror import Mirror
-from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
-from coord.recipes.progress import Reporter
-
-LOOK_AGAIN_S = 0.2  # how soon a waiting builder notices that it has been replaced
+from coord.cli.demo.index.app import app
+from coord.recipes.election import Election
+from coord.recipes.parts.interfaces import KeptLease
+from coord.workers.interfaces import JobClient
+from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.shutdown import Urgency
+from coord.workers.worker.telemetry import Tally
+from coord.workers.worker.worker import Worker
 
 log = structlog.get_logger("builder")
 
 
-def index_build(client: KeyStore, directory: Path) -> Build:
-    """Return the build whose versions are the indexes; it keeps them in the shared `directory`."""
-    return Build(client, keys.OFFICE, blobs=BlobStore(directory))
-
-
-async def request_merge(client: KeyStore, request: MergeRequest) -> int:
-    """Ask the builder for an index, and return the revision after which it is published.
-
-    Repeating a request changes nothing. Another must wait until this index is published.
-    """
-    value = msgspec.json.encode(request)
-    read, write = ops.get(keys.REQUEST), ops.put(keys.REQUEST, value)
-    reply = await client.txn([ops.value(keys.REQUEST, "==", value)], [read], [write, read])
-    stored = only(reply.replies[-1])
-    assert stored is not None
-    return stored.mod_revision
-
-
 async def build_when_elected(
-    client: KeyStore, session: KeptLease, name: str, directory: Path, after: int
-) -> Built:
-    """Return a copy of the next index after revision `after`, built here if this worker is elected.
+    client: JobClient, session: KeptLease, name: str, crew: CrewSettings, ttl_ms: int, tally: Tally
+) -> None:
+    """Take part in the election of the builder; if elected, run merges until the office ends.
 
     Raises:
         SessionLost: the session ended; try again with a new one.
-        ValueError: a partial is damaged.
     """
-    loop = asyncio.get_running_loop()
-    requested: Future[MergeRequest] = Future()
-    draft = directory / f"draft-{name}.db"
-    copy = directory / "received" / f"{name}.db"
-    copy.parent.mkdir(exist_ok=True)
-    reporter = Reporter(client, session, keys.BUILDERS, by=name)
-
-    def report(done: int, total: int, message: str) -> None:
-        loop.call_soon_threadsafe(reporter.report, name, done, total, message)
-
-    def compute(leadership: Leadership) -> Path:
-        log.info("elected", worker=name, token=leadership.token)
-        report(0, 0, "")
-        while not wait((requested,), LOOK_AGAIN_S).done:
-            if leadership.has_ended():
-                raise NotLeader
-        partials = requested.result().partials
-        merge_partials(partials, draft, lambda done: report(done, len(partials), "merging"))
-        return draft
-
-    async def listen() -> None:
-        async with Mirror(client, keys.REQUEST, prefix=False) as mirror:
-            while (found := mirror.keys.get(keys.REQUEST)) is None or found.mod_revision <= after:
-                await mirror.change()
-        requested.set_result(msgspec.json.decode(found.value, type=MergeRequest))
-
-    async with reporter:
-        build = index_build(client, directory)
-        tasks = (
-            asyncio.create_task(build.take_part(session, compute, name, after=after, into=copy)),
-            asyncio.create_task(listen()),
-        )
-        try:
-            built, _ = await asyncio.gather(*tasks)
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
-            reporter.clear(name)
-    draft.unlink(missing_ok=True)
-    return built
-
-
-def merge_partials(partials: list[Partial], path: Path, on_partial: Callable[[int], None]) -> None:
-    """Build an index from all partials, after checking their recorded digests.
-
-    Raises:
-        ValueError: a partial is damaged.
-    """
-    paths = []
-    for one in sorted(partials, key=lambda one: one.number):
-        if digest_of(Path(one.path)) != one.digest:
-            raise ValueError(f"{one.path} is not what its job recorded")
-        paths.append(Path(one.path))
-    path.unlink(missing_ok=True)
-    build_index(path, paths, on_partial)
+    leadership = await Election(client, keys.OFFICE).campaign(session, name)
+    log.info("elected", worker=name, token=leadership.token)
+    settings = WorkerSettings(
+        name=f"{name}.builder",
+        crew=crew,
+        queues=(keys.BUILD_QUEUE,),
+        ttl_ms=ttl_ms,
+        places=app.places,
+        steward=False,
+    )
+    worker = Worker(client, settings)
+    worker.tally = tally
+    working = asyncio.create_task(worker.run())
+    ending = asyncio.create_task(leadership.ended())
+    try:
+        await asyncio.wait((working, ending), return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        worker.shutdown.request(Urgency.NOW)
+        ending.cancel()
+        await asyncio.gather(working, ending, return_exceptions=True)

@@ -17,8 +17,8 @@ import structlog
 from coord import aio
 from coord.cli.demo.index import keys
 from coord.cli.demo.index.app import app
-from coord.cli.demo.index.builder import build_when_elected
-from coord.cli.demo.index.receiver import receive
+from coord.cli.demo.index.elected_build import take_part_in_build
+from coord.cli.demo.index.receipts import report_copy
 from coord.errors import MaybeDone, Unavailable
 from coord.process.parent_death import die_with_parent
 from coord.recipes.errors import SessionLost, session_ends
@@ -69,8 +69,8 @@ async def _take_part(client: aio.Client, name: str, directory: Path, tally: Tall
                 with session_ends():
                     await client.put(keys.MEMBERS + name.encode(), member, lease=session.lease)
                 while True:
-                    built = await build_when_elected(client, session, name, directory, after)
-                    await receive(client, name, built, tally)
+                    built = await take_part_in_build(client, session, name, directory, after)
+                    await report_copy(client, name, built, tally)
                     after = built.revision
         except SessionLost:
             continue

@@ -18,8 +18,8 @@ STAGES = ("scan", "parse", "merge", "publish")
 def index_pipeline(roots: list[Root], directory: str) -> Pipeline:
     """Return the pipeline that indexes `roots`, with its files in the shared `directory`."""
     shared: dict[str, object] = {"directory": directory}
-    scan = Call("scan", {"roots": msgspec.to_builtins(roots), **shared}, keys.QUEUE)
-    merge = Collect(("scan",), Call("merge", shared, keys.BUILD_QUEUE), "scanned")
+    scan = Call("divide", {"roots": msgspec.to_builtins(roots), **shared}, keys.QUEUE)
+    merge = Collect(("scan",), Call("request_index", shared, keys.BUILD_QUEUE), "scanned")
     publish = Collect(("merge",), Call("publish", {}, keys.BUILD_QUEUE), "merged")
     return Pipeline(
         "index",

@@ -1,40 +1,52 @@
-"""Checks a worker's copy of an index against what the pipeline has published, and reports it."""
+"""Copies each published index, kept for programs that import it; the demo uses `receipts`."""
 
 import asyncio
+from collections.abc import Sequence
+from pathlib import Path
 
 import msgspec
 
 from coord.cli.demo.index import keys
-from coord.cli.demo.index.files import digest_of
-from coord.recipes.build import Built
+from coord.cli.demo.index.files import copy_file, digest_of
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.worker.telemetry import Tally
 
 
-async def receive(client: KeyStore, name: str, built: Built, tally: Tally) -> None:
-    """Report the copy of an index when that is published; nothing if a later one already is."""
-    assert built.path is not None
-    digest = await asyncio.to_thread(digest_of, built.path)
-    published = await _published(client, built.revision)
-    if published.revision == built.revision:
-        received = keys.Received(
-            build=published.build,
-            path=str(built.path),
-            digest=digest,
-            verified=digest == published.digest,
-            done=tally.done,
-            stale=tally.stale,
-        )
-        await client.put(keys.RECEIVED + name.encode(), msgspec.json.encode(received))
+async def receive(client: KeyStore, name: str, directory: Path, tallies: Sequence[Tally]) -> None:
+    """Fetch each published index into `directory` and report it to the cluster, until cancelled.
 
-
-async def _published(client: KeyStore, revision: int) -> keys.Published:
-    """Wait until the index that was built at `revision` is published, or a later one."""
+    It reads before it watches, so a worker that starts late also gets the newest index.
+    """
+    has = ""
     async with Mirror(client, keys.PUBLISHED, prefix=False) as mirror:
         while True:
-            if found := mirror.keys.get(keys.PUBLISHED):
+            found = mirror.keys.get(keys.PUBLISHED)
+            if found is not None:
                 published = msgspec.json.decode(found.value, type=keys.Published)
-                if published.revision >= revision:
-                    return published
+                if published.build != has:
+                    await _fetch(client, name, directory, published, tallies)
+                    has = published.build
+                    continue
             await mirror.change()
+
+
+async def _fetch(
+    client: KeyStore,
+    name: str,
+    directory: Path,
+    published: keys.Published,
+    tallies: Sequence[Tally],
+) -> None:
+    target = directory / f"{name}.db"
+    await asyncio.to_thread(copy_file, Path(published.path), target)
+    digest = await asyncio.to_thread(digest_of, target)
+    received = keys.Received(
+        build=published.build,
+        path=str(target),
+        digest=digest,
+        verified=digest == published.digest,
+        done=sum(tally.done for tally in tallies),
+        stale=sum(tally.stale for tally in tallies),
+    )
+    await client.put(keys.RECEIVED + name.encode(), msgspec.json.encode(received))

@@ -9,19 +9,20 @@ import msgspec
 import pytest
 
 from coord.cli.demo.index import keys
-from coord.cli.demo.index.app import app, parse, scan
-from coord.cli.demo.index.builder import build_when_elected, merge_partials, request_merge
+from coord.cli.demo.index.app import app, divide, merge, parse, scan
 from coord.cli.demo.index.count import DirectCount, count_directly
+from coord.cli.demo.index.elected_build import merge_partials, request_merge, take_part_in_build
 from coord.cli.demo.index.files import digest_of
 from coord.cli.demo.index.full_text import index_size, term_counts
 from coord.cli.demo.index.keys import Listed, MergeRequest, Partial, Published, Root
 from coord.cli.demo.index.pipeline import index_pipeline
-from coord.cli.demo.index.receiver import receive
+from coord.cli.demo.index.receipts import report_copy
 from coord.cli.demo.index.search import search
 from coord.cli.demo.index.view import view_of
 from coord.recipes.build import Built
 from coord.recipes.mirror import Mirror
 from coord.testing.local import LocalCluster, in_loop
+from coord.workers import Kit
 from coord.workers.pipelines.checks import check
 from coord.workers.worker.telemetry import Tally
 
@@ -39,7 +40,7 @@ def roots(tmp_path: Path) -> list[Root]:
 def parsed(roots: list[Root], directory: Path) -> list[Partial]:
     """Do what the scan and the parse jobs do, here."""
     context = Mock()
-    batches = scan(context, roots, str(directory), "b1")
+    batches = divide(context, roots, str(directory), "b1")
     assert batches == context.spawn.call_count
     lists = sorted(directory.glob("b1-*.files"))
     listed = [Listed("b1", number, roots[number], str(path)) for number, path in enumerate(lists)]
@@ -90,7 +91,7 @@ async def test_the_next_builder_merges_if_the_elected_one_is_lost_and_all_get_th
             name: await stack.enter_async_context(client.session(ttl_ms=60_000)) for name in names
         }
         workers = {
-            name: asyncio.create_task(build_when_elected(client, session, name, tmp_path, 0))
+            name: asyncio.create_task(take_part_in_build(client, session, name, tmp_path, 0))
             for name, session in sessions.items()
         }
         while not (elected := view_of(mirror.keys).builder):
@@ -113,7 +114,7 @@ async def test_a_worker_says_whether_its_copy_is_what_was_published(tmp_path: Pa
 
     async def told(revision: int, published: Published) -> keys.Received:
         await asyncio.gather(
-            receive(client, "w9", Built(b"", revision, path=copy), Tally(done=4)),
+            report_copy(client, "w9", Built(b"", revision, path=copy), Tally(done=4)),
             client.put(keys.PUBLISHED, msgspec.json.encode(published)),
         )
         async with Mirror(client, keys.ROOT) as mirror:
@@ -123,3 +124,14 @@ async def test_a_worker_says_whether_its_copy_is_what_was_published(tmp_path: Pa
     assert (first.build, first.verified, first.done) == ("b1", True, 4)
     second = await told(6, Published("b2", "", 0, 0, 0, "0" * 64, 6))
     assert (second.build, second.verified) == ("b2", False)
+
+
+def test_the_jobs_of_earlier_releases_still_build_an_index(tmp_path):
+    texts = tmp_path / "texts"
+    texts.mkdir()
+    (texts / "a.txt").write_text("three plain words")
+    directory, roots = str(tmp_path), [keys.Root(str(texts), "*.txt")]
+    with Kit(app):
+        (batch,) = scan.enqueue(roots, directory, "b1").result()
+        partials = [parse.enqueue(batch, directory).result()]
+        assert merge.enqueue(partials, directory, "b1").result().terms == 3
