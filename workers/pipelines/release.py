@@ -58,7 +58,12 @@ class StagePages:
     is_fed: bool
     causes: Mapping[str, str] = field(factory=dict)
 
-    async def after(self, page: str) -> AsyncIterator[tuple[str, PageCalls]]:
+    async def after(self, page: str) -> AsyncIterator[tuple[str, Calls]]:
+        """Yield the pages of `lazily_after`, each with all its calls."""
+        async for name, calls in self.lazily_after(page):
+            yield name, tuple([call async for call in calls(0)])
+
+    async def lazily_after(self, page: str) -> AsyncIterator[tuple[str, PageCalls]]:
         """Yield the name and calls of each page after `page`.
 
         Raises:
@@ -235,7 +240,7 @@ async def next_batch(
     space, feeds = pages.places.space, pages.stage.feeds
     filling = _Filling(space, group, feeds, now_unix_ms, at, tags)
     cursor, item = at.cursor, at.cursor.item
-    async for name, calls in pages.after(cursor.page):
+    async for name, calls in pages.lazily_after(cursor.page):
         async for call in calls(item):
             try:
                 fits = filling.add(call, call.queue in limited)

@@ -20,11 +20,11 @@ from coord.client.outlasting import outlasting
 from coord.client.racing import join
 from coord.errors import MaybeDone, Unavailable
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import RangeReply
+from coord.protocol.requests import Compare, RangeReply
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.claims import Claimer
-from coord.recipes.parts.idle import IdleLine
+from coord.recipes.parts.idle import IdleLine, Listen
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.released import read_access
@@ -121,6 +121,8 @@ class LeftJobs:
         known: Callable[[], KnownFunctions],
         room: Callable[[], int],
         expected: set[bytes],
+        guards: Sequence[Compare] | None = None,
+        opening: Listen | None = None,
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -133,6 +135,8 @@ class LeftJobs:
             known: returns the job functions that the worker can run.
             room: returns how many jobs may be claimed.
             expected: the keys of jobs that are being claimed; kept up to date here.
+            guards: conditions for every claim; by default, that the queue is open to such jobs.
+            opening: waits until those conditions may hold.
         """
         self._client = client
         self._session = session
@@ -140,7 +144,8 @@ class LeftJobs:
         self._at = at = places.queue(queue)
         self._queue = queue
         self._worker = worker
-        self._guards = (unchanged_since(at.shut, 0),)
+        self._own_opening = opening
+        self._guards = (unchanged_since(at.shut, 0),) if guards is None else tuple(guards)
         """That nothing has closed the queue since it was last found open to released jobs."""
         self._known = known
         self._room = room
@@ -200,7 +205,7 @@ class LeftJobs:
             claimer,
             at.idle_for(kind),
             self._worker.encode(),
-            self._opening,
+            self._own_opening or self._opening,
             room=self._room,
         )
         while True:

@@ -30,7 +30,8 @@ _FASTEST, _SLOWEST = 1.0501, 0.9499  # clocks
 class JobLog:
     """The jobs of one space, as in the log."""
 
-    def __init__(self, told: Told, places: Places) -> None:
+    def __init__(self, told: Told, play: Play | Places) -> None:
+        places = play if isinstance(play, Places) else play.places
         self.rules = JobRules(places)
         self.counts: Counter[str] = Counter()
         self._told = told
@@ -254,7 +255,7 @@ def check_jobs(told: Told, play: Play) -> Counter[str]:
 
 def judged(told: Told, play: Play) -> JobLog:
     """Return the checked log of a play's jobs."""
-    log = JobLog(told, play.places)
+    log = JobLog(told, play)
     log.read()
     log.check_end()
     return log

@@ -39,7 +39,7 @@ class _Ahead(Pace):
         return self._jobs
 
 
-class SimWorker(Worker):
+class FixedPaceWorker(Worker):
     """A worker whose registry entry does not depend on the machine, and with a fixed pace."""
 
     def __init__(
@@ -54,28 +54,33 @@ class SimWorker(Worker):
         return msgspec.structs.replace(super().entry(), host="simulated", pid=1)
 
 
-def _worker(actor: Actor, play: Play, name: str, functions: tuple[str, ...]) -> SimWorker:
-    luck = actor.luck
-    crew = CrewSettings(
-        "inline:app",
-        slots=luck.choice((1, 3)),
-        jobs_per_child_max=luck.choice((0, 0, 5)),
-        cancel_grace_ms=150,
-    )
-    settings = WorkerSettings(
-        name,
-        crew,
-        tuple(luck.sample(QUEUES, len(QUEUES))),
-        fair=luck.random() < 0.5,
-        ttl_ms=actor.ttl_ms,
-        grace_s=0.1,
-        places=play.places,
-        hand_back_s=0.5,
-    )
-    usual = SimFunctions(actor, play, names=functions)
-    known = play.functions(actor) if play.functions else usual
-    pool = InlineChildPool(crew, LoopTimer(), known, None)
-    return SimWorker(actor.client, settings, pool, luck, luck.choice((0, 0, 3)))
+class SimWorker(FixedPaceWorker):
+    """A worker of a play, with random settings."""
+
+    def __init__(
+        self, actor: Actor, play: Play, name: str, functions: tuple[str, ...] = NAMES
+    ) -> None:
+        luck = actor.luck
+        crew = CrewSettings(
+            "inline:app",
+            slots=luck.choice((1, 3)),
+            jobs_per_child_max=luck.choice((0, 0, 5)),
+            cancel_grace_ms=150,
+        )
+        settings = WorkerSettings(
+            name,
+            crew,
+            tuple(luck.sample(QUEUES, len(QUEUES))),
+            fair=luck.random() < 0.5,
+            ttl_ms=actor.ttl_ms,
+            grace_s=0.1,
+            places=play.places,
+            hand_back_s=0.5,
+        )
+        usual = SimFunctions(actor, play, names=functions)
+        known = play.functions(actor) if play.functions else usual
+        pool = InlineChildPool(crew, LoopTimer(), known, None)
+        super().__init__(actor.client, settings, pool, luck, luck.choice((0, 0, 3)))
 
 
 def working(play: Play) -> Callable[[Actor], Awaitable[None]]:
@@ -103,7 +108,7 @@ async def _live(actor: Actor, play: Play, number: int, over: asyncio.Future[None
     # A worker that stays until the end must know all functions, as no other one might.
     is_partial = play.releases and patience_s is not None
     functions = (luck.choice(NAMES),) if is_partial else NAMES
-    worker = _worker(actor, play, name, functions)
+    worker = SimWorker(actor, play, name, functions)
     running = asyncio.create_task(worker.run(), name=f"worker {name}")
     try:
         await asyncio.wait((running, over), timeout=patience_s, return_when=asyncio.FIRST_COMPLETED)

@@ -12,7 +12,7 @@ from coord.workers.testing.sim.combinations.application import Application
 from coord.workers.testing.sim.combinations.links import LinkedClient
 from coord.workers.testing.sim.combinations.plan import Blow, Fault
 from coord.workers.testing.sim.combinations.record import Life, Record
-from coord.workers.testing.sim.working import SimWorker
+from coord.workers.testing.sim.working import FixedPaceWorker
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 
@@ -28,7 +28,7 @@ class _Machine:
         self.process = LoopProcess(name, record.schedule)
         self.client = LinkedClient(record.cluster, record.schedule, self.process, luck)
         self.application = Application(record, self.process, self.client, is_old=is_old)
-        self.worker: SimWorker | None = None
+        self.worker: FixedPaceWorker | None = None
         self._urgency = Urgency.NONE
         app = self.application.app
         record.lives[name] = Life(number, frozenset(app.names), is_old)
@@ -40,7 +40,7 @@ class _Machine:
 
         async def work() -> None:
             pool = InlineChildPool(crew, timer, app, None)
-            self.worker = SimWorker(self.client, settings, pool, luck, seat.ahead)
+            self.worker = FixedPaceWorker(self.client, settings, pool, luck, seat.ahead)
             self.worker.shutdown.request(self._urgency)
             await self.worker.run()
             self.client.close()
