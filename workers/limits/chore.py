@@ -254,6 +254,7 @@ class _Round:
         """Taken again after each wait, or a bucket would refill from before a job's start."""
         self._looked_at: dict[str, None] = {}
         self._rooms: dict[str, int | None] = {}
+        self._refills: dict[str, int] = {}
         self._used: Counter[str] = Counter()
         self.served: dict[LaneKey, None] = {}
         """The lanes from which jobs were chosen."""
@@ -266,6 +267,7 @@ class _Round:
             self._looked_at[name] = None
             self._lanes.wake(name)
         chosen = self._lanes.choose(self._room, ROUND_JOBS)
+        self._note_refills()  # a token that comes while this round goes on needs another round
         jobs, repairs = await self._read(chosen)
         limits = {name for _, _, job in jobs.values() for name in job.limits}
         if any(map(self._usage.has_rate, limits)):
@@ -273,6 +275,7 @@ class _Round:
         self._now_unix_ms = self._timer.now_unix_ms()
         self._rooms.clear()  # rules may have changed during the read
         places, moves = self._term.places, self._admissions(chosen, jobs, repairs)
+        self._note_refills()
         # Tokens are stored first, so that no crash lets the next steward spend them again.
         # Their steps are not merged: after a failure, they would be sent later than counted.
         buckets = self._buckets(refilled)
@@ -330,12 +333,16 @@ class _Round:
 
     def refills(self) -> dict[str, int]:
         """Return when to look at the limits of this round again, in Unix milliseconds."""
-        self._now_unix_ms = self._timer.now_unix_ms()
-        usage, now_unix_ms = self._usage, self._now_unix_ms
-        times = {name: usage.refill_unix_ms(name, now_unix_ms) for name in self._looked_at}
+        now_unix_ms = self._now_unix_ms = self._timer.now_unix_ms()
+        self._note_refills()
         # A token that came back is stored at once; readers would take the limit for full.
-        times |= {name: now_unix_ms for name in times if usage.is_unsaved(name, now_unix_ms)}
-        return {name: unix_ms for name, unix_ms in times.items() if unix_ms is not None}
+        unsaved = [name for name in self._looked_at if self._usage.is_unsaved(name, now_unix_ms)]
+        return self._refills | dict.fromkeys(unsaved, now_unix_ms)
+
+    def _note_refills(self) -> None:
+        for name in self._looked_at:
+            if (unix_ms := self._usage.refill_unix_ms(name, self._now_unix_ms)) is not None:
+                self._refills[name] = min(unix_ms, self._refills.get(name, unix_ms))
 
     def _room(self, name: str) -> int | None:
         """Return the room that a limit had before this round."""

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from coord.testing.local import in_loop, settle
 from coord.workers import App, Gate, Kit, Limit, Signal, State
 from coord.workers.jobs.job import Job, JobId, decode_job
@@ -241,3 +243,25 @@ async def test_a_limit_is_not_shown_as_full_after_an_admission_that_came_too_lat
         assert await _ready(world) == 0
         views = await read_limits(world.client, world.places, {"api": 1}, world.timer.now_unix_ms())
         assert views["api"].room == 1
+
+
+@pytest.mark.parametrize("readings", range(12))
+@in_loop
+async def test_a_token_that_comes_during_a_round_is_not_missed(monkeypatch, readings):
+    world = JobWorld()
+    async with at_work(world, AdmissionChore):
+        await _set(world, rate=1)
+        await _enqueue(world, 2)
+        await world.start_all()
+    await world.advance(999)
+    honest, left = world.timer.now_unix_ms, iter(range(readings, -1, -1))
+
+    def ticking():
+        if next(left, None) == 0:
+            world.timer.advance(1)
+        return honest()
+
+    monkeypatch.setattr(world.timer, "now_unix_ms", ticking)
+    async with at_work(world, AdmissionChore):
+        await world.advance(1)
+        assert await _ready(world) == 1
