@@ -83,6 +83,7 @@ class Watchdog:
         self._renewing: set[KeptLease] = set()
         self._has_warned = False
         self._seen_ms = 0.0  # when it last saw the loop blocked
+        self._seen_early_ms = 0.0  # likewise, but in time to renew; never in a suspended process
         self._place = ""  # of the code that blocked it then
         self._fault = ""
 
@@ -106,7 +107,7 @@ class Watchdog:
     def why_not_renewed(self, kept: KeptLease, since_ms: float, until_ms: float) -> str:
         """Return why a lease has ended although the watchdog was there, for a blocked loop."""
         place = self._place if self._seen_ms >= since_ms else ""
-        if until_ms - since_ms > kept.blocked_ms_max:
+        if until_ms - since_ms > kept.blocked_ms_max and self._seen_early_ms >= since_ms:
             return f"{place}, longer than blocked_ms_max={kept.blocked_ms_max:g} allows"
         if self._fault:
             return f"{place}, and renewing from another thread failed: {self._fault}"
@@ -143,7 +144,9 @@ class Watchdog:
             # A loop that has recovered may have to connect again before it can renew.
             self._needed_until_ms = now_ms + shortest_ms
             self._seen_ms, self._place = now_ms, _place_of(self._thread_id)
-            if late_ms > shortest_ms and not self._has_warned:
+            if late_ms <= shortest_ms:
+                self._seen_early_ms = now_ms
+            elif not self._has_warned:
                 self._warn(late_ms)
         if not is_wanted or now_ms >= self._needed_until_ms:
             await self._disconnect()

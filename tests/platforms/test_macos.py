@@ -110,7 +110,9 @@ def test_the_holder_of_a_lock_that_wakes_ends_its_command_and_what_that_started(
     )  # fmt: skip
     program = int(until(holder, "started").split()[1])
     holder.send_signal(signal.SIGPROF)
-    assert holder.communicate(timeout=PATIENCE_S)[0] == "coord: the lock was lost\n"
+    *_, cause, last = holder.communicate(timeout=PATIENCE_S)[0].splitlines()
+    assert "the process was suspended" in cause
+    assert last == "coord: the lock was lost"
     assert wait_for_exit(program, 0)
 
 

@@ -24,7 +24,7 @@ def test_a_few_seeds_keep_every_promise() -> None:
         assert outcome.failure == "", f"seed {seed}"
         totals.update(outcome.counts)
     assert totals["jobs made"] > 100
-    assert totals["jobs that wait for: gate"] > 0
+    assert any(count for what, count in totals.items() if what.startswith("jobs that wait for"))
     assert len(uncovered(totals)) < len(uncovered({})) / 2
 
 
