@@ -96,8 +96,7 @@ class GrpcServer:
             connection.go_away()
         streams = [each for connection in self._connections for each in connection.streams]
         await _finished([each.task for each in streams if not each.has_no_end], patience_s)
-        for connection in list(self._connections):
-            connection.close()
+        await asyncio.gather(*(each.close_gracefully(patience_s) for each in self._connections))
         # Who waited for a lock must leave its line, which takes a request.
         await _finished([each.task for each in streams], patience_s)
 

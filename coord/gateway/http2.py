@@ -246,6 +246,7 @@ class Http2Connection(asyncio.Protocol):
         self._out: list[bytes] = []
         self._is_flushing = False  # in this loop iteration
         self._pinged: asyncio.TimerHandle | None = None
+        self._may_close = asyncio.Event()  # the peer has read all output, or is gone
         self.peer_name = ""
         """The common name of the peer's certificate, if that was verified."""
         self.first_window = _WINDOW_FIRST
@@ -288,6 +289,7 @@ class Http2Connection(asyncio.Protocol):
         """Stop every request."""
         self._connections.discard(self)
         self._transport = None
+        self._may_close.set()
         streams, self._streams = list(self._streams.values()), {}
         self._blocked.clear()
         for stream in streams:
@@ -367,6 +369,18 @@ class Http2Connection(asyncio.Protocol):
         self._is_leaving = True
         last = _NUMBER.pack(self._newest) + _NUMBER.pack(code)
         self.write(frame(_GO_AWAY, 0, 0, last + words.encode()[:200]))
+
+    async def close_gracefully(self, timeout_s: float) -> None:
+        """Close the connection once the peer has read all output, or after the timeout.
+
+        A peer that writes to a closed socket gets a reset, and loses what it has not read yet:
+        responses, and the GOAWAY that tells it which requests it may repeat. Frames are read in
+        order, so the answer to a last ping shows that nothing is unread.
+        """
+        self.write(frame(_PING, 0, 0, bytes(_PING_BYTES)))
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._may_close.wait(), timeout_s)
+        self.close()
 
     def close(self) -> None:
         """Close the connection after sending the remaining data."""
@@ -476,6 +490,7 @@ class Http2Connection(asyncio.Protocol):
         if number != 0:
             raise Http2Error(_PROTOCOL_ERROR, "a ping on a stream")
         if flags & _ACK:
+            self._may_close.set()
             return
         # Go's client sends a ping with most requests. An answer of its own would wake the client
         # for nothing, and delay the request.

@@ -247,3 +247,27 @@ async def test_whoever_breaks_the_protocol_is_told_so_and_let_go(sent: bytes) ->
     await settle()
     assert len(wire.frames(GO_AWAY)) == 1
     assert wire.closed
+
+
+@in_loop
+async def test_a_graceful_close_waits_until_the_peer_has_read_everything() -> None:
+    connection, wire = connected()
+    connection.data_received(PREFACE)
+    connection.go_away()
+    closing = asyncio.create_task(connection.close_gracefully(60))
+    await settle()
+    connection.data_received(request(1, b"sent before the GOAWAY was read"))
+    await settle()
+    assert not wire.closed
+    ((_, _, payload),) = wire.frames(PING)
+    connection.data_received(frame(PING, ACK, 0, payload))
+    await settle()
+    assert wire.closed
+    await closing
+
+
+@in_loop
+async def test_a_silent_peer_delays_a_graceful_close_only_until_the_timeout() -> None:
+    connection, wire = connected()
+    await connection.close_gracefully(0.01)
+    assert wire.closed
