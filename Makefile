@@ -8,11 +8,11 @@ SECONDS ?= 60
 # Number of test processes; most tests spend their time waiting for processes they start.
 TESTERS ?= 2
 PYTEST = $(BIN)/python -m pytest -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
-LONG := tests/sim tests/coord/testing tests/recipes/testing tests/workers/testing tests/integration
+LONG := tests/coord/simulation tests/coord/testing tests/workers/testing tests/integration
 LONG += tests/workers/worker tests/workers/console tests/coord/gateway tests/celery tests/examples
 LONG += tests/platforms tests/web
-PLANTED := tests/sim/test_planted_bugs.py tests/sim/test_planted_member_bugs.py
-PLANTED += tests/recipes/testing/test_planted_bugs.py
+PLANTED := tests/coord/simulation/cluster/test_planted_bugs.py tests/coord/simulation/cluster/test_planted_member_bugs.py
+PLANTED += tests/coord/simulation/recipes/test_planted_bugs.py
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
 CHART := docs/operations/kubernetes/chart
 PATHS := $(wildcard coord tests examples)
@@ -76,19 +76,19 @@ format: $(VENV)/.stamp ## format the code and fix what ruff can fix
 	$(BIN)/ruff format
 
 sim: $(VENV)/.stamp ## simulate SEEDS (1000) clusters with faults
-	$(BIN)/python -m coord.testing.sim --seeds $(SEEDS)
+	$(BIN)/python -m coord.simulation.cluster --seeds $(SEEDS)
 
 sim-recipes: SEEDS = 500
 sim-recipes: $(VENV)/.stamp ## simulate SEEDS (500) clusters with faults and programs that use recipes
-	$(BIN)/python -m coord.recipes.testing.sim --seeds $(SEEDS)
+	$(BIN)/python -m coord.simulation.recipes --seeds $(SEEDS)
 
 sim-jobs: SEEDS = 500
 sim-jobs: $(VENV)/.stamp ## simulate SEEDS (500) clusters with faults, workers and stewards
-	$(BIN)/python -m coord.workers.testing.sim --seeds $(SEEDS)
+	$(BIN)/python -m coord.simulation.jobs --seeds $(SEEDS)
 
 sim-combinations: SEEDS = 3000
 sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job features with faults
-	$(BIN)/python -m coord.workers.testing.sim.combinations --seeds $(SEEDS)
+	$(BIN)/python -m coord.simulation.jobs.combinations --seeds $(SEEDS)
 
 bench: $(VENV)/.stamp ## measure throughput and latency of a local three-node cluster
 	$(BIN)/python -m tests.bench.coord_only
@@ -190,10 +190,10 @@ bench-profile: $(VENV)/.stamp ## measure the stages of a put in leader, follower
 		$(BIN)/python -m tests.bench.profile_leader --who $$who || exit 1; done
 
 chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60), and check the history
-	$(BIN)/python -m coord.testing.chaos --seconds $(SECONDS)
+	$(BIN)/python -m coord.simulation.chaos.cluster --seconds $(SECONDS)
 
 chaos-jobs: $(VENV)/.stamp ## kill and pause workers, stewards and leader nodes for SECONDS (60), and check all jobs
-	$(BIN)/python -m coord.workers.chaos --seconds $(SECONDS) --durable 0.04
+	$(BIN)/python -m coord.simulation.chaos.jobs --seconds $(SECONDS) --durable 0.04
 
 fuzz: $(VENV)/.stamp ## feed damaged input to all decoders for SECONDS (60), then run long property tests
 	$(BIN)/python tests/fuzz/fuzz_decoders.py --seconds $(SECONDS)

@@ -1,7 +1,4 @@
-"""For tests: a store inside the test's process, and real clusters on loopback.
-
-The rest of this package is coord's own simulator and its checks.
-"""
+"""For tests: a store inside the test's process, and real clusters on loopback."""
 
 from coord.lazy_names import lazy_names
 

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import free_base_port, stop, wait_for
-from coord.testing.node_fleet import NodeFleet
 from tests.bench.coord_cluster import pause
 
 MEMBERS = ("n1", "n2", "n3")

@@ -29,12 +29,12 @@ from coord.node.data_folder.offline import read_offline
 from coord.node.data_folder.restoring import restore_member
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compact, Put, Range, RangeReply
+from coord.simulation.chaos.node_fleet import NodeFleet
+from coord.simulation.cluster.harness.feed import Feed
 from coord.store.machine import Store
 from coord.store.packing import Packing
 from coord.store.spans import prefix_end
-from coord.testing.feed import Feed
 from coord.testing.local_cluster import wait_for
-from coord.testing.node_fleet import NodeFleet
 from coord.workers.console.job_times import read_job_times
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import search

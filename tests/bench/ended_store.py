@@ -17,12 +17,12 @@ from coord.protocol import limits
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, Compact, DeleteRange, LeaseGrant, Put, Txn
 from coord.recipes.parts.expiry import KEYS_MAX as LEASE_KEYS
+from coord.simulation.cluster.harness.feed import Feed, load
 from coord.store.blocks import Block, Head, KeyRows, LeaseRows, PackedLeases, PackedRows, UndoRows
 from coord.store.blockstream import BlockWriter
 from coord.store.leases import LeaseState
 from coord.store.machine import Store
 from coord.store.packed.block import KEYS_MAX, LEASE, PackedBlock, mark_of, pack_block
-from coord.testing.feed import Feed, load
 from tests.bench.real_jobs import DONE
 
 WORKERS = 4  # each has its own leases, so a block has keys of so many

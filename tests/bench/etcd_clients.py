@@ -16,8 +16,8 @@ from pathlib import Path
 import click
 
 import coord
+from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import stop, wait_for
-from coord.testing.node_fleet import NodeFleet
 from tests.bench.compare_etcd import build_etcdload, missing
 from tests.bench.cpu_time import children
 from tests.coord.gateway.servers import wait_until_served

@@ -24,8 +24,8 @@ import click
 
 from coord import aio, ops
 from coord.recipes.live import Live
+from coord.simulation.cluster.harness.relay import Relay
 from coord.testing.local_cluster import started_cluster
-from coord.testing.relay import Relay
 from tests.bench.holder import TTL_MS, effect_key, hold
 
 KINDS = ("lock", "office")

@@ -12,8 +12,8 @@ import click
 import coord
 from coord.client import ops
 from coord.errors import CoordError
+from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.testing.local_cluster import wait_for
-from coord.testing.node_fleet import NodeFleet
 
 NAMES = ("n1", "n2", "n3")
 PATIENCE_S = 300.0

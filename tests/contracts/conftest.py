@@ -9,7 +9,7 @@ from typing import Protocol, TypeVar
 
 import pytest
 
-from coord.testing.schedule import Schedule
+from coord.simulation.cluster.schedule import Schedule
 from coord.transport.base import ClientListener, Dialer, PeerTransport
 from coord.transport.memory import MemoryNetwork
 from coord.transport.settings import LinkSettings

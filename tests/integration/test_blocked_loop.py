@@ -16,9 +16,9 @@ from coord import aio
 from coord.auth.records import Access, Permission
 from coord.errors import Misuse
 from coord.recipes import Build, Leadership, Lock, Presence, SessionLost
+from coord.simulation.cluster.users import apply_change, user_ops, users_on
 from coord.testing.local import in_loop
 from coord.testing.local_cluster import started_cluster, wait_for
-from coord.testing.users import apply_change, user_ops, users_on
 from coord.workers.jobs.keys import Places
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.testing.chaos.campaign import Campaign, Plan
+from coord.simulation.chaos.cluster.campaign import Campaign, Plan
 from coord.testing.local_cluster import started_cluster
 
 

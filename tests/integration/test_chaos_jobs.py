@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from coord.simulation.chaos.jobs.campaign import Campaign
+from coord.simulation.chaos.jobs.fleet import Fleet
+from coord.simulation.chaos.jobs.plan import Plan
 from coord.testing.local_cluster import started_cluster
-from coord.workers.chaos.campaign import Campaign
-from coord.workers.chaos.fleet import Fleet
-from coord.workers.chaos.plan import Plan
 
 
 @pytest.mark.slow

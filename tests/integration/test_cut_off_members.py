@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import coord
+from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
 from coord.testing.local_cluster import wait_for
-from coord.testing.node_fleet import NodeFleet, started_fleet
 
 pytestmark = pytest.mark.integration
 

@@ -14,8 +14,8 @@ import pytest
 import coord
 from coord.node.data_folder.folder import Folder
 from coord.raft.messages import Write
+from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
 from coord.testing.local_cluster import wait_for
-from coord.testing.node_fleet import NodeFleet, started_fleet
 from coord.wal.disk import RealDisk
 from coord.wal.wal import Wal
 

@@ -18,8 +18,8 @@ from coord.cli.main import main
 from coord.protocol.requests import Txn
 from coord.recipes import Election
 from coord.recipes.blocking import Lock
+from coord.simulation.cluster.users import ROOT_PASSWORD, apply_change, user_ops, users_on
 from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
-from coord.testing.users import ROOT_PASSWORD, apply_change, user_ops, users_on
 from coord.transport.settings import TlsFiles
 from coord.workers import App
 from tests.transport.certificates import Authority, authority

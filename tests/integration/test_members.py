@@ -8,8 +8,8 @@ import pytest
 
 import coord
 from coord.errors import ErrorCode, Refused, Unavailable
+from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
 from coord.testing.local_cluster import wait_for
-from coord.testing.node_fleet import NodeFleet, started_fleet
 
 pytestmark = pytest.mark.integration
 

@@ -14,8 +14,8 @@ import coord
 from coord.cli.main import main
 from coord.client.auth import permission
 from coord.errors import ErrorCode, Refused
+from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
-from coord.testing.users import ROOT_PASSWORD, user_ops, users_on
 from coord.workers import App, roles
 from coord.workers.jobs.keys import Places
 

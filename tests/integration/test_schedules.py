@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 
 import coord
+from coord.simulation.jobs.harness.schedule_world import due_of
 from coord.testing.local_cluster import started_cluster, stop, wait_for
 from coord.workers.blocking import ScheduleStore
 from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.schedule import Every, Overlap, Schedule
 from coord.workers.schedules.times import parse_time
-from coord.workers.testing.schedule_world import due_of
 
 pytestmark = pytest.mark.integration
 

@@ -16,9 +16,9 @@ from coord.auth.records import Access, Permission
 from coord.certificates import making
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.errors import Unavailable
+from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
+from coord.simulation.cluster.users import apply_change, user_ops, users_on
 from coord.testing.local_cluster import started_cluster, wait_for
-from coord.testing.node_fleet import NodeFleet, started_fleet
-from coord.testing.users import apply_change, user_ops, users_on
 
 pytestmark = pytest.mark.integration
 MEMBERS = ("n1", "n2", "n3")

@@ -11,8 +11,13 @@ from coord.raft.messages import (
     VoteReply,
     Written,
 )
-from coord.testing.cores import CoreGroup
-from coord.testing.lone_core import CLUSTER, ELECTION_TICKS, LoneCore, lone_settings
+from coord.simulation.cluster.harness.cores import CoreGroup
+from coord.simulation.cluster.harness.lone_core import (
+    CLUSTER,
+    ELECTION_TICKS,
+    LoneCore,
+    lone_settings,
+)
 
 
 def group_of(size: int) -> CoreGroup:

@@ -1,8 +1,8 @@
 """What Raft implementations got wrong about changing members, each kept from coming back."""
 
 from coord.raft.messages import Membership, ProposeMembership
-from coord.testing.cores import CoreGroup
-from coord.testing.lone_core import ELECTION_TICKS, lone_settings
+from coord.simulation.cluster.harness.cores import CoreGroup
+from coord.simulation.cluster.harness.lone_core import ELECTION_TICKS, lone_settings
 
 
 def group_of(size: int, members: Membership | None = None) -> CoreGroup:

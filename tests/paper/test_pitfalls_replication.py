@@ -9,8 +9,14 @@ from coord.raft.messages import (
     Propose,
     Received,
 )
-from coord.testing.cores import CoreGroup
-from coord.testing.lone_core import CLUSTER, ELECTION_TICKS, LoneCore, entries_of, lone_settings
+from coord.simulation.cluster.harness.cores import CoreGroup
+from coord.simulation.cluster.harness.lone_core import (
+    CLUSTER,
+    ELECTION_TICKS,
+    LoneCore,
+    entries_of,
+    lone_settings,
+)
 
 
 def group_of(size: int) -> CoreGroup:

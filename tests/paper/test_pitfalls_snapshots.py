@@ -8,8 +8,12 @@ from coord.raft.messages import (
     SnapshotReply,
 )
 from coord.raft.progress import ProgressState
-from coord.testing.cores import CoreGroup
-from coord.testing.lone_core import ELECTION_TICKS, HEARTBEAT_TICKS, lone_settings
+from coord.simulation.cluster.harness.cores import CoreGroup
+from coord.simulation.cluster.harness.lone_core import (
+    ELECTION_TICKS,
+    HEARTBEAT_TICKS,
+    lone_settings,
+)
 
 
 def behind() -> CoreGroup:

@@ -21,8 +21,8 @@ from coord.raft.messages import (
     Written,
 )
 from coord.raft.settings import Restored
-from coord.testing.cores import CoreGroup
-from coord.testing.lone_core import (
+from coord.simulation.cluster.harness.cores import CoreGroup
+from coord.simulation.cluster.harness.lone_core import (
     CLUSTER,
     ELECTION_TICKS,
     HEARTBEAT_TICKS,

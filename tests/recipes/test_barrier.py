@@ -7,7 +7,7 @@ import pytest
 from coord.errors import Misuse
 from coord.recipes.barrier import Barrier, DoubleBarrier, Inside
 from coord.recipes.errors import BarrierFull, NotHolder, SessionLost, StillHeld
-from coord.testing.counting import CountingClient
+from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 
 

@@ -17,7 +17,7 @@ from coord.errors import Misuse, Refused
 from coord.recipes import blocking
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld
 from coord.recipes.gates.conditions import Signal
-from coord.testing.instant_node import InstantDialer, InstantNode
+from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
 NODE = "tcp://node:1"
 WAIT_S = 10.0

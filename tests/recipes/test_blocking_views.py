@@ -13,7 +13,7 @@ from coord.client.settings import Settings
 from coord.recipes import blocking
 from coord.recipes.monitor import Sighting, What
 from coord.recipes.registry import Instance
-from coord.testing.instant_node import InstantDialer, InstantNode
+from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
 NODE = "tcp://node:1"
 WAIT_S = 10.0

@@ -12,7 +12,7 @@ from coord.recipes.errors import NotHolder, SessionLost, StillHeld
 from coord.recipes.lock import Lock
 from coord.recipes.parts.hold import Hold
 from coord.recipes.semaphore import Semaphore
-from coord.testing.counting import CountingClient
+from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 
 

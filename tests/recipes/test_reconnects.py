@@ -11,7 +11,7 @@ from coord.recipes.board import Notice, NoticeBoard
 from coord.recipes.config import Config
 from coord.recipes.monitor import Monitor, Sighting, What
 from coord.recipes.registry import Instance, Registry
-from coord.testing.instant_node import InstantDialer, InstantNode
+from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
 NODE = "tcp://node:1"
 CHANGES = 40

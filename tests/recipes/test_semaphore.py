@@ -11,7 +11,7 @@ from coord.errors import Misuse
 from coord.recipes.errors import LimitMismatch, NotHolder, SessionLost, StillHeld
 from coord.recipes.parts.hold import Hold
 from coord.recipes.semaphore import Semaphore
-from coord.testing.counting import CountingClient
+from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalCluster, LocalSession, in_loop, settle
 
 

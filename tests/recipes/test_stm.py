@@ -11,7 +11,7 @@ from coord.errors import MaybeDone, Misuse
 from coord.protocol.requests import Compact
 from coord.recipes.errors import Contended
 from coord.recipes.stm import Isolation, Transaction, transact
-from coord.testing.counting import CountingClient
+from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 
 CHECKED = [each for each in Isolation if each is not Isolation.READ_COMMITTED]

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from coord.testing.schedule import Schedule
+from coord.simulation.cluster.schedule import Schedule
 from coord.transport.base import LinkEvent, SendResult
 from coord.transport.memory import MemoryNetwork, MemoryPeers, Weather
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from coord.process.usage import open_files
-from coord.testing.listening_node import ListeningNode
+from coord.simulation.cluster.harness.listening_node import ListeningNode
 from coord.transport import zmtp_listener
 from coord.transport.base import LinkEvent, SendResult
 from coord.transport.settings import LinkSettings

@@ -12,7 +12,7 @@ from itertools import islice
 import pytest
 import zmq
 
-from coord.testing.listening_node import ListeningNode
+from coord.simulation.cluster.harness.listening_node import ListeningNode
 from coord.transport.base import LinkEvent, SendResult
 from coord.transport.settings import LinkSettings
 from coord.transport.zeromq_channel import ZmqDialer

@@ -5,10 +5,11 @@ from collections.abc import Iterable
 from starlette.applications import Starlette
 
 from coord.workers.app.app import App
-from coord.workers.console import (
+from coord.workers.console.api import (
     activity,
     calendar,
     celery,
+    enqueue,
     errors,
     flows,
     gates,
@@ -19,7 +20,6 @@ from coord.workers.console import (
     queues,
     schedules,
     session,
-    starting,
     statistics,
     workers,
 )
@@ -29,7 +29,7 @@ from coord.workers.console.static_files import file_routes
 
 API = (
     session, live, overview, jobs, queues, celery, schedules, calendar, gates, pipelines,
-    workers, flows, errors, activity, statistics, starting,
+    workers, flows, errors, activity, statistics, enqueue,
 )  # fmt: skip
 
 

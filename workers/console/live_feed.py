@@ -14,12 +14,12 @@ from collections.abc import AsyncGenerator, Callable
 import msgspec
 from attrs import define, field
 
+from coord.diagnostics.members import leader_text
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.recipes.parts.interfaces import Following, next_batch
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.looking import look_at_members
-from coord.workers.overview.text import leader_text
+from coord.workers.overview.reader import read_members
 
 INTERVAL_S = 0.25  # between two notifications of a topic
 BUSY_INTERVAL_S = 1.0  # the same, for topics that a busy cluster changes all the time
@@ -163,7 +163,7 @@ class LiveFeed:
 
     async def _members_changed(self) -> bool:
         """Whether the leader, or the members that answer, have changed since the last call."""
-        members = await look_at_members(self._store)
+        members = await read_members(self._store)
         before = self._members
         self._members = (leader_text(members), *(member.error for member in members))
         return self._members != before

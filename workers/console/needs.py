@@ -9,11 +9,11 @@ from typing import Any
 
 import msgspec
 
+from coord.diagnostics.finding import Finding, Severity
 from coord.errors import Refused
 from coord.workers.console.console import Console
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import quick_facts
-from coord.workers.overview.finding import Finding, Severity
 from coord.workers.overview.findings import findings
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explaining import GATE

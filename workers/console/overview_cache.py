@@ -8,7 +8,7 @@ import msgspec
 from coord.workers.console.job_times import read_job_times
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.looking import look
+from coord.workers.overview.reader import look
 from coord.workers.overview.values import Overview, Rates, rates
 
 FRESH_MS = 250  # how long an overview is used again

@@ -14,7 +14,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.overview.findings import LATE_MS
-from coord.workers.overview.looking import look_at_queues
+from coord.workers.overview.reader import read_queues
 from coord.workers.overview.values import SCHEDULES_MAX
 from coord.workers.schedules.store import ScheduleStore
 
@@ -41,7 +41,7 @@ class JobNumbers:
 async def count_jobs(store: JobStore) -> JobNumbers:
     """Count the jobs. They are never listed, so 100,000 jobs cost as much as ten."""
     limits = LimitStore(store.client, store.places, store.site.timer)
-    queues, _ = await look_at_queues(store)
+    queues, _ = await read_queues(store)
     waiting_s, found, workers, late = await asyncio.gather(
         asyncio.gather(*(_waiting_s(store, queue) for queue in queues)),
         limits.list(),

@@ -8,6 +8,9 @@ from collections.abc import Iterable, Sequence
 from attrs import field, frozen
 
 from coord.client import ops
+from coord.diagnostics.cluster_facts import ClusterFacts, find_cluster_facts
+from coord.diagnostics.finding import Finding
+from coord.diagnostics.members import Member
 from coord.errors import CoordError
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import headline
@@ -17,11 +20,9 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import due_unix_ms
 from coord.workers.limits.store import LimitStore, LimitView
-from coord.workers.overview.cluster_facts import ClusterFacts, find_cluster_facts
-from coord.workers.overview.finding import Finding
 from coord.workers.overview.flow_findings import find_flow_findings
-from coord.workers.overview.looking import look, look_at_members
-from coord.workers.overview.values import Member, Overview
+from coord.workers.overview.reader import look, read_members
+from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explaining import order_reason
 
 DEAD_LOOKED_AT = 50  # per queue
@@ -95,7 +96,7 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
         compare_all: compare the data of the members however many keys there are.
     """
     now_unix_ms = store.site.timer.now_unix_ms()
-    members = await look_at_members(store)
+    members = await read_members(store)
     cluster = await find_cluster_facts(
         store.client, members, store.site.timer, compare_all=compare_all
     )

@@ -2,15 +2,15 @@
 
 from collections.abc import Iterator
 
+from coord.diagnostics.cluster_findings import LAG_ENTRIES as LAG_ENTRIES
+from coord.diagnostics.cluster_findings import SLOW_TURN_MS as SLOW_TURN_MS
+from coord.diagnostics.cluster_findings import cluster_findings, off_text, version_findings
+from coord.diagnostics.finding import Finding, Severity, error, note, warning
 from coord.workers.app.context import WAITS_FOR
 from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.states import State
-from coord.workers.overview.cluster_findings import LAG_ENTRIES as LAG_ENTRIES
-from coord.workers.overview.cluster_findings import SLOW_TURN_MS as SLOW_TURN_MS
-from coord.workers.overview.cluster_findings import cluster_findings, off_text, version_findings
 from coord.workers.overview.facts import Facts, QueueFacts, free_slots
-from coord.workers.overview.finding import Finding, Severity, error, note, warning
 from coord.workers.overview.text import span_text
 from coord.workers.overview.values import Overview
 from coord.workers.schedules.plan import is_settled_ahead

@@ -7,11 +7,12 @@ import attrs
 import msgspec
 from attrs import frozen
 
+from coord.diagnostics.members import Member, leader_text
 from coord.durations import span_text as span_text
 from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
-from coord.workers.overview.values import Member, Overview, Rates
+from coord.workers.overview.values import Overview, Rates
 from coord.workers.pipelines.run import STAGE_ENDED, Run, StageState
 from coord.workers.worker_registry import CurrentJob, WorkerEntry
 
@@ -58,22 +59,6 @@ def head(overview: Overview) -> Iterator[tuple[str, bool]]:
             yield f"{state.name} follows without a vote{behind}", False
     for unrun in overview.unrun:
         yield f"{unrun.about}: {unrun.text}", True
-
-
-def leader_text(members: Iterable[Member]) -> str:
-    """Return who leads the cluster, according to the members that answer."""
-    said = sorted(
-        {
-            (status.term, names.get(status.leader, f"{status.leader:x}") if status.leader else "")
-            for status in (member.status for member in members)
-            if status is not None
-            for names in [{each.node: each.name for each in status.members}]
-        }
-    )
-    if not said:
-        return "nobody leads"
-    told = [f"{leader or 'nobody'} leads term {term}" for term, leader in said]
-    return " or ".join(told)
 
 
 def parts(overview: Overview, rates: Rates, now_unix_ms: int) -> Iterator[Part]:

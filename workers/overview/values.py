@@ -4,8 +4,8 @@ from collections.abc import Mapping
 
 from attrs import evolve, frozen
 
-from coord.errors import CoordError
-from coord.protocol.requests import MemberState, StatusReply
+from coord.diagnostics.members import Member
+from coord.protocol.requests import MemberState
 from coord.recipes.progress import Progress
 from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.queues import QueueView
@@ -18,28 +18,6 @@ QUEUES_MAX = 200
 PROGRESS_MAX = 500
 PIPELINES_MAX = 50
 SCHEDULES_MAX = 500
-
-
-@frozen
-class Member:
-    """The status of one member, or why it does not answer.
-
-    Attributes:
-        endpoint: its address for clients.
-        status: its status; None if it does not answer.
-        error: why it does not; "" if it does.
-    """
-
-    endpoint: str
-    status: StatusReply | None = None
-    error: str = ""
-
-    @classmethod
-    def of(cls, endpoint: str, answer: StatusReply | CoordError) -> "Member":
-        """Return the member for an answer."""
-        if isinstance(answer, CoordError):
-            return cls(endpoint, error=str(answer) or type(answer).__name__)
-        return cls(endpoint, answer)
 
 
 @frozen

@@ -26,7 +26,7 @@ from coord.client.racing import first_of
 from coord.errors import CoordError, ErrorCode
 from coord.recipes.parts.interfaces import Following, next_batch
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.looking import look, with_members
+from coord.workers.overview.reader import look, with_members
 from coord.workers.overview.text import Part, as_json, fitted, head, parts
 from coord.workers.overview.values import Overview, Rates, rates
 from coord.workers.views.job_text import when

@@ -15,7 +15,7 @@ from coord.client.settings import Settings
 from coord.errors import HistoryCompacted, Misuse, Unavailable
 from coord.protocol.frames import WriteFrame
 from coord.protocol.requests import LeaseRevoke
-from coord.testing.instant_node import InstantDialer, InstantNode
+from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
 NODE = "tcp://node:1"
 WAIT_S = 10.0

@@ -21,7 +21,7 @@ from coord.errors import (
 )
 from coord.protocol.frames import WriteFrame
 from coord.protocol.requests import LeaseRevoke, LeaseTimeToLive, LeaseTimeToLiveReply, RangeReply
-from coord.testing.instant_node import InstantDialer, InstantNode
+from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 from coord.testing.local import settle
 from tests.coord.client.with_node import NOBODY, NODE, run, until
 

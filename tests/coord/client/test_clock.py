@@ -14,7 +14,7 @@ from coord.client.leases import LeaseKeeper
 from coord.client.portal import Portal
 from coord.client.settings import Settings
 from coord.recipes.latch import Latch
-from coord.testing.instant_node import InstantDialer, InstantNode
+from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
 NODE = "tcp://node:1"
 

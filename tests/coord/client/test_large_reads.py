@@ -18,7 +18,7 @@ from coord.protocol.requests import (
     SortTarget,
     WriteOp,
 )
-from coord.testing.instant_node import InstantNode
+from coord.simulation.cluster.harness.instant_node import InstantNode
 
 VALUE_BYTES = 100
 

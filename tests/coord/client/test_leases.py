@@ -5,7 +5,7 @@ import attrs
 from coord.errors import ErrorCode
 from coord.protocol.frames import WriteFrame
 from coord.protocol.requests import ErrorReply, LeaseKeepAlive, LeaseKeepAliveReply, Put, Reply
-from coord.testing.client_script import Bench
+from coord.simulation.cluster.harness.client_script import Bench
 
 A, B = "tcp://a:1", "tcp://b:1"
 TTL_MS = 3_000

@@ -14,9 +14,9 @@ from coord.client.credentials import Credentials
 from coord.errors import ErrorCode, MaybeDone, Misuse, Refused
 from coord.protocol.frames import Hello, LoggedIn, LogInProof, ReadFrame, WatchCreate, WriteFrame
 from coord.protocol.requests import DeleteRange, Put, PutReply, Range, RangeReply, TxnReply
-from coord.testing.client_script import Answer, Bench, puts
-from coord.testing.lone_node import LoneNode
-from coord.testing.users import user_ops, users_off, users_on
+from coord.simulation.cluster.harness.client_script import Answer, Bench, puts
+from coord.simulation.cluster.harness.lone_node import LoneNode
+from coord.simulation.cluster.users import user_ops, users_off, users_on
 
 A = "tcp://a:1"
 ANN = Credentials("ann", "anns")

@@ -15,7 +15,7 @@ from coord.protocol.requests import (
     TransferLeader,
     TransferReply,
 )
-from coord.testing.client_script import Answer, Bench
+from coord.simulation.cluster.harness.client_script import Answer, Bench
 
 A, B, C = "tcp://a:1", "tcp://b:1", "tcp://c:1"
 GET = Range(b"k")

@@ -15,7 +15,7 @@ from coord.protocol.frames import (
     WatchProgress,
 )
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
-from coord.testing.client_script import Bench, Sink
+from coord.simulation.cluster.harness.client_script import Bench, Sink
 
 A, B = "tcp://a:1", "tcp://b:1"
 WISH = WatchCreate(0, b"k", b"l")

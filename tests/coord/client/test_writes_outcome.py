@@ -4,7 +4,7 @@ import itertools
 
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Unavailable
 from coord.protocol.requests import ErrorReply, Put, PutReply, WriterReply
-from coord.testing.client_script import Answer, Bench, puts, refusal, writing
+from coord.simulation.cluster.harness.client_script import Answer, Bench, puts, refusal, writing
 
 A, B, C = "tcp://a:1", "tcp://b:1", "tcp://c:1"
 

@@ -26,9 +26,9 @@ from coord.raft.messages import (
     Vote,
     VoteReply,
 )
+from coord.simulation.cluster.harness.listener import RecordingListener
+from coord.simulation.cluster.harness.lone_node import InstantStorage
 from coord.store.packing import Packing
-from coord.testing.listener import RecordingListener
-from coord.testing.lone_node import InstantStorage
 from coord.version import VERSION
 
 ROUTE = b"route"

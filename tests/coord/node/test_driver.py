@@ -46,9 +46,9 @@ from coord.protocol.requests import (
     StatusReply,
     Txn,
 )
+from coord.simulation.cluster.harness.lone_node import CLUSTER, WRITER, LoneNode
 from coord.store import ranges
 from coord.store.restore import SnapshotLoader
-from coord.testing.lone_node import CLUSTER, WRITER, LoneNode
 
 
 def _read(lone: LoneNode, *ops: ReadOp, serializable: bool = False) -> tuple[Reply, ...]:

@@ -5,7 +5,7 @@ import pytest
 from coord.errors import ErrorCode
 from coord.protocol.frames import ReadReply, WriteFrame, WriteReply
 from coord.protocol.requests import ErrorReply, LeaseGrant, LeaseGrantReply
-from coord.testing.lone_node import WRITER, LoneNode
+from coord.simulation.cluster.harness.lone_node import WRITER, LoneNode
 
 _NOT_UTF8 = b"\x92\x01\xa2\xff\xfe"
 _NO_TIMESTAMP = b"\x92\x01\xc7\x0c\xff" + b"\xff" * 12

@@ -12,7 +12,7 @@ from coord.raft.messages import (
     Vote,
     VoteReply,
 )
-from coord.testing.lone_core import CLUSTER, ELECTION_TICKS, LoneCore, entries_of
+from coord.simulation.cluster.harness.lone_core import CLUSTER, ELECTION_TICKS, LoneCore, entries_of
 
 
 def test_a_silent_leader_is_first_asked_about_not_stood_against() -> None:

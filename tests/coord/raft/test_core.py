@@ -22,7 +22,12 @@ from coord.raft.messages import (
     Written,
 )
 from coord.raft.settings import Restored
-from coord.testing.lone_core import ELECTION_TICKS, LoneCore, entries_of, lone_settings
+from coord.simulation.cluster.harness.lone_core import (
+    ELECTION_TICKS,
+    LoneCore,
+    entries_of,
+    lone_settings,
+)
 
 
 def test_a_restored_node_is_a_follower_of_nobody() -> None:

@@ -17,7 +17,7 @@ from coord.raft.messages import (
     Role,
     TimeoutNow,
 )
-from coord.testing.lone_core import CLUSTER, ELECTION_TICKS, LoneCore, entries_of
+from coord.simulation.cluster.harness.lone_core import CLUSTER, ELECTION_TICKS, LoneCore, entries_of
 
 
 def ack(prev: int, match: int, term: int = 3) -> AppendReply:

@@ -17,7 +17,12 @@ from coord.raft.messages import (
     Transfer,
     VoteReply,
 )
-from coord.testing.lone_core import CLUSTER, ELECTION_TICKS, HEARTBEAT_TICKS, LoneCore
+from coord.simulation.cluster.harness.lone_core import (
+    CLUSTER,
+    ELECTION_TICKS,
+    HEARTBEAT_TICKS,
+    LoneCore,
+)
 
 
 def propose(lone: LoneCore, *payloads: bytes) -> int:

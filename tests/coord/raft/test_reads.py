@@ -9,7 +9,12 @@ from coord.raft.messages import (
     ReadIndex,
     ReadIndexReply,
 )
-from coord.testing.lone_core import CLUSTER, ELECTION_TICKS, HEARTBEAT_TICKS, LoneCore
+from coord.simulation.cluster.harness.lone_core import (
+    CLUSTER,
+    ELECTION_TICKS,
+    HEARTBEAT_TICKS,
+    LoneCore,
+)
 
 
 def settled(voters: tuple[int, ...] = (1, 2, 3)) -> LoneCore:

@@ -2,7 +2,7 @@
 
 from coord.raft.messages import Append, AppendReply, HeartbeatReply, Message, Propose
 from coord.raft.progress import ProgressState
-from coord.testing.lone_core import HEARTBEAT_TICKS, LoneCore
+from coord.simulation.cluster.harness.lone_core import HEARTBEAT_TICKS, LoneCore
 
 
 def settled(**settings: int) -> LoneCore:

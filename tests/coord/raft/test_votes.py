@@ -3,7 +3,7 @@
 import pytest
 
 from coord.raft.messages import Heartbeat, PreVote, PreVoteReply, Role, Vote, VoteReply
-from coord.testing.lone_core import CLUSTER, ELECTION_TICKS, LoneCore
+from coord.simulation.cluster.harness.lone_core import CLUSTER, ELECTION_TICKS, LoneCore
 
 
 @pytest.mark.parametrize(

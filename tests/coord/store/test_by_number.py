@@ -15,13 +15,13 @@ from coord.protocol.requests import (
     SortTarget,
     Txn,
 )
+from coord.simulation.cluster.harness.feed import Feed
 from coord.store import by_number
 from coord.store.history import History
 from coord.store.keyspace import Keyspace
 from coord.store.leases import Leases
 from coord.store.machine import Store
 from coord.store.state import State
-from coord.testing.feed import Feed
 
 NEWEST = Range(b"k/", b"k0", limit=10, sort_order=SortOrder.DESCEND, sort_target=SortTarget.CREATE)
 OLDEST = Range(b"k/", b"k0", limit=10, sort_order=SortOrder.ASCEND, sort_target=SortTarget.MOD)

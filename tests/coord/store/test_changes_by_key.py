@@ -5,11 +5,11 @@ from random import Random
 import pytest
 
 from coord.protocol.requests import Compact, DeleteRange, Put, Txn
+from coord.simulation.cluster.harness.feed import Feed
 from coord.store import keyspace
 from coord.store.changes_by_key import PAGE_CHANGES
 from coord.store.machine import Store
 from coord.store.spans import high_of
-from coord.testing.feed import Feed
 
 
 def looked_up(

@@ -6,9 +6,9 @@ import pytest
 
 from coord.errors import Refused
 from coord.protocol.requests import Compact, DeleteRange, Put
-from coord.testing.dumb_store import DumbStore
-from coord.testing.feed import Feed
-from coord.testing.store_ops import Draws
+from coord.simulation.cluster.harness.feed import Feed
+from coord.simulation.cluster.harness.store_ops import Draws
+from coord.simulation.cluster.reference_store import DumbStore
 
 
 def _content(feed: Feed, revision: int) -> bytes:

@@ -18,11 +18,11 @@ from coord.protocol.requests import (
     SetAlarm,
     Txn,
 )
+from coord.simulation.cluster.harness.feed import Feed
 from coord.store.history import Record
 from coord.store.keyspace import PORTION_KEYS, RUN_KEYS
 from coord.store.machine import Store
 from coord.store.once import INTERNAL_WRITER
-from coord.testing.feed import Feed
 
 
 def get(feed: Feed, key: bytes) -> KeyValue | None:

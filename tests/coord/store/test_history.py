@@ -17,10 +17,10 @@ from coord.protocol.requests import (
     RangeReply,
     Txn,
 )
+from coord.simulation.cluster.harness.feed import Feed
+from coord.simulation.cluster.harness.store_ops import Draws
+from coord.simulation.cluster.reference_store import DumbStore
 from coord.store.history import CHUNK_REVISIONS, PATIENCE_STEPS, History
-from coord.testing.dumb_store import DumbStore
-from coord.testing.feed import Feed
-from coord.testing.store_ops import Draws
 
 
 def values(feed: Feed, key: bytes, revision: int) -> list[bytes]:

@@ -23,10 +23,10 @@ from coord.protocol.requests import (
     PutReply,
     Range,
 )
+from coord.simulation.cluster.harness.feed import Feed
 from coord.store.history import Record
 from coord.store.keyspace import PORTION_KEYS
 from coord.store.once import INTERNAL_WRITER
-from coord.testing.feed import Feed
 
 
 def alive(feed: Feed) -> tuple[int, ...]:

@@ -19,11 +19,11 @@ from coord.protocol.requests import (
     SortTarget,
     TxnReply,
 )
+from coord.simulation.cluster.harness.feed import Feed, load
+from coord.simulation.cluster.harness.store_ops import Draws
+from coord.simulation.cluster.reference_store import DumbStore
 from coord.store import by_number, footprint, history, keyspace, leases, order, ranges, reads
 from coord.store.snapshot import Snapshot
-from coord.testing.dumb_store import DumbStore
-from coord.testing.feed import Feed, load
-from coord.testing.store_ops import Draws
 
 
 def plain(reply: Any) -> Any:

@@ -16,8 +16,8 @@ from coord.protocol.requests import (
     WriteOp,
     WriterReply,
 )
+from coord.simulation.cluster.harness.feed import Feed
 from coord.store.once import Writer, freeze_writer
-from coord.testing.feed import Feed
 
 WRITER = 77
 

@@ -21,12 +21,12 @@ from coord.protocol.requests import (
     SortOrder,
     SortTarget,
 )
+from coord.simulation.cluster.harness.feed import Feed, load
 from coord.store.blocks import Block, End, Head, LeaseRows, PackedRows
 from coord.store.blockstream import BlockReader, BlockWriter
 from coord.store.packing import VALUE_BYTES_MAX, Packing
 from coord.store.restart import survey
 from coord.store.restore import SnapshotLoader
-from coord.testing.feed import Feed, load
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "store-2.snapshot"
 ALL = Packing(unpacked_keys=1)

@@ -9,12 +9,12 @@ import pytest
 
 from coord.protocol import limits
 from coord.protocol.requests import Compact, LeaseGrant, Put, Range, SortOrder, SortTarget
+from coord.simulation.cluster.harness.feed import Feed, load
+from coord.simulation.cluster.harness.store_ops import PREFIXES, Draws
 from coord.store import by_number, footprint, keyspace, leases, packing, ranges, reads
 from coord.store.packed import page
 from coord.store.packing import Packing
 from coord.store.restore import SnapshotLoader
-from coord.testing.feed import Feed, load
-from coord.testing.store_ops import PREFIXES, Draws
 from tests.coord.store.test_machine_twin import Twins
 
 

@@ -22,6 +22,9 @@ from coord.protocol.requests import (
     SetAlarm,
     Txn,
 )
+from coord.simulation.cluster.harness.feed import Feed, load
+from coord.simulation.cluster.harness.store_ops import Draws
+from coord.simulation.cluster.reference_store import DumbStore
 from coord.store.blocks import (
     MAGIC,
     UNDO_CAUSE_SHIFT,
@@ -39,9 +42,6 @@ from coord.store.blockstream import BlockWriter
 from coord.store.leases import LeaseState
 from coord.store.machine import Store
 from coord.store.restore import SnapshotLoader
-from coord.testing.dumb_store import DumbStore
-from coord.testing.feed import Feed, load
-from coord.testing.store_ops import Draws
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "store-1.snapshot"
 
@@ -249,9 +249,9 @@ def test_chunks_are_about_as_large_as_asked() -> None:
 
 _PROGRAM = """
 from random import Random
-from coord.testing.feed import Feed
-from coord.testing.dumb_store import DumbStore
-from coord.testing.store_ops import Draws
+from coord.simulation.cluster.harness.feed import Feed
+from coord.simulation.cluster.reference_store import DumbStore
+from coord.simulation.cluster.harness.store_ops import Draws
 random, feed, twin = Random(5), Feed(), DumbStore()
 for _ in range(400):
     if random.randrange(8) == 0:

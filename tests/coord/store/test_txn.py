@@ -25,8 +25,8 @@ from coord.protocol.requests import (
     Txn,
     TxnReply,
 )
+from coord.simulation.cluster.harness.feed import Feed
 from coord.store.history import Change
-from coord.testing.feed import Feed
 
 EQ, GT, LT, NE = (
     CompareResult.EQUAL, CompareResult.GREATER, CompareResult.LESS, CompareResult.NOT_EQUAL,

@@ -6,10 +6,10 @@ import pytest
 
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.protocol.requests import Put, Txn
+from coord.simulation.cluster.harness.feed import Feed
+from coord.simulation.cluster.reference_store import covers
 from coord.store.spans import prefix_end
 from coord.store.watches import Sighting, WatchIndex, WatchSpec, select
-from coord.testing.dumb_store import covers
-from coord.testing.feed import Feed
 
 OLD = KeyValue(b"old", b"", 1, 1, 1)
 

@@ -4,8 +4,17 @@ import pytest
 
 from coord.errors import Corruption
 from coord.raft.messages import HardState
-from coord.testing.disk import SimulatedDisk
-from coord.testing.logs import OWNER, TINY_FILES, entry, meta, reopen, save_snapshot, tear, write
+from coord.simulation.cluster.disk import SimulatedDisk
+from coord.simulation.cluster.harness.logs import (
+    OWNER,
+    TINY_FILES,
+    entry,
+    meta,
+    reopen,
+    save_snapshot,
+    tear,
+    write,
+)
 from coord.wal import record
 from coord.wal.interfaces import Recovered
 from coord.wal.items import Marked, decode_items

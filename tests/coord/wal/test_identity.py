@@ -6,8 +6,16 @@ import pytest
 
 from coord.errors import Corruption, Misuse, Unavailable
 from coord.protocol.ids import ClusterId, NodeId
-from coord.testing.disk import SimulatedDisk
-from coord.testing.logs import OWNER, TINY_FILES, entry, meta, reopen, save_snapshot, write
+from coord.simulation.cluster.disk import SimulatedDisk
+from coord.simulation.cluster.harness.logs import (
+    OWNER,
+    TINY_FILES,
+    entry,
+    meta,
+    reopen,
+    save_snapshot,
+    write,
+)
 from coord.wal.disk import RealDisk
 from coord.wal.identity import IDENTITY_NAME, Identity, decode_identity, encode_identity
 from coord.wal.segment import segment_name

@@ -6,8 +6,17 @@ import pytest
 
 from coord.errors import Corruption
 from coord.raft.messages import HardState
-from coord.testing.disk import SimulatedCrash, SimulatedDisk
-from coord.testing.logs import OWNER, TINY_FILES, entry, meta, reopen, save_snapshot, tear, write
+from coord.simulation.cluster.disk import SimulatedCrash, SimulatedDisk
+from coord.simulation.cluster.harness.logs import (
+    OWNER,
+    TINY_FILES,
+    entry,
+    meta,
+    reopen,
+    save_snapshot,
+    tear,
+    write,
+)
 from coord.wal.record import padded
 from coord.wal.segment import (
     HEAD_BYTES,

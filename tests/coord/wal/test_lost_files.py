@@ -6,10 +6,18 @@ from random import Random
 import pytest
 
 from coord.errors import Corruption
-from coord.testing.damage import copy_of, damage
-from coord.testing.disk import SimulatedDisk
-from coord.testing.faults import Harm
-from coord.testing.logs import OWNER, TINY_FILES, entry, meta, reopen, save_snapshot, write
+from coord.simulation.cluster.damage import copy_of, damage
+from coord.simulation.cluster.disk import SimulatedDisk
+from coord.simulation.cluster.faults import Harm
+from coord.simulation.cluster.harness.logs import (
+    OWNER,
+    TINY_FILES,
+    entry,
+    meta,
+    reopen,
+    save_snapshot,
+    write,
+)
 from coord.wal.log import LogSettings
 from coord.wal.salvage import salvage
 from coord.wal.scrub import PASS_CHECKS

@@ -12,9 +12,9 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from coord.testing.disk import SimulatedCrash, SimulatedDisk
-from coord.testing.log_driver import LogDriver, raw_snapshot
-from coord.testing.logs import entry, meta, write
+from coord.simulation.cluster.disk import SimulatedCrash, SimulatedDisk
+from coord.simulation.cluster.harness.log_driver import LogDriver, raw_snapshot
+from coord.simulation.cluster.harness.logs import entry, meta, write
 
 SEEDS = st.integers(0, 2**32)
 

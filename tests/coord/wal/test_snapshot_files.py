@@ -14,9 +14,16 @@ from coord.raft.messages import (
     SnapshotInstalled,
     SnapshotMeta,
 )
-from coord.testing.disk import SimulatedDisk
-from coord.testing.log_driver import raw_snapshot
-from coord.testing.logs import OWNER, TINY_FILES, entry, meta, save_snapshot, write
+from coord.simulation.cluster.disk import SimulatedDisk
+from coord.simulation.cluster.harness.log_driver import raw_snapshot
+from coord.simulation.cluster.harness.logs import (
+    OWNER,
+    TINY_FILES,
+    entry,
+    meta,
+    save_snapshot,
+    write,
+)
 from coord.wal.interfaces import SnapshotSaved
 from coord.wal.items import SnapshotMark
 from coord.wal.snapshot_files import SnapshotFiles, open_chunks

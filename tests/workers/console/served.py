@@ -16,9 +16,9 @@ import pytest
 
 from coord import aio
 from coord.client.credentials import Access
+from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.testing.hand_worker import HandWorker
 
 IN_BROWSER = [
     pytest.mark.integration,

@@ -6,6 +6,7 @@ import pytest
 
 from coord.celery.keys import Keys, space_prefix
 from coord.client import ops
+from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.flows.steps import encode_value
 from coord.workers.jobs.durable import Mark, marked
@@ -13,7 +14,6 @@ from coord.workers.jobs.job import Ending, Job
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import end_held
-from coord.workers.testing.hand_worker import HandWorker
 from tests.workers.console.conftest import Browser
 
 pytestmark = pytest.mark.integration

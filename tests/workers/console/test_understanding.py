@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import in_loop
 from coord.testing.local_cluster import wait_for
 from coord.workers import App
@@ -15,7 +16,6 @@ from coord.workers.pipelines.spec import Call, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.testing.hand_worker import HandWorker
 from tests.workers.console.served import IN_BROWSER, bury, serving
 from tests.workers.console.shop import running_worker
 

@@ -10,8 +10,8 @@ import pytest
 
 import coord
 from coord.client.credentials import Access
+from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import LocalProcesses, started_cluster
-from coord.testing.users import ROOT_PASSWORD, user_ops, users_on
 from coord.workers import roles
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.new_job import NewJob

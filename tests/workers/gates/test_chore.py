@@ -10,6 +10,8 @@ import pytest
 from coord.client.ops import Text
 from coord.errors import Misuse
 from coord.protocol.requests import Compact
+from coord.simulation.jobs.harness.hand_worker import HandWorker
+from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
 from coord.workers.errors import UnknownGate
 from coord.workers.gates.chore import GateChore
@@ -28,8 +30,6 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
-from coord.workers.testing.hand_worker import HandWorker
-from coord.workers.testing.steward_term import new_term
 
 
 class _World:

@@ -5,6 +5,9 @@ import asyncio
 import pytest
 
 from coord.errors import MaybeDone
+from coord.simulation.jobs.harness.faulty_client import Fault, FaultyClient
+from coord.simulation.jobs.harness.hand_worker import HandWorker
+from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.gates.chore import HISTORY_MAX, HISTORY_SLACK, GateChore
 from coord.workers.gates.conditions import AnyOf, QueueSize, Signal
@@ -13,10 +16,7 @@ from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.testing.faulty_client import Fault, FaultyClient
 from coord.workers.testing.hand_timer import HandTimer
-from coord.workers.testing.hand_worker import HandWorker
-from coord.workers.testing.steward_term import new_term
 
 BATCHES = 3
 CYCLES = ["set", *["opened", "shut"] * BATCHES]

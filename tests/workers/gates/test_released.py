@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from coord.errors import Misuse
+from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import (
     AnyOf,
@@ -24,7 +25,6 @@ from coord.workers.gates.chore import GateChore
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import Job
-from coord.workers.testing.job_world import JobWorld, at_work
 from coord.workers.worker.child_pool import Pace
 from coord.workers.worker.session import WorkerSession
 

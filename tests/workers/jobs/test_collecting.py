@@ -3,6 +3,7 @@
 import asyncio
 
 from coord.protocol.requests import Compact
+from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.errors import NotKept, UnknownJob
 from coord.workers.jobs.job import Ending, Job, JobId
@@ -11,7 +12,6 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.waiting import LOOK_ENDINGS
 from coord.workers.testing.hand_timer import HandTimer
-from coord.workers.testing.hand_worker import HandWorker
 from tests.workers.jobs.test_shared_waiting import CountingClient
 
 NOBODY = JobId("mail", "4" + "0" * 20)

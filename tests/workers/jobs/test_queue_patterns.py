@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from coord.errors import Misuse
-from coord.testing.counting import CountingClient
+from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queue_patterns import best_match, check_queue_or_pattern, queues_with_jobs

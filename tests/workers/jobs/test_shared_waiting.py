@@ -8,6 +8,7 @@ import pytest
 from coord import ops
 from coord.errors import Refused, Unavailable
 from coord.protocol.requests import TxnReply
+from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
 from coord.workers.errors import NotKept, UnknownJob
 from coord.workers.jobs.job import Ending, Job, JobId
@@ -15,7 +16,6 @@ from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import ALONE_MAX, JobStore
 from coord.workers.testing.hand_timer import HandTimer
-from coord.workers.testing.hand_worker import HandWorker
 
 MANY = 100
 NOBODY = JobId("mail", "4" + "0" * 20)

@@ -8,6 +8,9 @@ from typing import Any
 import pytest
 
 from coord.recipes.parts.interfaces import next_batch
+from coord.simulation.jobs.harness.faulty_client import Fault, FaultyClient
+from coord.simulation.jobs.harness.job_world import JobWorld, at_work, read_held
+from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import in_loop, settle
 from coord.workers import (
     App,
@@ -31,9 +34,6 @@ from coord.workers.limits.chore import AdmissionChore
 from coord.workers.pipelines.job_explaining import explain_job
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.steward.spawns import SpawnChore
-from coord.workers.testing.faulty_client import Fault, FaultyClient
-from coord.workers.testing.job_rules import JobRules
-from coord.workers.testing.job_world import JobWorld, at_work, read_held
 from coord.workers.worker.committer import settling
 from coord.workers.worker.held_job import HeldJob, judge
 

@@ -3,6 +3,7 @@
 import pytest
 
 from coord.protocol.model import KeyValue
+from coord.simulation.jobs.harness.job_world import JobWorld, read_held
 from coord.testing.local import in_loop
 from coord.workers.jobs.job import Ending, Job, decode_ending, decode_job
 from coord.workers.jobs.states import State
@@ -20,7 +21,6 @@ from coord.workers.jobs.transitions import (
     snooze,
 )
 from coord.workers.limits.rule import Rule, encode_rule
-from coord.workers.testing.job_world import JobWorld, read_held
 
 
 async def _only(world: JobWorld, prefix: bytes) -> KeyValue:

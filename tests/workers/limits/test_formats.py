@@ -6,13 +6,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from coord.simulation.jobs.harness.job_world import JobWorld
 from coord.testing.local import in_loop
 from coord.workers import Gate, Job, Order, Signal
 from coord.workers.jobs.features import announcing
 from coord.workers.jobs.transitions import admit_if
 from coord.workers.limits.rule import Bucket
 from coord.workers.pipelines.spec import Call
-from coord.workers.testing.job_world import JobWorld
 
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden/admission.json").read_text())
 LIMITS = ("api", "@order.account.7")

@@ -8,6 +8,11 @@ from random import Random
 import pytest
 
 from coord.recipes.parts.timer import WallTimer
+from coord.simulation.jobs.harness.faulty_client import FaultyClient
+from coord.simulation.jobs.harness.hand_worker import HandWorker, passing_slots
+from coord.simulation.jobs.harness.job_world import JobWorld, at_work
+from coord.simulation.jobs.harness.slow_client import SlowClient
+from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, CrewSettings, Worker, WorkerSettings
 from coord.workers.jobs.job import Job, JobId
@@ -18,12 +23,7 @@ from coord.workers.limits import permits
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
-from coord.workers.testing.faulty_client import FaultyClient
-from coord.workers.testing.hand_worker import HandWorker, passing_slots
 from coord.workers.testing.inline_children import InlineChildPool
-from coord.workers.testing.job_rules import JobRules
-from coord.workers.testing.job_world import JobWorld, at_work
-from coord.workers.testing.slow_client import SlowClient
 from coord.workers.worker.shutdown import Urgency
 from tests.recipes.partitioned import LaggingClient
 

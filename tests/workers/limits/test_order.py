@@ -3,6 +3,7 @@
 import pytest
 
 from coord.errors import Misuse, Refused
+from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import (
     App,
@@ -28,7 +29,6 @@ from coord.workers.jobs import order
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.revoking import CLAIM_TIMEOUT_MS
-from coord.workers.testing.job_world import JobWorld, at_work
 
 ORDERED = Job("f", limits=("@order.a",))
 

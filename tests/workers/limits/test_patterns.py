@@ -3,11 +3,11 @@
 import pytest
 
 from coord.errors import Misuse
+from coord.simulation.jobs.harness.faulty_client import FaultyClient
+from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import Job, Limit, LimitStore
 from coord.workers.limits.chore import AdmissionChore
-from coord.workers.testing.faulty_client import FaultyClient
-from coord.workers.testing.job_world import JobWorld, at_work
 
 
 async def _admitted(limits: LimitStore) -> dict[str, int]:

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import App, Gate, Kit, Limit, Signal, State
 from coord.workers.jobs.job import Job, JobId, decode_job
@@ -13,7 +14,6 @@ from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.revoking import CLAIM_TIMEOUT_MS
 from coord.workers.limits.store import LimitStore, read_limits
 from coord.workers.steward.chore import make_moves_after
-from coord.workers.testing.job_world import JobWorld, at_work
 
 JOB = Job("f", limits=("api",))
 

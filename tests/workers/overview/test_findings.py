@@ -9,9 +9,13 @@ import pytest
 
 from coord.client import ops
 from coord.client.ops import Text
+from coord.diagnostics.members import Member
 from coord.errors import Unavailable
 from coord.protocol.requests import RangeReply, StatusReply
 from coord.recipes.progress import Progress
+from coord.simulation.jobs.harness.hand_worker import HandWorker
+from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready, status
+from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.version import VERSION
 from coord.workers.jobs.job import Ending, Job
@@ -23,13 +27,9 @@ from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
 from coord.workers.overview.facts import Facts, find_facts
 from coord.workers.overview.findings import Finding, Severity, findings, is_healthy
-from coord.workers.overview.values import Member
 from coord.workers.schedules.schedule import Every, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.testing.hand_timer import HandTimer
-from coord.workers.testing.hand_worker import HandWorker
-from coord.workers.testing.samples import entry, in_office, on_the_roll, ready, status
-from coord.workers.testing.skewed_timer import SkewedTimer
 from coord.workers.worker_registry import CurrentJob
 
 

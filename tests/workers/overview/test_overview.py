@@ -6,17 +6,18 @@ import msgspec
 from attrs import evolve
 
 from coord.client.ops import Text
+from coord.diagnostics.members import Member
 from coord.errors import Unavailable
 from coord.protocol.requests import MembersReply, MemberState, RangeReply
+from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready, status
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.looking import look
+from coord.workers.overview.reader import look
 from coord.workers.overview.text import as_json, head, parts, span_text
-from coord.workers.overview.values import Member, Overview, Rates, rates
+from coord.workers.overview.values import Overview, Rates, rates
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
-from coord.workers.testing.samples import entry, in_office, on_the_roll, ready, status
 from coord.workers.worker_registry import CurrentJob
 
 NO_RATES = Rates({}, {})

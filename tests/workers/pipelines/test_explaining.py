@@ -3,6 +3,8 @@
 import msgspec
 import pytest
 
+from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
+from coord.simulation.jobs.harness.samples import entry, on_the_roll
 from coord.testing.local import in_loop, settle
 from coord.workers.errors import UnknownJob
 from coord.workers.gates.conditions import AllOf, Signal, Time
@@ -17,8 +19,6 @@ from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.job_explaining import explain_job
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
 from coord.workers.testing.hand_timer import START_UNIX_MS
-from coord.workers.testing.pipeline_world import PipelineWorld
-from coord.workers.testing.samples import entry, on_the_roll
 
 GATE = AllOf((Signal("go"), Time(START_UNIX_MS + 60_000)))
 SPEC = Pipeline(

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop
 from coord.workers import (
     App,
@@ -15,7 +16,6 @@ from coord.workers import (
 )
 from coord.workers.jobs.job import RESULT_BYTES_MAX, Ending, encode_ending
 from coord.workers.testing.kit import Kit
-from coord.workers.testing.pipeline_world import PipelineWorld
 
 app = App()
 

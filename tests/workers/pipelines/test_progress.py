@@ -6,13 +6,13 @@ import msgspec
 
 from coord.client import ops
 from coord.recipes.progress import Progress
+from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.transitions import enqueue
 from coord.workers.pipelines.plan import Tally
 from coord.workers.pipelines.progress import GroupProgress, PipelineProgress, Rollup, roll_up
 from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
-from coord.workers.testing.pipeline_world import PipelineWorld
 
 SPEC = Pipeline(
     "p",

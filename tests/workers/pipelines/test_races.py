@@ -6,6 +6,7 @@ from typing import Any
 
 from coord.client.ops import Text, key_bytes
 from coord.protocol.requests import Compare, RangeReply, TxnOp, TxnReply
+from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -15,7 +16,6 @@ from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.run import RunState, StageState
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
 from coord.workers.steward.steward import PAUSE_MS_MIN, Steward
-from coord.workers.testing.pipeline_world import PipelineWorld
 
 PAIR = Pipeline("p", (Stage("s", (Call("a"), Call("b")), on_failure="continue"),))
 

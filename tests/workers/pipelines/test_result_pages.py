@@ -9,6 +9,9 @@ import pytest
 
 from coord.protocol.limits import MIB
 from coord.recipes.parts.timer import WallTimer
+from coord.simulation.jobs.harness.faulty_client import Fault, FaultyClient
+from coord.simulation.jobs.harness.job_world import read_held
+from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import LocalClient, LocalSession, in_loop, settle
 from coord.workers import (
     App,
@@ -32,9 +35,6 @@ from coord.workers.pipelines import result_pages
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.result_pages import LIST_BYTES_MAX, LIST_ITEMS_MAX, paginate
 from coord.workers.pipelines.spec import Call
-from coord.workers.testing.faulty_client import Fault, FaultyClient
-from coord.workers.testing.job_world import read_held
-from coord.workers.testing.pipeline_world import PipelineWorld
 from coord.workers.worker.committer import Committer
 from coord.workers.worker.held_job import HeldJob, Settled, judge
 

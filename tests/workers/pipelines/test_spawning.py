@@ -3,13 +3,13 @@
 import pytest
 
 from coord.errors import Misuse
+from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.transitions import enqueue
 from coord.workers.pipelines.run import RunState, StageState
 from coord.workers.pipelines.spawning import adding, joined
 from coord.workers.pipelines.spec import Call, Pipeline, Stage
-from coord.workers.testing.pipeline_world import PipelineWorld
 
 SPEC = Pipeline(
     "p",

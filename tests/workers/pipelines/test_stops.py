@@ -7,11 +7,11 @@ from contextlib import asynccontextmanager
 import pytest
 
 from coord.recipes.mirror import Mirror
+from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop
 from coord.workers import App, NoRetry, Pipeline, Stage, listed
 from coord.workers.pipelines import explaining as counting
 from coord.workers.testing.inline_children import InlineChildPool
-from coord.workers.testing.pipeline_world import PipelineWorld
 from coord.workers.worker import session
 from coord.workers.worker.child_pool import Pace
 from coord.workers.worker.settings import CrewSettings, WorkerSettings

@@ -9,6 +9,7 @@ import pytest
 from coord.client.ops import Text
 from coord.errors import MaybeDone, Misuse
 from coord.protocol.requests import Compare, DeleteReply, PutReply, TxnOp, TxnReply
+from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.errors import (
     NothingToRetry,
@@ -20,7 +21,6 @@ from coord.workers.pipelines import forgetting, starting
 from coord.workers.pipelines.run import RunState
 from coord.workers.pipelines.spec import Call, Collect, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
-from coord.workers.testing.pipeline_world import PipelineWorld
 
 ONE = Pipeline("p", (Stage("s", (Call("a"),)),), keep_ms=5_000)
 NOBODY = "0" * 20

@@ -1,5 +1,12 @@
 """Due times that meet the job before them, and those nobody fired in time."""
 
+from coord.simulation.jobs.harness.schedule_world import (
+    MINUTE_MS,
+    PLACES,
+    ScheduleWorld,
+    in_world,
+    minutely,
+)
 from coord.testing.local import settle
 from coord.workers.jobs.states import State
 from coord.workers.schedules.schedule import (
@@ -7,13 +14,6 @@ from coord.workers.schedules.schedule import (
     Cause,
     Every,
     Overlap,
-)
-from coord.workers.testing.schedule_world import (
-    MINUTE_MS,
-    PLACES,
-    ScheduleWorld,
-    in_world,
-    minutely,
 )
 
 

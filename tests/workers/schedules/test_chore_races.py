@@ -4,9 +4,7 @@ import asyncio
 from collections.abc import Iterable
 
 from coord.protocol.requests import Compare, TxnOp, TxnReply
-from coord.testing.local import LocalClient, LocalCluster, settle
-from coord.workers.schedules.schedule import Cron
-from coord.workers.testing.schedule_world import (
+from coord.simulation.jobs.harness.schedule_world import (
     MINUTE_MS,
     MINUTELY,
     START_UNIX_MS,
@@ -14,6 +12,8 @@ from coord.workers.testing.schedule_world import (
     in_world,
     minutely,
 )
+from coord.testing.local import LocalClient, LocalCluster, settle
+from coord.workers.schedules.schedule import Cron
 
 
 class _Slow(LocalClient):

@@ -5,6 +5,17 @@ import pytest
 
 from coord.client import ops
 from coord.recipes.errors import NotLeader
+from coord.simulation.jobs.harness.schedule_world import (
+    MINUTE_MS,
+    MINUTELY,
+    PLACES,
+    ScheduleWorld,
+    due_of,
+    in_world,
+    minutely,
+)
+from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
+from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
@@ -16,17 +27,6 @@ from coord.workers.schedules.schedule import (
     Schedule,
 )
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.testing.schedule_world import (
-    MINUTE_MS,
-    MINUTELY,
-    PLACES,
-    ScheduleWorld,
-    due_of,
-    in_world,
-    minutely,
-)
-from coord.workers.testing.skewed_timer import SkewedTimer
-from coord.workers.testing.steward_term import new_term
 
 
 @in_world

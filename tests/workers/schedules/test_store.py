@@ -7,6 +7,7 @@ import pytest
 
 from coord.errors import Misuse
 from coord.process.user import this_person
+from coord.simulation.jobs.harness.schedule_world import START_UNIX_MS, ScheduleWorld, in_world
 from coord.testing.local import settle
 from coord.workers.app.app import App
 from coord.workers.errors import (
@@ -28,7 +29,6 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.schedules.times import iso
-from coord.workers.testing.schedule_world import START_UNIX_MS, ScheduleWorld, in_world
 
 REPORT = Schedule("report", Job("send", {"to": "ann"}), Cron("0 7 * * MON-FRI", "Europe/Berlin"))
 

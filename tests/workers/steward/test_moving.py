@@ -8,13 +8,13 @@ from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import Compare, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
+from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.transitions import Move
 from coord.workers.steward import chore as moving
 from coord.workers.steward.chore import make_moves
 from coord.workers.steward.reading import KEYS_MAX, read_keys
-from coord.workers.testing.steward_term import new_term
 
 
 class _Counting(LocalClient):

@@ -7,9 +7,9 @@ import pytest
 from coord.errors import CoordError, Unavailable
 from coord.protocol.requests import StatusReply
 from coord.recipes.parts.timer import SteadyTimer, WallTimer
+from coord.simulation.jobs.harness.samples import status
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.testing.hand_timer import HandTimer
-from coord.workers.testing.samples import status
 from coord.workers.worker.clock_check import ClockCheck
 
 HOURS_MS = 8 * 3_600_000

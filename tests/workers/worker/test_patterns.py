@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from coord.recipes.parts.timer import SteadyTimer
-from coord.testing.counting import CountingClient
+from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers import App, Context
 from coord.workers.jobs.job import Job

@@ -5,8 +5,8 @@ import json
 import tarfile
 from pathlib import Path
 
-from coord.workers.testing.hand_worker import HandWorker
-from coord.workers.testing.samples import entry, in_office, on_the_roll, ready
+from coord.simulation.jobs.harness.hand_worker import HandWorker
+from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll, ready
 from tests.coord.cli.jobs.conftest import JobCommands
 
 

@@ -11,9 +11,9 @@ import pytest
 from coord import ops
 from coord.cli.jobs.bars import Drawn, Lines, Sum, share
 from coord.recipes.progress import Progress
+from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.states import State
-from coord.workers.testing.hand_worker import HandWorker
 
 A, B = "mail:50000000000000000000a", "mail:50000000000000000000b"
 

@@ -10,11 +10,11 @@ import msgspec
 import pytest
 
 from coord.cli.jobs.pipeline_source import find_pipeline
+from coord.simulation.jobs.harness.hand_worker import HandWorker
+from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import settle
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.testing.hand_worker import HandWorker
-from coord.workers.testing.steward_term import new_term
 from tests.coord.cli.jobs.conftest import JobCommands
 
 SPEC = {

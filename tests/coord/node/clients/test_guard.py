@@ -72,7 +72,7 @@ from coord.protocol.requests import (
     TxnReply,
     WriteOp,
 )
-from coord.testing.lone_node import WRITER, LoneNode
+from coord.simulation.cluster.harness.lone_node import WRITER, LoneNode
 
 _ITERATIONS = 4096
 _SALT = bytes(16)

@@ -4,8 +4,8 @@ from coord.errors import ErrorCode
 from coord.node.clients.outbox import Outbox
 from coord.protocol.frames import AnswerCredit, ReadFrame, ReadRejected, ReadReply, WriteFrame
 from coord.protocol.requests import Put, Range
-from coord.testing.listener import RecordingListener
-from coord.testing.lone_node import WRITER, LoneNode
+from coord.simulation.cluster.harness.listener import RecordingListener
+from coord.simulation.cluster.harness.lone_node import WRITER, LoneNode
 from coord.transport.base import SendResult
 
 _A, _B = b"route-a", b"route-b"

@@ -20,10 +20,10 @@ from coord.protocol.frames import (
 from coord.protocol.ids import ClusterId, NodeId
 from coord.protocol.model import Event
 from coord.protocol.requests import Compact, DeleteRange, Put, Txn, WriteOp
+from coord.simulation.cluster.harness.listener import RecordingListener
 from coord.store.changes_by_key import ChangesByKey
 from coord.store.machine import Store
 from coord.store.once import INTERNAL_WRITER
-from coord.testing.listener import RecordingListener
 from coord.transport.base import SendResult
 
 _A, _B = b"route-a", b"route-b"

@@ -4,7 +4,7 @@ from coord.monitoring.histogram import Histogram, doubling
 from coord.node.membership.vitals import Vitals
 from coord.protocol.member_warnings import machine_warnings
 from coord.protocol.requests import MachineStatus, Put
-from coord.testing.feed import Feed
+from coord.simulation.cluster.harness.feed import Feed
 
 MINUTE_MS = 60_000
 

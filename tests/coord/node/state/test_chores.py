@@ -8,8 +8,8 @@ from coord.protocol import limits
 from coord.protocol.frames import Batch
 from coord.protocol.ids import ClusterId, NodeId
 from coord.protocol.requests import Compact, DeleteRange, Put, SetAlarm
+from coord.simulation.cluster.harness.feed import Feed
 from coord.store.machine import Store
-from coord.testing.feed import Feed
 
 _SECOND_MS = 1000.0
 

@@ -9,10 +9,10 @@ from coord.protocol.ids import ClusterId, LogIndex, NodeId
 from coord.protocol.limits import TICK_MS
 from coord.protocol.requests import Compact, DeleteRange, Put
 from coord.raft.messages import Membership, SnapshotMeta
+from coord.simulation.cluster.harness.feed import Feed
+from coord.simulation.cluster.harness.lone_node import InstantStorage
 from coord.store.machine import Store
 from coord.store.once import INTERNAL_WRITER
-from coord.testing.feed import Feed
-from coord.testing.lone_node import InstantStorage
 from coord.wal.interfaces import SnapshotSaved
 
 _MEMBERS = Membership((1, 2, 3))

@@ -1,0 +1,401 @@
+"""Detects problems of members, and names the command that helps. Pure functions.
+
+Values that an older version does not report cause no finding.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from coord.client.clusters import foreigners, own_cluster
+from coord.client.links import SILENT_MS, Links
+from coord.client.links import joined as _and
+from coord.diagnostics.cluster_facts import ClockReading, ClusterFacts
+from coord.diagnostics.finding import Finding, error, note, warning
+from coord.diagnostics.members import Member, leader_text, statuses_of
+from coord.diagnostics.network_findings import is_cut_off, misses_leader, network_findings
+from coord.durations import span_text
+from coord.protocol.limits import SLOW_SYNC_MS as SLOW_SYNC_MS
+from coord.protocol.member_warnings import is_held_up, member_warnings
+from coord.protocol.requests import Caller, MemberState, MemberStatus, StatusReply
+from coord.version import VERSION
+
+LAG_ENTRIES = 10_000
+LAG_MS = 5_000
+SLOW_TURN_MS = 1_000.0
+WAITS_MS = 60_000  # for a new member to start, to get its vote, or to be admitted
+CALLED_MS = 60_000  # ignore attempts to join that are older
+CLOCK_MS = 2_000.0
+ACCEPTED_ONLY = "connected, but no answer"  # in the error of a client: only the system answers
+FULL_SOON_S = 4 * 3_600
+
+
+def cluster_findings(members: Sequence[Member], facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield all findings about the members.
+
+    Args:
+        members: the members as first read.
+        facts: the facts collected afterwards.
+    """
+    answers = statuses_of(members)
+    ours = own_statuses(members)
+    names = {member.name for status in ours for member in status.members}
+    strangers = {foreigner.name: foreigner for foreigner in foreigners(answers)}
+    for name, foreigner in strangers.items():
+        helps = "to have it here, stop it, empty its data folder"
+        helps += f", run coord member replace {name}" if name in names else ""
+        helps += " and start it as before" if name in names else " and start it with --join"
+        yield error(f"member {name}", f"{foreigner}; {helps}")
+    links = Links(ours, facts.listed)
+    yield from _silent(members, ours, facts.listed, strangers, links)
+    if not ours:
+        return
+    yield from network_findings(links)
+    together = [status for status in ours if not misses_leader(links, status.node)]
+    yield from _agreement(members, together)
+    yield from _tolerance(ours, facts.listed)
+    yield from _progress(answers, together, facts)
+    yield from _newcomers(ours, facts.listed)
+    yield from _contents(ours, facts)
+    yield from _disks(ours)
+    yield from _clocks(facts.clocks)
+    yield from _versions(ours, facts.listed)
+    for status in ours:
+        if status.longest_turn_ms > SLOW_TURN_MS:
+            text = f"its event loop was blocked for up to {status.longest_turn_ms:.0f} ms at a time"
+            yield warning(f"member {status.name}", text)
+
+
+def own_statuses(members: Iterable[Member]) -> list[StatusReply]:
+    """Return the statuses of all members that belong to this cluster."""
+    answers = statuses_of(members)
+    own = own_cluster(answers)
+    return [status for status in answers.values() if status.cluster == own]
+
+
+def tolerance_text(statuses: Sequence[StatusReply], listed: Sequence[MemberState] = ()) -> str:
+    """Return a sentence about which losses the cluster survives; "" if no member answers.
+
+    Args:
+        statuses: the members that answer, all of one cluster.
+        listed: the members as known to the leader, if it answers.
+    """
+    if not statuses:
+        return ""
+    voters, silent, cut = _voters(statuses, listed)
+    needed = len(voters) // 2 + 1
+    there = len(voters) - len(silent) - len(cut)
+    spare = there - needed
+    down = f"{_and(silent)} {'does' if len(silent) == 1 else 'do'} not answer; " if silent else ""
+    down += f"{_and(cut)} {'is' if len(cut) == 1 else 'are'} cut off; " if cut else ""
+    if spare < 0:
+        missing = f": start {_and(silent)}" if silent else ""
+        is_told = any(status.peers for status in statuses)
+        missing += ", or mend the network if they run" if silent and is_told else ""
+        return f"{there} of {len(voters)} voters answer; {needed} are needed{missing}"
+    if spare == 0 and len(voters) > 2:
+        return f"{down}if one more member is lost, nothing can be written"
+    if spare == 0:
+        counted = "1 voter" if len(voters) == 1 else "2 voters"
+        return f"{down}with {counted} the cluster survives the loss of none"
+    left = [name for name in voters if name not in silent and name not in cut]
+    told = f"{down}the cluster survives the loss of any {spare} of {_and(left)}"
+    if len(voters) % 2 == 0 and not silent and not cut:
+        told += f": no more than with {len(voters) - 1} voters, so add one or remove one"
+    return told
+
+
+def _voters(
+    statuses: Sequence[StatusReply], listed: Sequence[MemberState]
+) -> tuple[list[str], list[str], list[str]]:
+    """Return the names of all voters, of those that do not run, and of those that are cut off.
+
+    A voter runs if it answers or another member hears it: this machine may not reach it.
+    """
+    links = Links(statuses, listed)
+    voters = [member for member in links.members.values() if member.voter]
+    silent = [member.name for member in voters if member.node not in links.alive]
+    cut = [member.name for member in voters if is_cut_off(links, member.node)]
+    return [member.name for member in voters], silent, cut
+
+
+def _tolerance(statuses: Sequence[StatusReply], listed: Sequence[MemberState]) -> Iterator[Finding]:
+    voters, silent, cut = _voters(statuses, listed)
+    missing = len(silent) + len(cut)
+    spare = len(voters) - missing - (len(voters) // 2 + 1)
+    if spare < 0:
+        yield error("cluster", tolerance_text(statuses, listed))
+    elif missing and spare == 0:
+        yield warning("cluster", tolerance_text(statuses, listed))
+    elif missing or len(voters) % 2 == 0 or len(voters) == 1:
+        yield note("cluster", tolerance_text(statuses, listed))
+
+
+# --- presence -----------------------------------------------------------------------------------
+
+
+def _silent(
+    members: Sequence[Member],
+    ours: Sequence[StatusReply],
+    listed: Sequence[MemberState],
+    strangers: Iterable[str],
+    links: Links,
+) -> Iterator[Finding]:
+    """Yield findings about members that do not answer, even if their client address is unknown."""
+    known = {member.client: member for status in ours for member in status.members}
+    states = {state.name: state for state in listed if state.node}
+    told = {status.name for status in ours} | set(strangers)
+    for node in links.endings:
+        told.add(links.name(node))
+        yield error(f"member {links.name(node)}", links.describe(node))
+    for member in members:
+        if member.status is not None:
+            continue
+        text = f"does not answer: {member.error}"
+        found = known.get(member.endpoint)
+        if found is not None and found.node in links.endings:
+            continue
+        if found is not None and links.hearers(found.node):
+            told.add(found.name)
+            yield _out_of_reach(member, found, links)
+            continue
+        if found is not None:
+            told.add(found.name)
+            text += f"; this is {found.name}"
+            text += _heard(states.get(found.name)) or _last_heard(links, found.node)
+            text += _turned_away(ours, found.name)
+            if ACCEPTED_ONLY in member.error:
+                text += ". Its machine answers, but not its process: restart it"
+        yield error(f"member {member.endpoint}", text)
+    for name, state in states.items():
+        if name not in told and not 0 <= state.silent_ms < SILENT_MS:
+            text = f"is not there{_heard(state)}{_turned_away(ours, name)}"
+            yield error(f"member {name}", text)
+
+
+def _out_of_reach(member: Member, found: MemberStatus, links: Links) -> Finding:
+    """Return the finding about a running member that does not answer this machine."""
+    why = member.error.rpartition(f"{member.endpoint}: ")[2]
+    text = f"this machine cannot reach it at {member.endpoint}: {why}"
+    if ACCEPTED_ONLY in why:
+        helps = (
+            "it takes no more clients, so raise its limit of open files (LimitNOFILE, ulimit -n)"
+        )
+    else:
+        helps = "look at its address for clients, and at firewalls"
+    return warning(f"member {found.name}", f"{text}. {links.describe(found.node)}: {helps}")
+
+
+def _last_heard(links: Links, node: int) -> str:
+    silent_ms = links.silent_ms(node)
+    if silent_ms is None:
+        return ""
+    since = "by no other member" if silent_ms < 0 else f"{span_text(silent_ms)} ago"
+    return f", last heard {since}"
+
+
+def _heard(state: MemberState | None) -> str:
+    if state is None:
+        return ""
+    if 0 <= state.silent_ms < SILENT_MS:
+        return ", and other members hear it: look at its address for clients"
+    since = "never" if state.silent_ms < 0 else f"{span_text(state.silent_ms)} ago"
+    return f", heard by the leader {since}"
+
+
+def _turned_away(ours: Iterable[StatusReply], name: str) -> str:
+    """Return how the last attempt to join under this name was answered."""
+    calls = [call for status in ours for call in status.callers if call.name == name]
+    calls = [call for call in calls if not call.cluster and call.answer]
+    if not calls:
+        return ""
+    last = min(calls, key=lambda call: (not call.is_refused, call.ago_ms))
+    what = "was turned away" if last.is_refused else "waits to be let in"
+    return f". It came {span_text(last.ago_ms)} ago and {what}: {last.answer}"
+
+
+def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> Iterator[Finding]:
+    """Yield findings about members that do not start or get no vote, and about unexpected ones."""
+    for state in listed:
+        about, since = f"member {state.name}", span_text(state.since_ms)
+        if state.since_ms < WAITS_MS or state.role not in ("expected", "learner"):
+            continue
+        if state.role == "expected":
+            helps = f"start it, or remove it: coord member remove {state.name}"
+            said = _turned_away(ours, state.name)
+            yield warning(about, f"has not started in {since}: {helps}{said}")
+        elif state.observer or not 0 <= state.silent_ms < SILENT_MS:
+            continue  # it needs no vote, or is reported as silent
+        elif state.behind or state.receives_snapshot:
+            what = "installing a snapshot" if state.receives_snapshot else "catching up"
+            text = (
+                f"has been {what} for {since}, {state.behind} log entries behind, and has no vote"
+            )
+            yield warning(about, text)
+        else:
+            helps = f"coord member promote {state.name} gives it one, or says why not"
+            yield warning(about, f"has caught up, and has had no vote for {since}: {helps}")
+    names = {state.name for state in listed} | {each.name for s in ours for each in s.members}
+    strangers: dict[str, Caller] = {}
+    for call in (call for status in ours for call in status.callers):
+        is_late = call.is_refused or call.since_ms > WAITS_MS
+        if call.name not in names and not call.cluster and call.ago_ms < CALLED_MS and is_late:
+            strangers[call.name] = call
+    for name in strangers:
+        text = _turned_away(ours, name).removeprefix(". It ")
+        yield warning(f"member {name}", f"is not a member yet; it {text}")
+
+
+# --- agreement ----------------------------------------------------------------------------------
+
+
+def _agreement(members: Sequence[Member], ours: Sequence[StatusReply]) -> Iterator[Finding]:
+    if len({(status.leader, status.term) for status in ours}) > 1:
+        known = [member for member in members if member.status in ours]
+        yield error("cluster", f"members do not agree: {leader_text(known)}")
+    elif ours and not ours[0].leader:
+        since_ms = min(status.standing_ms for status in ours)
+        since = f"nobody has led for {span_text(since_ms)}" if since_ms >= 0 else "nobody leads"
+        yield error("cluster", f"{since}: nothing is written, no read is answered")
+
+
+def _progress(
+    before: dict[str, StatusReply], ours: Sequence[StatusReply], facts: ClusterFacts
+) -> Iterator[Finding]:
+    """Yield findings about members that still lack entries committed at the first reading."""
+    later = statuses_of(facts.later)
+    if not ours:
+        return
+    latest = [later.get(at, status) for at, status in before.items() if status in ours]
+    committed = max(status.commit_index for status in ours)
+    now = max(latest, key=lambda status: status.commit_index)
+    receiving = {state.name for state in facts.listed if state.receives_snapshot}
+    for endpoint, status in before.items():
+        if status not in ours or (facts.later and endpoint not in later):
+            continue
+        last = later.get(endpoint, status)
+        behind = now.commit_index - last.applied_index
+        about, entries = f"member {status.name}", f"{behind} log entries behind"
+        if last.applied_index >= committed or behind <= 0:
+            continue
+        if last.installs_snapshot or status.name in receiving:
+            yield note(about, f"is installing a snapshot from the leader, {entries}")
+        elif facts.later and last.applied_index == status.applied_index and not is_held_up(last):
+            text = f"is stuck, {entries}: it answers, and applies nothing. Restart it; if that does"
+            helps = f"not help, stop it, run coord member replace {status.name}, empty its data"
+            yield error(about, f"{text} {helps} folder and start it again")
+        else:
+            late_ms = now.applied_time_ms - last.applied_time_ms if last.applied_time_ms else 0
+            if behind > LAG_ENTRIES or late_ms > LAG_MS:
+                by = f", about {span_text(late_ms)}" if late_ms > 0 else ""
+                yield warning(about, f"is {entries}{by}")
+
+
+def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield findings about members whose data differs from that of the others."""
+    if facts.keys_not_compared:
+        text = f"{facts.keys_not_compared} keys were not compared between members"
+        yield note("cluster", f"{text}: coord doctor --compare does")
+    for name, why in facts.unhashed.items():
+        yield note(f"member {name}", f"its data was not compared: {why}")
+    by_digest: dict[bytes, list[str]] = {}
+    for name, reply in facts.hashes.items():
+        by_digest.setdefault(reply.digest, []).append(name)
+    groups = sorted(by_digest.values(), key=len, reverse=True)
+    if len(groups) < 2:
+        # The same log must give the same number of revisions everywhere.
+        places = {(reply.applied_index, reply.revision) for reply in facts.hashes.values()}
+        if len({index for index, _ in places}) < len(places):
+            told = ", ".join(f"{n} {r.revision}" for n, r in sorted(facts.hashes.items()))
+            yield error("cluster", f"members have different revisions for the same log: {told}")
+        return
+    revision = next(iter(facts.hashes.values())).of_revision
+    if len(groups[0]) == len(groups[1]):
+        sides = " than ".join(_and(group) for group in groups[:2])
+        text = f"other keys or values on {sides}, as of revision {revision}: find out which are"
+        helps = "right (coord get --serializable --endpoints), and replace the others"
+        yield error("cluster", f"members have diverged: {text} {helps}: coord member replace")
+        return
+    for group in groups[1:]:
+        for name in group:
+            text = f"has diverged: its keys or values as of revision {revision} are not those of"
+            helps = f"stop it, run coord member replace {name}, empty its data folder, start it"
+            yield error(f"member {name}", f"{text} {_and(groups[0])}. To mend it, {helps} again")
+
+
+# --- machines -----------------------------------------------------------------------------------
+
+
+def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
+    names = {member.node: member.name for status in ours for member in status.members}
+    short = {node for status in ours for node in status.short_of_space}
+    for node in sorted(short):
+        text = "is short of disk space: no member accepts anything that grows"
+        yield error(f"member {names.get(node, f'{node:x}')}", f"{text} until there is room on it")
+    for status in ours:
+        about = f"member {status.name}"
+        if not status.short_of_space:
+            for alarm in status.alarms:
+                yield error(about, f"raises the alarm {alarm}: nothing that grows is accepted")
+        is_full = "no_space" in dict(status.machine.troubles)
+        room = status.disk_free_bytes - status.disk_reserve_bytes
+        left_s = room / status.disk_shrinks_bytes_s if status.disk_shrinks_bytes_s > 0 else None
+        if status.disk_free_bytes < 0 or status.node in short or is_full:
+            pass
+        elif room < status.disk_reserve_bytes:
+            free, reserve = _mib(status.disk_free_bytes), _mib(status.disk_reserve_bytes)
+            text = f"has {free} of disk space left; below {reserve} it stores nothing more"
+            yield warning(about, text)
+        elif left_s is not None and left_s < FULL_SOON_S:
+            free, left = _mib(status.disk_free_bytes), span_text(int(1000 * left_s))
+            yield warning(about, f"has {free} of disk space left: enough for {left} at this pace")
+        for text in member_warnings(status):
+            yield warning(about, text)
+
+
+def _mib(size_bytes: int) -> str:
+    return f"{size_bytes / 2**20:,.0f} MiB"
+
+
+def _clocks(clocks: Mapping[str, ClockReading]) -> Iterator[Finding]:
+    """Yield findings about clocks that differ from most others, including this machine's."""
+    times_ms = [0.0, *(reading.ahead_ms for reading in clocks.values())]
+    usual_ms = min(times_ms, key=lambda ms: (sum(abs(ms - each) for each in times_ms), abs(ms)))
+    within_ms = max((reading.within_ms for reading in clocks.values()), default=0)
+    if abs(usual_ms) > CLOCK_MS + within_ms:
+        yield warning("this machine", f"its clock is {off_text(-usual_ms)} those of the members")
+    for name, reading in clocks.items():
+        off_ms = reading.ahead_ms - usual_ms
+        if abs(off_ms) > CLOCK_MS + reading.within_ms:
+            yield warning(f"member {name}", f"its clock is {off_text(off_ms)} the others")
+
+
+def off_text(ms: float) -> str:
+    """Return "5 s ahead of" or "5 s behind"."""
+    return f"{span_text(int(abs(ms)))} {'ahead of' if ms > 0 else 'behind'}"
+
+
+def _versions(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> Iterator[Finding]:
+    """Yield a finding about members that a rolling update has not reached yet."""
+    versions = {state.name: state.version for state in listed if state.version}
+    versions |= {status.name: status.version for status in ours}
+    yield from version_findings("members", versions)
+
+
+def version_findings(who: str, versions: Mapping[str, str]) -> Iterator[Finding]:
+    """Yield a finding if members, or workers, and this program have different versions."""
+    by_version: dict[str, list[str]] = {}
+    for name, version in versions.items():
+        by_version.setdefault(version, []).append(name)
+    if not set(by_version) - {VERSION}:
+        return
+    newest = max((*by_version, VERSION), key=_in_order)
+    told = ", ".join(f"{version} on {_and(by_version[version])}" for version in sorted(by_version))
+    old = [name for name, version in versions.items() if version != newest]
+    late = [_and(old)] if old else []
+    late += ["this program"] if newest != VERSION else []
+    text = f"{who} and this program differ: {told} and here {VERSION}"
+    yield note("versions", f"{text}; still to be updated: {' and '.join(late)}")
+
+
+def _in_order(version: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", version)]

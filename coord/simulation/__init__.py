@@ -1,0 +1,9 @@
+"""The simulators and fault tests of coord itself; see docs/simulation.md.
+
+No product code imports this package. Applications test with `coord.testing` and the test kit.
+
+    cluster  real nodes and clients in virtual time, with faulty disks and links
+    recipes  programs that use recipes, on a simulated cluster
+    jobs     workers, stewards and their users, on a simulated cluster
+    chaos    real processes, which are killed, paused and disconnected
+"""

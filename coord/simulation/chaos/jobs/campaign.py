@@ -1,0 +1,230 @@
+"""Runs a fault test: enqueues jobs while processes are killed, and checks the result."""
+
+import asyncio
+import contextlib
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from random import Random
+
+from attrs import field, frozen
+
+from coord import aio
+from coord.errors import CoordError, MaybeDone
+from coord.recipes.parts.timer import WallTimer
+from coord.simulation.chaos.cluster.campaign import Cluster
+from coord.simulation.chaos.jobs import jobs
+from coord.simulation.chaos.jobs.cancellations import start_and_stop
+from coord.simulation.chaos.jobs.checks import Enqueued, judge, judge_flows, read_effects
+from coord.simulation.chaos.jobs.fleet import Fleet
+from coord.simulation.chaos.jobs.nemesis import Hit, Nemesis
+from coord.simulation.chaos.jobs.observer import Witness, check_pace
+from coord.simulation.chaos.jobs.plan import FEW, PACED, Kind, Plan, draw_kind, make_call
+from coord.simulation.jobs.job_rules import Gone
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import ENDED
+from coord.workers.jobs.store import JobStore
+from coord.workers.limits.rule import QUEUE
+from coord.workers.limits.store import LimitStore
+from coord.workers.schedules.schedule import Every, Overlap, Schedule
+from coord.workers.schedules.store import ScheduleStore
+
+ENQUEUERS = 8
+TICK_MS = 500
+LOOK_S = 0.5  # interval of checks whether all jobs have ended, which are slow
+STALLED_S = 25.0  # no revision for so long although jobs wait; longer than any lease here
+PACED_LIMIT = QUEUE + jobs.PACED_QUEUE
+REQUEST_TIMEOUT_MS = 15_000
+
+
+@frozen
+class Report:
+    """The result of a campaign."""
+
+    enqueued: Counter[str]
+    hits: Counter[Hit]
+    counts: Counter[str]
+    returns_s: tuple[float, ...]
+    hand_overs_s: tuple[float, ...]
+    settled_s: float
+    violations: tuple[str, ...] = field(factory=tuple)
+
+
+async def _nothing() -> None:
+    """Do nothing."""
+
+
+class Campaign:
+    """One campaign on a running cluster (started with --restart) and its workers."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        cluster: Cluster,
+        fleet: Fleet,
+        say: Callable[[str], None],
+        beside: Callable[[], Awaitable[None]] = _nothing,
+    ) -> None:
+        """Prepare a campaign; `beside` runs while jobs are enqueued and processes are killed."""
+        self._beside = beside
+        self._plan = plan
+        self._cluster = cluster
+        self._fleet = fleet
+        self._say = say
+        self._places = Places()
+        self._witness = Witness(self._places, PACED_LIMIT)
+        self._enqueued: list[Enqueued] = []
+        self._unknown = self._refused = 0
+        self._fired: list[int] = []
+        self._numbers = iter(range(1 << 60))
+
+    async def run(self) -> Report:
+        """Enqueue jobs and kill processes for the planned time, wait for the jobs, and check."""
+        endpoints = self._cluster.endpoints
+        async with (
+            aio.connect(endpoints, timeout_ms=REQUEST_TIMEOUT_MS) as client,
+            aio.connect(endpoints, timeout_ms=REQUEST_TIMEOUT_MS) as watching,
+        ):
+            serving = self._witness.serving
+            nemesis = Nemesis(self._plan, self._cluster, self._fleet, client, serving, self._say)
+            background = [
+                asyncio.create_task(self._witness.follow(watching, nemesis.killed_s)),
+                asyncio.create_task(self._note_firings(watching)),
+            ]
+            await self._set_up(client)
+            until_s = time.monotonic() + self._plan.seconds
+            enqueuers = (self._enqueue(client, until_s, each) for each in range(ENQUEUERS))
+            stopping = start_and_stop(client, self._witness.stops, self._plan.seed, until_s)
+            await asyncio.gather(
+                nemesis.run(), nemesis.deploy(until_s), stopping, self._beside(), *enqueuers
+            )
+            await self._repeatedly(lambda: ScheduleStore(client).remove("tick"))
+            settled_s = await self._settle(background)
+            revision = (await client.get(self._places.space)).revision
+            if revision > self._witness.rules.revision + 1_000:
+                broken_off = (
+                    f"the store is at {revision}, judged were {self._witness.rules.revision}"
+                )
+                self._witness.violations.append(broken_off)
+            for task in background:
+                task.cancel()
+            ended = await asyncio.gather(*background, return_exceptions=True)
+        broken = [repr(each) for each in ended if isinstance(each, Exception)]
+        return self._report(nemesis, settled_s, broken)
+
+    async def _set_up(self, client: aio.Client) -> None:
+        limits = LimitStore(client)
+        await limits.set(jobs.LIMIT, FEW)
+        await limits.set(PACED_LIMIT, PACED)
+        job = Job("tick", attempts_max=100, backoff=jobs.QUICKLY)
+        tick = Schedule("tick", job, Every(TICK_MS), queue=jobs.QUEUE, overlap=Overlap.ALLOW)
+        await ScheduleStore(client).set(tick)
+        for _ in range(self._plan.workers):
+            self._fleet.start()
+        # On a busy machine, the workers start slowly, and killing them earlier would test nothing.
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._plan.settle_s):
+                while not self._is_at_work():  # noqa: ASYNC110 - waits for other processes
+                    await asyncio.sleep(LOOK_S)
+
+    def _is_at_work(self) -> bool:
+        return len(self._witness.serving) >= self._plan.workers and bool(self._fired)
+
+    async def _enqueue(self, client: aio.Client, until_s: float, which: int) -> None:
+        luck = Random(f"{self._plan.seed} {which}")
+        store, timer = JobStore(client), WallTimer()
+        pace_s = ENQUEUERS / self._plan.rate
+        next_s = time.monotonic()
+        while max(next_s, time.monotonic()) < until_s:  # a slow machine enqueues fewer
+            await asyncio.sleep(max(0.0, next_s - time.monotonic()))
+            next_s += pace_s
+            number, kind = next(self._numbers), draw_kind(luck, self._plan.durable)
+            new = make_call(kind, number, luck).new_job(timer.now_unix_ms())
+            try:
+                job_id = await store.enqueue(new.queue, new.job, new.priority)
+            except MaybeDone:
+                self._unknown += 1
+            except CoordError:
+                self._refused += 1
+            else:
+                self._enqueued.append(Enqueued(number, kind, job_id, new.job.due_unix_ms))
+                if kind is Kind.DURABLE:
+                    with contextlib.suppress(CoordError):  # it then waits until its time limit
+                        await store.signal(job_id, "number", number)
+
+    async def _note_firings(self, client: aio.Client) -> None:
+        async for fired in ScheduleStore(client).new_firings("tick"):
+            self._fired.append(fired.firing.due_unix_ms)
+
+    async def _settle(self, background: Sequence[asyncio.Task[None]]) -> float:
+        """Wait until every job has ended, or a background task has failed.
+
+        Returns:
+            How long that took, in seconds.
+        """
+        began_s = time.monotonic()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(self._plan.settle_s):
+                while not self._witness.is_stalled(STALLED_S):
+                    if self._is_over() or any(task.done() for task in background):
+                        break
+                    await asyncio.sleep(LOOK_S)
+        return time.monotonic() - began_s
+
+    def _is_over(self) -> bool:
+        found = self._witness.rules.jobs
+        over = (entry.state in ENDED or entry.state is Gone.GONE for entry in found.values())
+        are_known = all(job.job_id in found for job in self._enqueued)
+        return are_known and all(over) and not self._witness.stops.live
+
+    async def _repeatedly(self, do: Callable[[], object]) -> None:
+        """Repeat a call until it succeeds, because the cluster may still be recovering."""
+        for _ in range(10):
+            try:
+                await do()  # type: ignore[misc]
+            except CoordError as error:
+                self._say(f"again: {error}")
+                await asyncio.sleep(0.5)
+            else:
+                return
+
+    def _report(self, nemesis: Nemesis, settled_s: float, broken: list[str]) -> Report:
+        witness = self._witness
+        effects = read_effects(self._fleet.effects)
+        counts, wrong = judge(self._enqueued, witness.rules.jobs, effects)
+        stops, unstopped = witness.stops.judge(witness.rules.jobs, effects, nemesis.killed_s)
+        counts.update(stops)
+        flows, unrecorded = judge_flows(witness.rules.jobs, witness.flows, effects)
+        counts.update(flows)
+        kinds = Counter(job.kind.value for job in self._enqueued)
+        kinds["unknown"], kinds["refused"] = self._unknown, self._refused
+        counts["ticks fired"] = len(self._fired)
+        counts["jobs on record"] = len(witness.rules.jobs)
+        counts["revisions judged"] = witness.rules.revision
+        found = [*broken, *witness.violations, *check_pace(PACED, witness.paced)]
+        wrong = [*found, *_check_firings(self._fired), *wrong, *unstopped, *unrecorded]
+        leftovers = witness.rules.leftovers()
+        if leftovers:
+            wrong.append(f"{len(leftovers)} entries were left behind, as {leftovers[0]!r}")
+        return Report(
+            kinds,
+            nemesis.hits,
+            counts,
+            tuple(witness.returns_s),
+            tuple(witness.hand_overs_s),
+            settled_s,
+            tuple(wrong),
+        )
+
+
+def _check_firings(fired: list[int]) -> list[str]:
+    """Return errors in the due times that fired: each must fire once, and none may be missing."""
+    if not fired:
+        return ["the schedule was never fired"]
+    expected = list(range(min(fired), max(fired) + 1, TICK_MS))
+    if sorted(fired) == expected:
+        return []
+    missed, counts = sorted(set(expected) - set(fired)), Counter(fired)
+    twice = [due for due, count in counts.items() if count > 1]
+    return [f"due times: {len(missed)} missed {missed[:3]}, {len(twice)} fired twice {twice[:3]}"]

@@ -1,0 +1,163 @@
+"""Cancels jobs and pipelines during a fault test, and checks that nothing begins after its stop."""
+
+import asyncio
+import contextlib
+import math
+import time
+from collections import Counter, defaultdict
+from collections.abc import Container, Mapping
+from random import Random
+
+from attrs import define
+
+from coord import aio
+from coord.errors import CoordError
+from coord.protocol.model import Cause, Event, EventKind
+from coord.recipes.parts.timer import WallTimer
+from coord.simulation.chaos.jobs import jobs
+from coord.simulation.chaos.jobs.checks import Effects
+from coord.simulation.jobs.job_keys import Kind, Spot
+from coord.simulation.jobs.job_rules import Entry
+from coord.workers.app.call import Call
+from coord.workers.app.stages import listed
+from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.keys import PipelinePlaces, stage_of
+from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.pipelines.stops import read_notice
+from coord.workers.pipelines.store import PipelineStore
+
+PIPELINE_JOBS = 100
+ROUND_S = 1.5
+HEARD_MS_MAX = 2_000  # for a running worker to drop what it had claimed, even on a busy machine
+
+
+@define
+class _Claim:
+    attempt: int
+    worker: str
+    first: int
+    last: float = math.inf
+    """The revision of its verdict; a worker that has lost its lease may not know that yet."""
+
+
+class StopLog:
+    """All claims, and the stops of jobs and pipelines by their ids."""
+
+    def __init__(self, places: Places) -> None:
+        self.live: set[str] = set()
+        """Pipelines that have not ended."""
+        self._places = PipelinePlaces(places)
+        self._acknowledged: list[str] = []
+        self._ended: set[str] = set()
+        self._claims: dict[JobId, list[_Claim]] = defaultdict(list)
+        self._revisions: dict[str, int] = {}
+        self._known_unix_ms: dict[str, int] = {}
+        self._counts: Counter[str] = Counter()
+
+    def started(self, made: str) -> None:
+        """Note that the start of a job or pipeline was acknowledged."""
+        self._acknowledged.append(made)
+
+    def stopped(self, made: str, how: str, unix_ms: int) -> None:
+        """Note that a stop is known; the first time counts."""
+        if made not in self._known_unix_ms:
+            self._known_unix_ms[made] = unix_ms
+            self._counts[how] += 1
+
+    def take(self, event: Event, spot: Spot | None, now_unix_ms: int) -> None:
+        """Add one change of the store."""
+        kv, places = event.kv, self._places
+        if spot is not None:
+            self._take_job(event, spot)
+        elif event.kind is not EventKind.PUT:
+            return
+        elif kv.key.startswith(places.stops):
+            stop = read_notice(places, kv)
+            self._revisions.setdefault(stop.pipeline, kv.mod_revision)
+            self.stopped(
+                stop.pipeline, f"pipelines {'failed' if stop.stage else 'cancelled'}", now_unix_ms
+            )
+        elif kv.key.startswith(places.specs):
+            self.live.add(kv.key.removeprefix(places.specs).decode())
+        elif kv.key.startswith(places.ended):
+            made = kv.key.removeprefix(places.ended).decode()
+            self.live.discard(made)
+            self._ended.add(made)
+
+    def _take_job(self, event: Event, spot: Spot) -> None:
+        kv = event.kv
+        if event.kind is EventKind.DELETE:
+            if spot.kind is Kind.HELD and event.cause is not Cause.GIVEN_BACK:
+                self._claims[spot.job][-1].last = kv.mod_revision
+        elif spot.kind is Kind.HELD and (job := decode_job(kv.value)) is not None:
+            self._claims[spot.job].append(_Claim(job.tries + kv.claims, spot.of, kv.mod_revision))
+        elif spot.kind in (Kind.CANCEL, Kind.DONE):
+            self._revisions.setdefault(spot.job, kv.mod_revision)
+            if spot.kind is Kind.DONE:
+                self._ended.add(spot.job)
+
+    def judge(
+        self, found: Mapping[JobId, Entry], effects: Effects, frozen: Container[str]
+    ) -> tuple[Counter[str], list[str]]:
+        """Return counters and errors; `frozen` are workers that could not hear for a while."""
+        wrong = [f"{made} has not ended" for made in self._acknowledged if made not in self._ended]
+        counts, late_ms, barred = self._counts.copy(), [], []
+        for job_id, entry in found.items():
+            made, _ = stage_of(entry.job.group) or (job_id, "")
+            if made not in self._known_unix_ms:
+                continue
+            revision, known_unix_ms = self._revisions.get(made, 0), self._known_unix_ms[made]
+            claims = self._claims[job_id]
+            holders = {
+                each.attempt: each.worker for each in claims if each.first < revision < each.last
+            }
+            counts["stopped jobs that never began"] += job_id not in effects.begun
+            for attempt, unix_ms in effects.begun.get(job_id, ()):
+                if (after_ms := unix_ms - known_unix_ms) <= 0:
+                    continue
+                if attempt in holders and (after_ms < HEARD_MS_MAX or holders[attempt] in frozen):
+                    late_ms.append(after_ms)
+                else:
+                    barred.append(f"job {job_id} began {after_ms} ms after the stop of {made}")
+        counts["begun in spite of a stop"] = len(barred)
+        counts["begun before their worker heard the stop"] = len(late_ms)
+        counts["begun before their worker heard, ms late, max"] = max(late_ms, default=0)
+        return counts, wrong + barred
+
+
+async def start_and_stop(client: aio.Client, log: StopLog, seed: int, until_s: float) -> None:
+    """Start pipelines and jobs and stop them as they run, until a time of the monotonic clock."""
+    luck, timer = Random(f"{seed} stops"), WallTimer()
+    store, pipelines = JobStore(client), PipelineStore(client)
+    while time.monotonic() < until_s:
+        await asyncio.sleep(luck.uniform(0, ROUND_S))
+        # What is not acknowledged is judged by what the store shows.
+        with contextlib.suppress(CoordError):
+            fails = luck.random() < 0.3
+            log.started(made := await pipelines.start(_pipeline(luck, fails=fails)))
+            single = jobs.work.options(priority=6).call(jobs.NO_NUMBER, sleep_ms=20, failures=5)
+            new = single.new_job(timer.now_unix_ms())
+            log.started(job_id := await store.enqueue(new.queue, new.job, new.priority))
+            await asyncio.sleep(luck.uniform(0, ROUND_S / 3))
+            await store.cancel(job_id)
+            log.stopped(job_id, "jobs cancelled", timer.now_unix_ms())
+            if not fails:
+                await pipelines.cancel(made)
+                log.stopped(made, "pipelines cancelled", timer.now_unix_ms())
+
+
+def _pipeline(luck: Random, *, fails: bool) -> Pipeline:
+    """Return a pipeline whose jobs overtake the others, so that it runs when it is stopped."""
+    calls: list[Call[object]] = [
+        jobs.work.options(priority=5, limits=(jobs.LIMIT,) if luck.random() < 0.2 else ()).call(
+            jobs.NO_NUMBER, sleep_ms=luck.choice((0, 20, 100))
+        )
+        for _ in range(PIPELINE_JOBS)
+    ]
+    if fails:
+        calls[PIPELINE_JOBS // 4] = jobs.hopeless.options(priority=5, attempts_max=1).call(
+            jobs.NO_NUMBER
+        )
+    return Pipeline("stopped", (Stage("work", listed(*calls)),))

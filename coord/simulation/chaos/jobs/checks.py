@@ -1,0 +1,121 @@
+"""Checks every job after a fault test, in the store and by its side effects."""
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from pathlib import Path
+
+from attrs import field, frozen
+
+from coord.simulation.chaos.jobs.jobs import NO_NUMBER, PARTS, STEPS
+from coord.simulation.chaos.jobs.plan import Kind
+from coord.simulation.jobs.flow_rules import FlowRules
+from coord.simulation.jobs.job_rules import Entry
+from coord.workers.jobs.job import JobId, plain_result
+from coord.workers.jobs.states import State
+from coord.workers.worker.held_job import INTERRUPTED, LOST
+
+
+@frozen
+class Enqueued:
+    """A job that was acknowledged when it was enqueued."""
+
+    number: int
+    kind: Kind
+    job_id: JobId
+    due_unix_ms: int
+
+
+@frozen
+class Effects:
+    """The side effects of the jobs, by job id."""
+
+    begun: Mapping[str, list[tuple[int, int]]] = field(factory=dict)
+    """Attempts that started: their number and time."""
+    ended: Mapping[str, list[int]] = field(factory=dict)
+    """Attempts that finished."""
+
+
+def read_effects(path: Path) -> Effects:
+    """Read the side effects of all workers; there is no file if no job has started."""
+    begun: dict[str, list[tuple[int, int]]] = defaultdict(list)
+    ended: dict[str, list[int]] = defaultdict(list)
+    lines = path.read_text().splitlines() if path.exists() else []
+    for line in lines:
+        what, _, job_id, attempt, at_unix_ms = line.split()
+        if what == "begin":
+            begun[job_id].append((int(attempt), int(at_unix_ms)))
+        else:
+            ended[job_id].append(int(attempt))
+    return Effects(begun, ended)
+
+
+def judge(
+    enqueued: list[Enqueued], jobs: Mapping[JobId, Entry], effects: Effects
+) -> tuple[Counter[str], list[str]]:
+    """Compare the acknowledged jobs, the jobs in the store, and their side effects.
+
+    Returns:
+        Counters, and the errors found.
+    """
+    counts: Counter[str] = Counter()
+    wrong: list[str] = []
+    for job in enqueued:
+        entry = jobs.get(job.job_id)
+        if entry is None:
+            wrong.append(f"job {job.job_id} ({job.kind.value}) is lost")
+            continue
+        wrong += _of_one(job, entry, effects, counts)
+    known = {job.job_id for job in enqueued}
+    counts["enqueued without our knowing"] = len(
+        [job_id for job_id, entry in jobs.items() if job_id not in known and _was_ours(entry)]
+    )
+    return counts, wrong
+
+
+def _of_one(job: Enqueued, entry: Entry, effects: Effects, counts: Counter[str]) -> list[str]:
+    name, wrong = str(job.job_id), []
+    expected = State.DEAD if job.kind is Kind.HOPELESS else State.DONE
+    counts[entry.state.value] += 1
+    if entry.state is not expected or len(entry.endings) != 1:
+        wrong.append(f"job {name} ({job.kind.value}) is {entry.state.value}: {entry.endings}")
+        return wrong
+    if job.kind is Kind.DURABLE:
+        return wrong  # see `judge_flows`
+    (ending,) = entry.endings
+    begun, ended = effects.begun.get(name, []), effects.ended.get(name, [])
+    counts["attempts begun"] += len(begun)
+    counts["jobs begun more than once"] += len(begun) > 1
+    counts["jobs that came to their end more than once"] += len(ended) > 1
+    counts["completions refused or never told"] += sum(each != ending.attempt for each in ended)
+    causes = Counter(each.cause for each in ending.history)
+    failed = len(ending.history) - causes[LOST] - causes[INTERRUPTED]
+    counts["claims lost with a worker"] += max(0, ending.attempt - 1 - failed)
+    counts["attempts interrupted by a deploy"] += causes[INTERRUPTED]
+    if expected is State.DONE and ending.attempt not in ended:
+        wrong.append(f"job {name}: attempt {ending.attempt} is on record; it ended: {ended}")
+    if begun and min(at for _, at in begun) < job.due_unix_ms:
+        wrong.append(f"job {name} began before it was due")
+    return wrong
+
+
+def judge_flows(
+    jobs: Mapping[JobId, Entry], rules: FlowRules, effects: Effects
+) -> tuple[Counter[str], list[str]]:
+    """Check that durable functions have returned what was recorded, and had each child once."""
+    counts: Counter[str] = Counter({f"durable: {what}": n for what, n in rules.counts.items()})
+    parts = Counter(each.job.args["parent"] for each in jobs.values() if each.job.name == "part")
+    wrong: list[str] = []
+    for job_id, entry in jobs.items():
+        if not entry.job.name.startswith("durable") or entry.state is not State.DONE:
+            continue
+        number, results = plain_result(entry.endings[-1])
+        recorded = sorted(str(each) for each in rules.results[job_id] if each is not None)
+        if (number, sorted(results), parts[job_id]) != (entry.job.args["number"], recorded, PARTS):
+            wrong.append(f"job {job_id}: {number}, {results}, {parts[job_id]} parts; {recorded}")
+        counts["durable: functions that returned"] += 1
+        counts["durable: steps repeated for want of a record"] += len(effects.begun[job_id]) - STEPS
+    return counts, wrong
+
+
+def _was_ours(entry: Entry) -> bool:
+    return entry.job.args.get("number", NO_NUMBER) != NO_NUMBER

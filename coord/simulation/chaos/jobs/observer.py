@@ -1,0 +1,125 @@
+"""Follows all changes of jobs during a fault test, and checks each revision."""
+
+import time
+from collections.abc import Mapping
+from itertools import groupby
+
+from coord import aio
+from coord.protocol.model import Cause, Event, EventKind
+from coord.simulation.chaos.jobs.cancellations import StopLog
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.flow_rules import FlowRules
+from coord.simulation.jobs.job_keys import Kind, Spot, spot_of
+from coord.simulation.jobs.job_rules import JobRules
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import Places
+from coord.workers.limits.rule import Rule, decode_bucket
+
+
+class Witness:
+    """Follows the whole job space from the first revision."""
+
+    def __init__(self, places: Places, paced_limit: str) -> None:
+        self.rules = JobRules(places)
+        self.flows = FlowRules(places)
+        self.stops = StopLog(places)
+        self.violations: list[str] = []
+        self.returns_s: list[float] = []
+        """For each job of a killed or stopped worker, the time until it was back in the queue."""
+        self.hand_overs_s: list[float] = []
+        """The same until the job was claimed again, which also depends on the jobs before it."""
+        self.paced: list[tuple[int, int]] = []
+        """How many jobs the limit with a rate admitted, and when, by the steward's clock."""
+        self.serving: set[str] = set()
+        """The names of the living workers."""
+        self._places = places
+        self._bucket = places.bucket(paced_limit)
+        self._admitted = places.admitted(paced_limit)
+        self._lost_s: dict[JobId, float] = {}
+        self._explained: dict[str, tuple[float, int]] = {}
+        self._told_s = time.monotonic()
+
+    async def follow(self, client: aio.Client, killed_s: Mapping[str, float]) -> None:
+        """Check every revision until cancelled.
+
+        Args:
+            client: the client for the watch.
+            killed_s: when workers were killed or stopped, by name; updated meanwhile.
+        """
+        async with client.watch(self._places.space, prefix=True, start_revision=1) as watch:
+            async for batch in watch:
+                self._told_s = time.monotonic()
+                for _, events in groupby(batch.events, key=lambda event: event.kv.mod_revision):
+                    self._take(list(events), killed_s)
+
+    def is_stalled(self, after_s: float) -> bool:
+        """Whether there was no change for so long."""
+        return time.monotonic() - self._told_s > after_s
+
+    def _take(self, events: list[Event], killed_s: Mapping[str, float]) -> None:
+        try:
+            self.rules.feed(events)
+            self.flows.feed(events)
+        except Violation as error:
+            self.violations.append(str(error))
+        for event in events:
+            self._note_worker(event)
+            spot = spot_of(self._places, event.kv.key)
+            self.stops.take(event, spot, time.time_ns() // 1_000_000)
+            if spot is not None:
+                self._time_hand_over(event, spot, killed_s)
+        self._note_pace(events)
+
+    def _note_worker(self, event: Event) -> None:
+        if event.kv.key.startswith(self._places.workers):
+            name = event.kv.key.removeprefix(self._places.workers).decode()
+            if event.kind is EventKind.PUT:
+                self.serving.add(name)
+            else:
+                self.serving.discard(name)
+
+    def _time_hand_over(self, event: Event, spot: Spot, killed_s: Mapping[str, float]) -> None:
+        if spot.kind is not Kind.HELD:
+            return
+        if event.cause is Cause.GIVEN_BACK and self._is_by_hit(event, spot, killed_s):
+            self._lost_s[spot.job] = killed_s[spot.of]
+            self.returns_s.append(time.monotonic() - killed_s[spot.of])
+        elif event.kind is EventKind.PUT and spot.job in self._lost_s:
+            self.hand_overs_s.append(time.monotonic() - self._lost_s.pop(spot.job))
+
+    def _is_by_hit(self, event: Event, spot: Spot, killed_s: Mapping[str, float]) -> bool:
+        """Whether a job was returned because its worker was killed or stopped.
+
+        All jobs of the worker are then returned in one revision.
+        """
+        hit_s = killed_s.get(spot.of)
+        if hit_s is None:
+            return False
+        known_s, revision = self._explained.get(spot.of, (0.0, 0))
+        if known_s != hit_s:
+            self._explained[spot.of] = (hit_s, event.kv.mod_revision)
+            return True
+        return revision == event.kv.mod_revision
+
+    def _note_pace(self, events: list[Event]) -> None:
+        puts = [event.kv for event in events if event.kind is EventKind.PUT]
+        bucket = next((decode_bucket(kv.value) for kv in puts if kv.key == self._bucket), None)
+        count = sum(kv.key.startswith(self._admitted) for kv in puts)
+        if bucket is not None:
+            self.paced.append((bucket.at_unix_ms, count))
+        elif count:
+            self.violations.append(f"revision {puts[0].mod_revision}: passed and not counted")
+
+
+def check_pace(rule: Rule, paced: list[tuple[int, int]]) -> list[str]:
+    """Return where more jobs were admitted than the rate allows, by an independent count."""
+    level, before = float(rule.burst_max), paced[0][0] if paced else 0
+    broken = []
+    for at, count in paced:
+        level = min(rule.burst_max, level + max(0, at - before) * rule.rate / rule.period_ms)
+        level -= count
+        before = at
+        if level < -1e-6:
+            broken.append(f"{-level:.2f} too many passed at {at}")
+            level = 0.0
+    return broken

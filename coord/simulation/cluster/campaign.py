@@ -1,0 +1,227 @@
+"""Runs many seeds in several processes, and counts events.
+
+A failure is reported with the command that repeats it. A run in which no faults occurred proves
+nothing, so each counter must be above zero after a campaign.
+"""
+
+import multiprocessing
+import os
+import time
+import traceback
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+
+import attrs
+
+from coord.protocol.model import Cause
+from coord.simulation.cluster.faults import (
+    Fault,
+    Swarm,
+    draw_damages,
+    draw_plan,
+    draw_swarm,
+    draw_user_changes,
+)
+from coord.simulation.cluster.gray_failures import SICKNESSES, draw_sick_run
+from coord.simulation.cluster.linearizability import SearchResult
+from coord.simulation.cluster.member_checks import count_changes
+from coord.simulation.cluster.minority import draw_minority_run
+from coord.simulation.cluster.schedule import Schedule, Trace
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.cluster.world import World
+
+_MINORITY_SHARE = 0.12
+
+SOMETIMES = (
+    "elections",
+    "log truncations",
+    "snapshots installed",
+    "snapshots saved",
+    "torn writes",
+    "lost bytes",
+    "unknown answers",
+    "repeats answered from the record",
+    "partitions",
+    "crashes",
+    "leaves",
+    "pauses",
+    "freezes",
+    "clients cut off",
+    "power losses",
+    "slow disks",
+    "watches ended by compaction",
+    "watch events",
+    "client restarts",
+    "leases expired",
+    "sessions lost by expiry",
+    "jobs claimed",
+    "jobs given back",
+    "registers linearizable",
+    "commits",
+    "space alarms",
+    "disk errors",
+    "crashes in recovery",
+    "disks lost",
+    "files damaged",
+    "damages found",
+    "runs with a sick minority",
+    "starts refused",
+    "members replaced",
+    "members joined",
+    "members promoted",
+    "members removed",
+    "members moved",
+    "changes of users",
+    "requests refused to users",
+    "keys packed",
+    "keys unpacked",
+    "stores loaded with packed keys",
+)
+"""Events that must occur at least once in a campaign."""
+
+
+@attrs.frozen
+class Outcome:
+    """The result of one seed."""
+
+    seed: int
+    failure: str
+    """Empty if there was no violation."""
+    counts: dict[str, int]
+    trace: str
+    wall_s: float
+
+
+def draw_run(seed: int, *, sick: bool = False) -> tuple[Swarm, tuple[Fault, ...]]:
+    """Return the swarm settings and the fault plan of a seed; for `sick`, see `sickness`."""
+    schedule = Schedule(seed)
+    if sick:
+        return draw_sick_run(schedule.stream("sick"))
+    if (luck := schedule.stream("minority")).random() < _MINORITY_SHARE:
+        return draw_minority_run(luck)
+    luck = schedule.stream("plan")
+    swarm = draw_swarm(luck)
+    plan = draw_plan(luck, swarm)
+    # Separate random numbers, so that older seeds still have the same faults.
+    plan += draw_damages(schedule.stream("damages"), swarm)
+    plan = tuple(sorted(plan, key=lambda fault: fault.at_ms))
+    return attrs.evolve(swarm, users=draw_user_changes(schedule.stream("users"))), plan
+
+
+def run_seed(
+    seed: int, show: Callable[[str], None] | None = None, *, packs: bool = True, sick: bool = False
+) -> Outcome:
+    """Run one seed.
+
+    Args:
+        seed: determines the whole run.
+        show: called with each line of the trace.
+        packs: whether members pack keys at random.
+        sick: whether it is a short run with sick machines.
+
+    Returns:
+        The result; a violation or any error of the system is a failure, not an exception.
+    """
+    swarm, plan = draw_run(seed, sick=sick)
+    swarm = attrs.evolve(swarm, packs=packs)
+    started = time.monotonic()
+    world = World(seed, swarm, Trace(show))
+    failure = ""
+    try:
+        world.run(plan)
+    except Violation as violation:
+        failure = f"{type(violation).__name__}: {violation}"
+    except Exception:  # noqa: BLE001 - whatever it is, it ended a node or a check: a finding
+        failure = traceback.format_exc()
+    if show is not None:
+        show(f"swarm {swarm}")
+    wall_s = time.monotonic() - started
+    return Outcome(seed, failure, count(world), world.schedule.trace.digest(), wall_s)
+
+
+def count(world: World) -> dict[str, int]:
+    """Return the event counts of a world, by name."""
+    struck, replay = world.nemesis.struck, world.replay
+    watches = [record for client in world.clients for record in client.watches]
+    causes = Counter(event.cause for events in replay.events.values() for event in events)
+    packing = world.store_checks.packing
+    disks = [host.machine.disk for host in world.hosts]
+    changes = count_changes(world.checks.first_list, world.checks.log)
+    return {
+        "calls": len(world.history.calls),
+        "commits": world.checks.committed,
+        "elections": world.checks.leaders,
+        "log truncations": world.checks.truncations,
+        "snapshots installed": world.checks.installs,
+        "snapshots saved": world.checks.saves,
+        "torn writes": sum(disk.torn_writes for disk in disks),
+        "lost bytes": sum(disk.lost_bytes for disk in disks),
+        "unknown answers": sum(call.unknown for call in world.history.calls),
+        "definite failures": sum(call.certainly_not_done for call in world.history.calls),
+        "repeats answered from the record": replay.repeated,
+        "repeats refused": replay.refused_late,
+        "partitions": struck["Partition"],
+        "crashes": sum(max(0, host.starts - 1) for host in world.hosts),
+        "leaves": struck["Leave"],
+        "pauses": struck["Pause"],
+        "freezes": struck["Freeze"],
+        "clients cut off": struck["ClientCut"],
+        "power losses": struck["PowerLoss"],
+        "slow disks": struck["SlowDisk"],
+        "full disks": struck["DiskFull"],
+        "writes carried out at once": sum(host.machine.hurried for host in world.hosts),
+        "disk errors": sum(host.machine.disk_errors for host in world.hosts),
+        "crashes in recovery": sum(host.machine.failed_starts for host in world.hosts),
+        "space alarms": replay.alarms,
+        "client restarts": sum(client.restarts for client in world.clients),
+        "writers closed by others": sum(client.forgeries for client in world.clients),
+        "watches": len(watches),
+        "watch events": sum(len(events) for record in watches for events, _ in record.batches),
+        "watches ended by compaction": sum(r.compact_revision is not None for r in watches),
+        "leases expired": causes[Cause.EXPIRED],
+        "sessions": sum(len(client.sessions) for client in world.clients),
+        "sessions lost by expiry": world.sessions_lost,
+        "jobs claimed": world.claims,
+        "jobs given back": world.returned,
+        "registers linearizable": world.verdicts[SearchResult.OK],
+        "registers undecided": world.verdicts[SearchResult.UNKNOWN],
+        "clusters founded": len({cluster for host in world.hosts for cluster in host.clusters}),
+        "disks lost": world.losses.wipes,
+        "files damaged": world.losses.damages,
+        "damages found": sum(host.damages_found for host in world.hosts),
+        "runs with a sick minority": int(world.swarm.stays_available),
+        "starts refused": world.operator.refusals,
+        "members replaced": changes["replaced"],
+        "members joined": changes["joined"],
+        "members promoted": changes["promoted"],
+        "members removed": changes["removed"],
+        "members moved": changes["moved"],
+        "changes of users": world.administrator.changes if world.administrator else 0,
+        "requests allowed to users": world.users["allowed"],
+        "requests refused to users": world.users["refused"],
+        "keys packed": packing["keys packed"],
+        "keys unpacked": packing["keys unpacked"],
+        "stores loaded with packed keys": packing["stores loaded with packed keys"],
+        "steps": world.schedule.steps,
+    }
+
+
+def run_campaign(seeds: Iterable[int], jobs: int, *, sick: bool = False) -> Iterator[Outcome]:
+    """Run many seeds, `jobs` at a time; yield outcomes as they complete."""
+    return run_seeds(partial(run_seed, sick=True) if sick else run_seed, seeds, jobs)
+
+
+def run_seeds(run: Callable[[int], Outcome], seeds: Iterable[int], jobs: int) -> Iterator[Outcome]:
+    """Call `run` with each seed, in `jobs` processes; yield outcomes as they complete."""
+    if jobs == 1:
+        yield from map(run, seeds)
+        return
+    context = multiprocessing.get_context("forkserver" if os.name == "posix" else "spawn")
+    with context.Pool(jobs) as pool:
+        yield from pool.imap_unordered(run, seeds, chunksize=1)
+
+
+def never_happened(totals: Counter[str], *, sick: bool = False) -> list[str]:
+    """Return the required events that never occurred."""
+    return [name for name in (SICKNESSES if sick else SOMETIMES) if totals[name] == 0]

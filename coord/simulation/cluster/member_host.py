@@ -1,0 +1,204 @@
+"""A machine whose member is started as in production (coord.node.serve), and may be refused.
+
+Its folder gets a random number, joins its cluster, creates its log and becomes a node. A crash may
+occur at every disk call in between. If a member is told to stop, it ends and reports the reason.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from coord.errors import Corruption, Misuse
+from coord.node.data_folder.folder import Folder
+from coord.node.data_folder.repairs import replace_text
+from coord.node.data_folder.rescue import rescue_name
+from coord.node.driver import Node
+from coord.node.membership.arrival import Arrival, Newcomer
+from coord.node.settings import NodeSettings
+from coord.simulation.cluster.host import CannotStart, Host, Ports
+from coord.simulation.cluster.machine import WalMachine
+from coord.simulation.cluster.taps import Crashed
+from coord.simulation.cluster.violation import Violation
+from coord.wal.origin import Origin
+from coord.wal.watermark import WATERMARK_NAME
+
+
+class MemberHost(Host[Node, WalMachine]):
+    """Create it; for arguments not described here, see Host.
+
+    Args:
+        settings: of the node, except for those stored in its folder.
+        ended: called with this host and the reason when its member exits.
+        waits: called when the member reports that it waits to be added.
+    """
+
+    def __init__(
+        self,
+        *args: Any,
+        settings: Callable[["MemberHost"], NodeSettings],
+        ended: Callable[["MemberHost", str], None],
+        waits: Callable[["MemberHost"], None],
+        **options: Any,
+    ) -> None:
+        super().__init__(*args, **options)
+        self.options: Newcomer | None = None
+        """The start options of the member; None: there is none."""
+        self.clusters: list[int] = []
+        """The members it joined or created the cluster with."""
+        self.has_lost = False
+        """Whether its disk was replaced since it last joined a cluster."""
+        self.is_damaged = False
+        """Whether a file was harmed since its member last read all of them."""
+        self.damages_found = 0
+        self._settings = settings
+        self._ended = ended
+        self._waits = waits
+        self._folder: Folder | None = None
+        self._arrival: Arrival | None = None
+        self.machine.broken = self.crash
+        self.machine.damaged = self._end_damaged
+
+    @property
+    def holds(self) -> int:
+        """The number of the node whose data is on this disk; 0 for none."""
+        return self._folder.origin.node if self._folder is not None else 0
+
+    def start(self) -> None:
+        """See Host; no effect if there is no member."""
+        if self.options is not None:
+            try:
+                super().start()
+            except Corruption as damage:
+                self._end_damaged(damage)
+
+    def crash(self) -> None:
+        """See Host."""
+        if self.is_damaged and self.up:
+            self.keep_watermark()
+        super().crash()
+
+    def keep_watermark(self) -> None:
+        """Make the high-water mark durable, because damage beyond it cannot be noticed."""
+        disk = self.machine.disk
+        if WATERMARK_NAME in disk.list():
+            disk.poke(WATERMARK_NAME, disk.peek(WATERMARK_NAME))
+
+    def wipe(self) -> None:
+        """End the process, and replace this disk with an empty one."""
+        self.crash()
+        self.machine.wipe()
+        self._folder = None
+        self.has_lost, self.is_damaged = True, False
+
+    # --- coming up --------------------------------------------------------------------------
+
+    def _come_up(self) -> None:
+        options = self.options
+        assert options is not None
+        self.address = options.address
+        try:
+            folder = self.machine.take(options.name, options.token)
+        except Misuse as refusal:
+            self._ended(self, str(refusal))
+            return
+        self._folder = folder
+        peers = self._listen(folder.origin.node)
+        if folder.belongs:
+            self._open(folder)
+        else:
+            draw = self._luck.randint
+            self._arrival = Arrival(options, folder.origin, peers, self.clock, draw, self._report)
+            self.wake()
+
+    def _open(self, folder: Folder) -> None:
+        storage = self.machine.open(folder, self.wake)
+        self._stand(storage, folder.first_list)
+        self.is_damaged = False  # it was a file that is not needed
+
+    def _build(self, ports: Ports) -> Node:
+        assert self._folder is not None
+        return Node(
+            self._folder.identify(self._settings(self)),
+            ports.storage,
+            ports.peers,
+            ports.clients,
+            ports.clock,
+            ports.draw,
+            ports.report,
+        )
+
+    # --- turns ------------------------------------------------------------------------------
+
+    def _turn(self) -> None:
+        if self._arrival is not None:
+            self._arrive(self._arrival)
+            return
+        try:
+            super()._turn()
+        except (Corruption, FileNotFoundError) as damage:
+            self._end_damaged(damage)
+        if self.process is not None and self.process.departure:
+            self._finish(self.process.departure)
+
+    def _arrive(self, arrival: Arrival) -> None:
+        if arrival.origin is None:
+            try:
+                arrival.turn()
+            except Crashed:
+                self.crash()
+                return
+        if arrival.origin is not None:
+            self._join(arrival.origin)
+        elif arrival.refusal:
+            self._finish(arrival.refusal)
+        else:
+            wait_ms = self.clock.until_ms(arrival.next_wake_ms())
+            self._turn_at(self._schedule.now_ms + wait_ms)
+
+    def _join(self, origin: Origin) -> None:
+        assert self._folder is not None
+        self._arrival = None
+        try:
+            self.machine.join(self._folder, origin)
+            self.clusters.append(origin.cluster)
+            self.has_lost = False
+            self._open(self._folder)
+        except CannotStart as reason:
+            self._die(reason)
+
+    def _finish(self, reason: str) -> None:
+        """End the process because it was told to."""
+        self._schedule.note(f"{self.name} ends: {reason}")
+        process, folder = self.process, self._folder
+        assert folder is not None
+        if process is not None:
+            try:
+                self.machine.end(folder, reason)
+            except CannotStart:
+                self.crash()  # before that was written to disk: it will be told again
+                self._schedule.after(1.0, self.start)
+                return
+        self.crash()
+        self._ended(self, reason)
+
+    def _end_damaged(self, damage: Exception) -> None:
+        """End the process because it has found damage."""
+        self._schedule.note(f"{self.name} finds damage: {damage}")
+        if not self.is_damaged:
+            raise Violation(f"{self.name} has all its data and found damage: {damage}")
+        self.damages_found += 1
+        has_run = self.process is not None
+        self.crash()
+        if has_run:
+            assert self._folder is not None
+            self.machine.disk.poke(rescue_name(self._folder.origin), b"")
+        self.has_lost = True
+        self._ended(self, f"{damage}: {replace_text(self.name)}")
+
+    def _report(self, event: str, fields: Mapping[str, object]) -> None:
+        super()._report(event, fields)
+        if event == "waits without a vote":
+            self._schedule.after(0.0, lambda: self._waits(self))
+
+    def _hang_up(self) -> None:
+        self._arrival = None
+        super()._hang_up()

@@ -1,0 +1,18 @@
+"""Converts the settings of a run to those of the in-memory network."""
+
+from coord.simulation.cluster.faults import Swarm
+from coord.transport.memory import Weather
+
+STILL = Weather(delay_min_ms=0.2, delay_mean_ms=0.5)
+
+
+def weather_of(swarm: Swarm) -> Weather:
+    """Return the network's fault rates for the faulty part of a run."""
+    return Weather(
+        loss=swarm.loss,
+        duplicate=swarm.duplicate,
+        breaks=swarm.loss / 20,
+        delay_min_ms=swarm.delay_min_ms,
+        delay_mean_ms=swarm.delay_mean_ms,
+        straggler=swarm.straggler,
+    )

@@ -1,0 +1,379 @@
+"""Simulates a whole cluster with its clients on one thread: real nodes, log and client cores.
+
+Machines start as in production: each stores a random number in its folder, and the first ones find
+each other and create the cluster. Members may lose their disks, join and leave.
+
+A run has two parts. First, the faults of the plan occur, and the invariants are checked at every
+step. Then all faults end, the clients finish, and the cluster must come to rest, with one leader,
+equal nodes and no waiting requests. At the end, the answers to the clients are checked.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from random import Random
+from typing import Protocol
+
+import attrs
+
+from coord.node.driver import Node
+from coord.node.settings import NodeSettings
+from coord.protocol.codec import decode_batch
+from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.requests import Range, RangeReply
+from coord.raft.messages import Entry, EntryKind
+from coord.simulation.cluster.administrator import Administrator
+from coord.simulation.cluster.clients import SimClient
+from coord.simulation.cluster.faults import ChangeWish, Damage, Fault, Swarm, Wipe
+from coord.simulation.cluster.history import History
+from coord.simulation.cluster.history_checks import check_history, check_registers
+from coord.simulation.cluster.host import client_address
+from coord.simulation.cluster.invariants import RaftChecks
+from coord.simulation.cluster.lease_checks import (
+    LeaseBook,
+    SessionRecord,
+    check_claims,
+    check_lease_ends,
+    check_sessions,
+    check_true_time,
+)
+from coord.simulation.cluster.linearizability import SearchResult
+from coord.simulation.cluster.losses import Losses
+from coord.simulation.cluster.machine import WalMachine
+from coord.simulation.cluster.member_checks import PromotionChecks
+from coord.simulation.cluster.member_host import MemberHost
+from coord.simulation.cluster.minority import (
+    END_MS,
+    SETTLED_MS,
+    check_availability,
+    check_watches_move,
+)
+from coord.simulation.cluster.nemesis import Nemesis, Strikers
+from coord.simulation.cluster.network_faults import STILL, weather_of
+from coord.simulation.cluster.operator import TOKEN, Operator, operator_name
+from coord.simulation.cluster.replay import Replay
+from coord.simulation.cluster.schedule import Schedule, Trace
+from coord.simulation.cluster.store_checks import StoreChecks
+from coord.simulation.cluster.user_checks import check_users
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.cluster.watch_checks import Truth, WatchRecord, check_watch
+from coord.simulation.cluster.workload import CLAIMS, QUEUE
+from coord.store.machine import Store
+from coord.store.packing import Packing
+from coord.transport.memory import MemoryNetwork
+from coord.transport.settings import LinkSettings
+
+# Maximum time in which a client with the smallest window reads a long backlog.
+_SETTLE_MS = 120_000.0
+_KEPT_MS = 86_400_000  # records such as the statistics of workers outlive a run
+
+
+class Application(Protocol):
+    """A user of the cluster, usually a coord.simulation.cluster.clients.SimClient."""
+
+    name: str
+    watches: list[WatchRecord]
+    restarts: int
+    forgeries: int
+
+    @property
+    def sessions(self) -> list[SessionRecord]:
+        """All leases it kept alive."""
+        ...
+
+    def start(self) -> None:
+        """Begin to work."""
+        ...
+
+    def stop_asking(self) -> None:
+        """Finish, because all faults have ended."""
+        ...
+
+    @property
+    def quiet(self) -> bool:
+        """Whether it has finished."""
+        ...
+
+    def watches_behind(self, revision: int) -> list[WatchRecord]:
+        """The active watches that are not complete up to `revision`."""
+        ...
+
+
+class World:
+    """One cluster with its clients and faults."""
+
+    FINISH_MS = 8_000.0
+    """Maximum time for clients to finish after the faults have ended."""
+
+    def __init__(self, seed: int, swarm: Swarm, trace: Trace | None = None) -> None:
+        self.schedule = Schedule(seed, trace)
+        self.swarm = swarm
+        self.history = History()
+        numbers = range(1, swarm.machines + 1)
+        self.checks = RaftChecks()
+        self.store_checks = StoreChecks()
+        self.promotion_checks = PromotionChecks(self.checks)
+        self.network = MemoryNetwork(
+            self.schedule,
+            self.schedule.stream("network"),
+            weather_of(swarm),
+            client_settings=LinkSettings(
+                queue_messages=swarm.client_queue,
+                heartbeat_ms=100,
+                heartbeat_timeout_ms=400,
+                reconnect_ms=20,
+            ),
+        )
+        self.hosts = [self._host(number) for number in numbers]
+        self.losses = Losses(self.schedule, self.hosts, self.checks, swarm.nodes)
+        self.operator = Operator(self.schedule, self.network, self.hosts, self.losses)
+        self.operator.found(swarm.nodes)
+        addresses = [client_address(number) for number in numbers]
+        self.administrator: Administrator | None = None
+        self.clients = self._applications(addresses)
+        names = [client.name for client in self.clients]
+        more: Strikers = {
+            Wipe: self.losses.strike,
+            Damage: self.losses.strike_file,
+            ChangeWish: self.operator.strike,
+        }
+        self.nemesis = Nemesis(self.schedule, self.network, self.hosts, names, more)
+        self.replay = Replay()
+        self.verdicts: Counter[SearchResult] = Counter()
+        self.users: Counter[str] = Counter()
+        """The numbers of allowed and refused requests of users."""
+        self.lease_ends = self.claims = self.returned = self.sessions_lost = 0
+
+    def run(self, plan: tuple[Fault, ...]) -> None:
+        """Run with faults, then end them and check that the cluster comes to rest.
+
+        Raises:
+            Violation: a guarantee was violated.
+        """
+        try:
+            self._run(plan)
+        finally:
+            self.operator.close()
+            if self.administrator is not None:
+                self.administrator.close()
+
+    def _run(self, plan: tuple[Fault, ...]) -> None:
+        for host in self.hosts:
+            host.start()
+        for client in self.clients:
+            client.start()
+        self.nemesis.follow(plan)
+        if self.swarm.stays_available:
+            self.schedule.at(SETTLED_MS, self._expect_watches_to_move)
+        while self.schedule.step(self.swarm.fault_ms):
+            pass
+        self.heal()
+        self._await_quiet()
+        self._await_rest()
+        self.judge()
+
+    def _expect_watches_to_move(self) -> None:
+        revision = max(host.process.store.revision for host in self.hosts if host.process)
+        watches = [record for client in self.clients for record in client.watches]
+        self.schedule.at(END_MS, lambda: check_watches_move(watches, revision))
+
+    def judge(self) -> None:
+        """Check all answers to clients against the replayed log."""
+        replay = self.replay = Replay.of(self.checks.log)
+        self._compare_with(replay)
+        check_history(self.history, replay)
+        if self.swarm.stays_available:
+            check_availability(self.history.calls)
+        self.verdicts = check_registers(self.history)
+        truth = Truth(replay.events, replay.store.revision, frozenset(replay.compactions))
+        for client in self.clients:
+            for record in client.watches:
+                check_watch(record, truth, healed=True)
+        book = LeaseBook(effect for effects in replay.effects.values() for effect in effects)
+        self.lease_ends = check_lease_ends(replay, book)
+        check_true_time(self.history.calls, replay, self.store_checks.seen_ms)
+        sessions = [session for client in self.clients for session in client.sessions]
+        self.sessions_lost = check_sessions(sessions, replay, self.store_checks.seen_ms)
+        self.claims, self.returned = check_claims(replay.events, QUEUE, CLAIMS)
+        if self.administrator is not None:
+            watches = ((one.name, record) for one in self.clients for record in one.watches)
+            self.users = check_users(self.history, replay, watches, self.store_checks.seen_ms)
+
+    def _compare_with(self, replay: Replay) -> None:
+        """Check that a node's store equals the reference model's after the whole log."""
+        node = next(host.process for host in self.hosts if host.process is not None)
+        everything = node.store.read(Range(b"\0", b"\0"))
+        assert isinstance(everything, RangeReply)
+        if node.store.digest() != fresh_digest(self.checks.log):
+            raise Violation("store: after crashes and snapshots it is not what the log makes anew")
+        keys = replay.store.keys
+        if everything.kvs != tuple(keys[key] for key in sorted(keys)):
+            raise Violation(f"store: node has {everything.kvs}, the log says {keys}")
+        if everything.revision != replay.store.revision:
+            raise Violation(f"store: revision {everything.revision}, not {replay.store.revision}")
+
+    def heal(self) -> None:
+        """End all faults; clients finish their requests and send no new ones."""
+        self.schedule.note("heal")
+        self.operator.finish()
+        self.nemesis.leave()
+        self.network.set_weather(STILL)
+        for client in self.clients:
+            client.stop_asking()
+
+    def _await_quiet(self) -> None:
+        end_ms = self.schedule.now_ms + self.FINISH_MS
+        while self.schedule.step(end_ms):
+            if all(client.quiet for client in self.clients):
+                return
+        waiting = [client.name for client in self.clients if not client.quiet]
+        raise Violation(f"liveness: {waiting} still wait {self.FINISH_MS} ms after healing")
+
+    def _await_rest(self) -> None:
+        end_ms = self.schedule.now_ms + _SETTLE_MS
+        while self.schedule.step(end_ms):
+            if self.schedule.steps % 16 == 0 and self._at_rest():
+                return
+        raise Violation(f"liveness: {self._standing()} {_SETTLE_MS} ms after the last request")
+
+    def _at_rest(self) -> bool:
+        running = [(host, host.process) for host in self.hosts if host.options is not None]
+        live = [(host, node) for host, node in running if node is not None]
+        if not self.operator.is_idle or len(live) < len(running):
+            return False
+        leading = [node for _, node in live if node.serves]
+        if len(leading) != 1 or not self._is_complete(leading[0], [host.node for host, _ in live]):
+            return False
+        if len({node.applied_index for _, node in live}) != 1:
+            return False
+        store = leading[0].store
+        if (
+            store.has_lease_below(_KEPT_MS)
+            or leading[0].applied_index != leading[0].core.last_index
+        ):
+            return False
+        if any(client.watches_behind(int(store.revision)) for client in self.clients):
+            return False
+        for host, node in live:
+            self.store_checks.compare(host.id, node.store)
+        return True
+
+    @staticmethod
+    def _is_complete(leader: Node, nodes: list[int]) -> bool:
+        """Whether the members are exactly the running nodes, and all intended voters vote."""
+        members = leader.core.membership
+        told = {member.node: member for member in members.directory}
+        learners = all(told[learner].is_observer for learner in members.learners)
+        return learners and sorted(told) == sorted(nodes)
+
+    def _standing(self) -> str:
+        told = []
+        for host in self.hosts:
+            node = host.process
+            if node is None:
+                state = "is free" if host.options is None else "arrives" if host.up else "is down"
+                told.append(f"{host.name} {state}")
+            else:
+                core = node.core
+                told.append(
+                    f"{host.name} ({host.node:x}): {core.role.name} term {core.term}"
+                    f" last {core.last_index} members {core.membership}"
+                    f" commit {core.commit} applied {node.applied_index}"
+                    f" revision {node.store.revision} leases {node.store.lease_count}"
+                )
+        behind = [client.name for client in self.clients if client.watches_behind(1 << 60)]
+        return "; ".join(told) + f"; watches of {behind}"
+
+    def _applications(self, addresses: list[str]) -> Sequence[Application]:
+        """Create the users of the cluster; called once, when everything else exists."""
+        clients = [
+            SimClient(f"c{n}", self.schedule, self.network, addresses, self.swarm, self.history)
+            for n in range(1, self.swarm.clients + 1)
+        ]
+        if not self.swarm.users:
+            return clients
+        names = [client.name for client in clients]
+        self.administrator = Administrator(
+            self.schedule, self.network, addresses, self.swarm, names,
+            [operator_name(host.id) for host in self.hosts],
+        )  # fmt: skip
+        return [*clients, self.administrator]
+
+    def _host(self, number: int) -> MemberHost:
+        swarm, luck = self.swarm, self.schedule.stream(f"packing {number}")
+        return MemberHost(
+            number,
+            self.schedule,
+            self.network,
+            self.checks,
+            WalMachine(self.schedule, number, swarm.sync_min_ms, swarm.sync_mean_ms),
+            swarm.drift[number - 1] if swarm.drift else 1.0,
+            self._observe,
+            self._glimpse,
+            settings=lambda host: attrs.evolve(
+                node_settings(host, swarm), packing=draw_packing(luck) if swarm.packs else Packing()
+            ),
+            ended=lambda host, reason: self.operator.heed(host, reason),
+            waits=lambda host: self.operator.direct(host),
+        )
+
+    def _observe(self, number: int, node: Node) -> None:
+        self.promotion_checks.observe(node.core.membership)
+        self.store_checks.observe(number, node.store, self.schedule.now_ms)
+
+    def _glimpse(self, node: Node) -> None:
+        """Record that clients may have seen everything that a crashing node showed."""
+        self.store_checks.glimpse(node.store, self.schedule.now_ms)
+
+
+def fresh_digest(log: Iterable[Entry]) -> bytes:
+    """Return the digest of a store that applied the whole log without a crash or a snapshot."""
+    store = Store()
+    for entry in log:
+        if entry.kind is EntryKind.NORMAL:
+            store.apply(entry.index, decode_batch(entry.payload))
+    return store.digest()
+
+
+def draw_packing(luck: Random) -> Packing:
+    """Return how a member packs keys until its next start: never, or soon and in tiny blocks."""
+    return Packing(
+        unpacked_keys=luck.choice((0, 1, 1, 1, 8)),
+        idle_ms=luck.choice((0, 0, 200)),
+        lease_lead_ms=luck.choice((0, 0, 30)),
+        block_keys=luck.choice((1, 2, 3, 8, 64)),
+    )
+
+
+def node_settings(host: MemberHost, swarm: Swarm) -> NodeSettings:
+    """Return small limits, so that events that usually take hours occur within seconds."""
+    return NodeSettings(
+        cluster=ClusterId(0),
+        node=NodeId(0),
+        name=host.name,
+        client_address=client_address(host.id),
+        peer_address=host.address,
+        token=TOKEN,
+        members={},
+        tick_ms=10,
+        heartbeat_ticks=4,
+        election_ticks=20,
+        append_bytes_max=2_000,
+        append_inflight_max=8,
+        proposals_bytes_max=swarm.proposals_bytes_max,
+        log_bytes_in_memory=swarm.log_bytes_in_memory,
+        snapshot_log_bytes=swarm.snapshot_log_bytes,
+        snapshot_chunk_bytes=6_000,
+        history_revisions=swarm.history_revisions,
+        disk_reserve_bytes=1_000_000,
+        drain_bytes_max=8_000,
+        drain_frames_max=64,
+        apply_slice_entries=16,
+        apply_slice_ops=24,
+        request_timeout_ms=1_500,
+        watch_window_bytes=8_000,
+        watch_batch_bytes_max=2_000,
+        watch_frame_bytes_max=3_000,
+        watch_silence_ms=2_000,
+        watch_batch_revisions_max=50,
+        watch_progress_ms=300,
+    )

@@ -1,0 +1,60 @@
+"""The command: `python -m coord.simulation.jobs.combinations --seeds 3000`.
+
+`--seed N` repeats one run, with `--trace` line by line. The exit code is 1 if a promise was broken,
+or if a pair of features has neither met nor is refused.
+"""
+
+import sys
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+import attrs
+import click
+
+from coord.simulation.cluster.campaign import Outcome, run_seeds
+from coord.simulation.cluster.report import tell_campaign, tell_run
+from coord.simulation.jobs.combinations.coverage import PAIR, pair_name, table, uncovered
+from coord.simulation.jobs.combinations.features import REFUSED, check_refused
+from coord.simulation.jobs.combinations.plan import draw_plan
+from coord.simulation.jobs.combinations.run import run_seed
+
+_REPLAY = "python -m coord.simulation.jobs.combinations --seed {seed} --plan --trace"
+_SEEDS_FOR_ALL_PAIRS = 1_000  # with fewer, rare pairs may not meet
+
+
+@click.command()
+@click.option("--seed", type=int, help="Run this one seed.")
+@click.option("--seeds", default=100, show_default=True, help="How many seeds to run.")
+@click.option("--first", default=0, show_default=True, help="The first of them.")
+@click.option("--jobs", default=2, show_default=True, help="How many at a time.")
+@click.option("--trace", is_flag=True, help="With --seed: print every line of the trace.")
+@click.option("--plan", is_flag=True, help="With --seed: print what was drawn for it first.")
+def main(seed: int | None, seeds: int, first: int, jobs: int, trace: bool, plan: bool) -> None:
+    """Run jobs with a combination of features and faults chosen by a seed, and check them."""
+    if seed is not None:
+        if plan:
+            click.echo("\n".join(draw_plan(seed).lines()))
+        sys.exit(tell_run(run_seed(seed, click.echo if trace else None)))
+    for pair in REFUSED:
+        check_refused(pair)
+    pairs: Counter[str] = Counter()
+
+    def missing(_: Counter[str]) -> list[str]:
+        return list(map(pair_name, uncovered(pairs))) if seeds >= _SEEDS_FOR_ALL_PAIRS else []
+
+    outcomes = _without_pairs(run_seeds(run_seed, range(first, first + seeds), jobs), pairs)
+    code = tell_campaign(outcomes, seeds, _REPLAY, missing)
+    click.echo("\n".join(table(pairs)))
+    sys.exit(code)
+
+
+def _without_pairs(outcomes: Iterable[Outcome], pairs: Counter[str]) -> Iterator[Outcome]:
+    """Move the counters of pairs out of the outcomes, because they get a table."""
+    for outcome in outcomes:
+        pairs.update({name: n for name, n in outcome.counts.items() if name.startswith(PAIR)})
+        others = {name: n for name, n in outcome.counts.items() if name not in pairs}
+        yield attrs.evolve(outcome, counts=others)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,118 @@
+"""Evaluates the conditions of gates and stages from the history, apart from the product."""
+
+from collections.abc import Sequence
+
+from attrs import frozen
+
+from coord.simulation.jobs.combinations.history import (
+    GATES,
+    IN_LINE,
+    PLACES,
+    History,
+    Stay,
+    Trail,
+    run_ms,
+)
+from coord.workers.gates.conditions import (
+    AllOf,
+    AnyOf,
+    Condition,
+    Drained,
+    PipelineDone,
+    QueueSize,
+    Signal,
+    Size,
+    Time,
+    Waited,
+)
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.run import Run, RunState, decode_run
+
+PIPELINES = PipelinePlaces(PLACES)
+_STATES = {"claimable": (State.READY,)}
+
+
+def runs(history: History, revision: int) -> dict[str, Run]:
+    """Return the pipelines at a revision by their ids, in the order of their start."""
+    found = {}
+    for key in history.keys(PIPELINES.specs):
+        made = key.removeprefix(PIPELINES.specs).decode()
+        value = history.value(PIPELINES.run(made), revision)
+        if run := decode_run(value or history.value(PIPELINES.end(made), revision) or b""):
+            found[made] = run
+    return found
+
+
+def jobs_of(history: History, pipeline: str, stage: str, revision: int) -> list[Stay]:
+    """Return the jobs of a stage at a revision, without spawns that were dropped or replaced."""
+    stays = (trail.at(revision) for trail in history.trails.values())
+    return [
+        stay
+        for stay in stays
+        if stay and stay.job.group == group_of(pipeline, stage)
+        if stay.state is not None or not stay.job.unique
+        if not (stay.ending and stay.ending.cause.startswith("replaced by"))
+    ]
+
+
+@frozen
+class Moment:
+    """A revision and a time, as seen by a gate or by the stages of a pipeline.
+
+    Attributes:
+        is_strict: whether a job has waited only since its last move; `Waited` may count so.
+        batch: for a closed batch gate, its queue and the jobs in line that it holds back.
+    """
+
+    history: History
+    revision: int
+    now_ms: float
+    gate: str = ""
+    pipeline: str = ""
+    is_strict: bool = False
+    batch: tuple[str, Sequence[Trail]] = ("", ())
+
+    def holds(self, condition: Condition) -> bool:
+        """Tell whether a condition is true."""
+        history, revision = self.history, self.revision
+        match condition:
+            case AnyOf(parts):
+                return any(map(self.holds, parts))
+            case AllOf(parts):
+                return all(map(self.holds, parts))
+            case QueueSize(queue, at_least, "ready"):
+                return len(self._in_line(queue)) >= at_least
+            case QueueSize(queue, at_least, place):
+                states = _STATES.get(place) or (State(place),)
+                return len(history.jobs(revision, *states, queue=queue)) >= at_least
+            case Waited(queue, for_ms):
+                stays = self._in_line(queue)
+                return any(self._since_ms(stay) + for_ms <= self.now_ms for stay in stays)
+            case Drained(queue):
+                return not history.jobs(revision, *IN_LINE, State.HELD, State.LATER, queue=queue)
+            case PipelineDone(name, well):
+                ends = [run.state for run in runs(history, revision).values() if run.name == name]
+                is_over = bool(ends) and not {RunState.RUNNING, RunState.STOPPING} & set(ends)
+                return is_over and (ends[-1] is RunState.DONE or not well)
+            case Size(stage, at_least):
+                jobs = jobs_of(history, self.pipeline, stage, revision)
+                return sum(not stay.is_open for stay in jobs) >= at_least
+            case Signal(name):
+                own = GATES.signals(self.gate) + name.encode()
+                key = PIPELINES.signal(self.pipeline, name) if self.pipeline else own
+                return history.value(key, revision) is not None
+            case Time(at_unix_ms):
+                return run_ms(at_unix_ms) <= self.now_ms
+            case _:
+                raise AssertionError(f"no run draws {condition}")
+
+    def _in_line(self, queue: str) -> list[Stay]:
+        gated, held_back = self.batch
+        found = self.history.jobs(self.revision, *IN_LINE, queue=queue)
+        ids = {trail.id for trail in held_back}
+        return [stay for trail, stay in found if queue != gated or trail.id in ids]
+
+    def _since_ms(self, stay: Stay) -> float:
+        due_ms = run_ms(max(stay.job.created_unix_ms, stay.job.due_unix_ms))
+        return max(due_ms, stay.at_ms) if self.is_strict else due_ms

@@ -1,0 +1,171 @@
+"""Checks that gates and stages open and close for a reason, and that queues obey them."""
+
+from collections import Counter
+from itertools import pairwise
+
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.conditions import PIPELINES, Moment, jobs_of, runs
+from coord.simulation.jobs.combinations.history import GATES, IN_LINE, History, Stay, Trail
+from coord.simulation.jobs.combinations.limit_checks import ahead_of
+from coord.simulation.jobs.combinations.record import Record
+from coord.workers.gates.conditions import Condition
+from coord.workers.gates.gate import Gate
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.run import (
+    RUN_ENDED,
+    STAGE_ENDED,
+    STAGE_ENDED_WELL,
+    Run,
+    StageState,
+    decode_pipeline,
+    decode_run,
+)
+from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.schedules.schedule import Overlap
+
+GATE = "gate-"
+
+
+def check_gates(record: Record) -> None:
+    """Check all claims, gates and stages of a run.
+
+    Raises:
+        Violation: a promise does not hold.
+    """
+    history = record.history
+    for trail in history.trails.values():
+        for claim in trail.entries(State.HELD):
+            if shut := holding_back(history, trail.id.queue, claim, claim.revision - 1):
+                raise Violation(f"{trail.id} was claimed while shut by {shut} ({claim.revision})")
+    for name in dict.fromkeys(gate.name for gate in record.plan.gates):
+        for (since, _), (revision, _) in pairwise(history.changes(GATES.state(name))):
+            _check_change(record, name, since, revision)
+    for made, run in runs(history, record.revision).items():
+        _check_pipeline(record, made, run)
+
+
+def holding_back(history: History, queue: str, stay: Stay, revision: int) -> list[str]:
+    """Return what closes a queue to a job: all but the batch gates that have released it."""
+    found = []
+    for why in history.shut_by(queue, revision):
+        gate, state = history.gate(why.removeprefix(GATE), revision) or (None, None)
+        is_batch = gate and state and gate.rearm == "empty" and state.openings
+        if not (gate and is_batch and stay.is_released and not gate.hold_returned):
+            found.append(why)
+    return found
+
+
+def unreleased(record: Record, gate: Gate, revision: int) -> list[Trail]:
+    """Return the jobs for which a batch gate has to stay open."""
+    _, state = record.history.gate(gate.name, revision) or (None, None)
+    holds_all = gate.hold_returned or not (state and state.openings)
+    return [
+        trail
+        for trail, stay in record.history.jobs(revision, *IN_LINE, queue=gate.queue)
+        if holds_all or not stay.is_released
+        if not _is_behind_dead(record, trail, revision)
+    ]
+
+
+def next_batch(record: Record, gate: Gate, revision: int) -> tuple[str, list[Trail]]:
+    """Return `Moment.batch` for a closed gate."""
+    return (gate.queue, unreleased(record, gate, revision)) if gate.rearm == "empty" else ("", [])
+
+
+def _is_behind_dead(record: Record, trail: Trail, revision: int) -> bool:
+    return any(not each.is_open_at(revision) for each in ahead_of(record, trail, revision))
+
+
+def _check_change(record: Record, name: str, since: int, revision: int) -> None:
+    """Check a change of a gate's state, which the steward has decided after the previous one."""
+    history = record.history
+    before, after = history.gate(name, since), history.gate(name, revision)
+    if before is None or after is None or before[1].is_open == after[1].is_open:
+        return
+    if record.cluster.writers[revision] not in record.lives:
+        return  # the user has done it
+    (gate, state), now_ms = after, record.cluster.seen_ms[revision]
+    record.counts[f"gates {'opened' if state.is_open else 'closed'}"] += 1
+    if gate.rearm == "empty" and not state.is_open:
+        if left := unreleased(record, gate, revision):
+            raise Violation(f"gate {name} has left {left[0].id} of its batch behind ({revision})")
+        return
+    # The read came at some time before the change, so the gate gets the benefit of the doubt.
+    moments = (
+        Moment(history, each, now_ms, gate=name, batch=next_batch(record, gate, each))
+        if state.is_open
+        else Moment(history, each, record.cluster.seen_ms[each], gate=name, is_strict=True)
+        for each in range(revision - 1, since - 1, -1)
+    )
+    is_for_ever = gate.rearm == "never" and not state.is_open
+    if is_for_ever or all(each.holds(gate.condition) != state.is_open for each in moments):
+        raise Violation(f"gate {name} became {state.word} without a reason ({revision}): {gate}")
+
+
+# --- pipelines ------------------------------------------------------------------------------------
+
+
+def spec_of(history: History, made: str) -> Pipeline:
+    """Return the definition of a pipeline."""
+    return decode_pipeline(history.changes(PIPELINES.spec(made))[0][1] or b"")
+
+
+def awaits_stages(stage: Stage, run: Run) -> bool:
+    """Tell whether a stage has to wait for earlier ones."""
+    endings = STAGE_ENDED_WELL if stage.when == "success" else STAGE_ENDED
+    return any(run.stages[name].state not in endings for name in stage.awaits)
+
+
+def _check_pipeline(record: Record, made: str, last: Run) -> None:
+    history = record.history
+    spec = spec_of(history, made)
+    started = history.changes(PIPELINES.run(made))[0][0]
+    before: Run | None = None
+    for revision, value in history.changes(PIPELINES.run(made)):
+        run = decode_run(value or history.value(PIPELINES.end(made), revision) or b"")
+        assert run is not None, made
+        for stage in spec.stages:
+            at = run.stages[stage.name]
+            waited = before is None or before.stages[stage.name].state is StageState.WAITING
+            if waited and at.opened_unix_ms and at.state is not StageState.WAITING:
+                record.counts["stages opened"] += 1
+                if awaits_stages(stage, run) or not _held(
+                    record, made, stage.gate, started, revision
+                ):
+                    raise Violation(f"stage {stage.name} of {made} opened early ({revision})")
+        if run.state in RUN_ENDED:
+            _check_end(record, made, spec, run, revision)
+        before = run
+    for stage in spec.stages:
+        stays = jobs_of(history, made, stage.name, record.revision)
+        calls = Counter((stay.label, str(stay.job.args.get("item"))) for stay in stays)
+        if max(calls.values(), default=0) > 1:
+            raise Violation(f"stage {stage.name} of {made} has a job twice: {calls}")
+    record.counts[f"pipelines {last.state.value} in the end"] += 1
+
+
+def _held(record: Record, made: str, gate: Condition | None, since: int, revision: int) -> bool:
+    """Tell whether the gate of a stage was true at some revision up to its opening."""
+    now_ms = record.cluster.seen_ms[revision]
+    return gate is None or any(
+        Moment(record.history, each, now_ms, pipeline=made).holds(gate)
+        for each in range(revision, since - 1, -1)
+    )
+
+
+def _check_end(record: Record, made: str, spec: Pipeline, run: Run, revision: int) -> None:
+    """Check that an ended pipeline has run all that it had to."""
+    for stage in spec.stages:
+        at, stays = run.stages[stage.name], jobs_of(record.history, made, stage.name, revision)
+        labels = {call.args["label"] for call in stage.jobs}
+        has_failures = stage.on_failure != "continue" and any(
+            stay.state is not State.DONE for stay in stays
+        )
+        is_whole = labels <= {stay.label for stay in stays} and not has_failures
+        if any(stay.is_open for stay in stays) or (at.state is StageState.DONE and not is_whole):
+            raise Violation(f"{made} has ended, and its stage {stage.name} is not whole: {stays}")
+        is_hard = made in record.hard_cancels or (
+            bool(run.schedule) and record.plan.overlap is Overlap.CANCEL_OLD
+        )
+        if stage.when == "always" and not at.opened_unix_ms and not is_hard:
+            raise Violation(f"{made} has ended without its stage {stage.name}: {run}")

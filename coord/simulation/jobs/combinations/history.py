@@ -1,0 +1,244 @@
+"""The log of a run, arranged for the checks: where each job was, and what each other key held.
+
+It reads the places of jobs and nothing of their index entries, on which the product relies.
+"""
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+
+from attrs import Factory, define, evolve, frozen
+
+from coord.protocol.model import Event, EventKind
+from coord.simulation.jobs.schedule_programs import START_UNIX_MS
+from coord.workers.gates.gate import Gate, GatePlaces, GateState, decode
+from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import ENDED, State
+from coord.workers.limits.rule import Limit, decode_rule
+
+PLACES = Places()
+GATES = GatePlaces(PLACES)
+IN_LINE = (State.READY, State.PARKED)
+_KEPT = (b"gate/now/", b"pipeline/", b"signal/")  # besides queues and rules
+
+
+def run_ms(unix_ms: int) -> int:
+    """Return a Unix time as the time since the start of the run."""
+    return unix_ms - START_UNIX_MS
+
+
+@frozen
+class Stay:
+    """A job in one place with one value, from a revision until its next stay.
+
+    Attributes:
+        state: None for a job that was deleted.
+        worker: the worker that holds it.
+        is_released: whether it was claimed before, since its enqueuing or replay.
+        is_pending: whether it is a spawn that waits for the policy of its unique key.
+    """
+
+    revision: int
+    at_ms: float
+    state: State | None
+    job: Job
+    worker: str = ""
+    ending: Ending | None = None
+    is_released: bool = False
+    is_pending: bool = False
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the job has not ended."""
+        return self.state is not None and self.state not in ENDED
+
+    @property
+    def label(self) -> str:
+        """The label of the call whose arguments the job has."""
+        return str(self.job.args["label"])
+
+
+@define
+class Trail:
+    """The stays of one job, oldest first."""
+
+    id: JobId
+    stays: list[Stay] = Factory(list)
+
+    @property
+    def first(self) -> Stay:
+        """The stay with which it was enqueued."""
+        return self.stays[0]
+
+    @property
+    def accepted(self) -> Stay:
+        """Its first stay but that of a pending spawn; see `History.accepted`."""
+        return self.stays[1] if self.first.is_pending else self.first
+
+    @property
+    def last(self) -> Stay:
+        """Its present stay."""
+        return self.stays[-1]
+
+    def at(self, revision: int) -> Stay | None:
+        """Return its stay at a revision; None before it was enqueued."""
+        index = bisect_right(self.stays, revision, key=lambda stay: stay.revision)
+        return self.stays[index - 1] if index else None
+
+    def is_open_at(self, revision: int) -> bool:
+        """Tell whether it was enqueued and had not ended at a revision."""
+        stay = self.at(revision)
+        return stay is not None and stay.is_open
+
+    def entries(self, *states: State) -> Iterator[Stay]:
+        """Yield the stays with which it came into these states."""
+        if self.first.state in states:
+            yield self.first
+        for before, stay in pairwise(self.stays):
+            if stay.state in states and (stay.state, stay.worker) != (before.state, before.worker):
+                yield stay
+
+    def replayed(self, revision: int) -> int:
+        """Return the revision of its last replay up to a revision; 0 if there was none."""
+        steps = pairwise(stay for stay in self.stays if stay.revision <= revision)
+        return max((b.revision for a, b in steps if b.is_open and not a.is_open), default=0)
+
+    def admitted(self, revision: int) -> int:
+        """Return the revision at which it last ceased to be parked, up to a revision; or 0."""
+        steps = pairwise(stay for stay in self.stays if stay.revision <= revision)
+        left = (b for a, b in steps if a.state is State.PARKED and b.state is not State.PARKED)
+        return max((stay.revision for stay in left), default=0)
+
+
+class History:
+    """Call `feed` with the events of each revision.
+
+    Attributes:
+        trails: the jobs, in the order of enqueuing.
+        changed_ms: when a job, gate, rule or pipeline has last changed.
+    """
+
+    def __init__(self) -> None:
+        self.trails: dict[JobId, Trail] = {}
+        self.changed_ms = 0.0
+        self._values: dict[bytes, list[tuple[int, bytes | None]]] = defaultdict(list)
+        self._shut: dict[str, dict[str, bytes]] = defaultdict(dict)
+
+    def feed(self, events: Sequence[Event], now_ms: float) -> list[Trail]:
+        """Add one revision; return the jobs that have a new stay."""
+        moves: dict[JobId, dict[str, tuple[str, bytes]]] = {}
+        pending: list[str] = []
+        for event in events:
+            kv, is_put = event.kv, event.kind is EventKind.PUT
+            path = kv.key.removeprefix(PLACES.space)
+            match path.decode().split("/"):
+                case ["queue", queue, "ready" | "held" | "later" | "parked" as place, *by, item]:
+                    puts = moves.setdefault(JobId(queue, item), {})
+                    if is_put:
+                        puts[place] = "".join(by), kv.value
+                    continue
+                case ["spawn", _, job]:
+                    pending += [job] if is_put else []
+                    continue
+                case ["queue", queue, "done", item] if is_put:
+                    moves.setdefault(JobId(queue, item), {})["done"] = "", kv.value
+                    continue
+                case ["queue", queue, "dead", item] if not is_put:
+                    moves.setdefault(JobId(queue, item), {})
+                    continue
+                case ["queue", queue, "shut", why]:
+                    self._shut[queue][why] = kv.key
+                case ["limit", _, "rule"]:
+                    pass
+                case _ if not path.startswith(_KEPT):
+                    continue
+            self._values[kv.key].append((kv.mod_revision, kv.value if is_put else None))
+            self.changed_ms = now_ms
+        for job_id, puts in moves.items():
+            trail = self.trails.setdefault(job_id, Trail(job_id))
+            stay = _stay(trail, puts, events[0].kv.mod_revision, now_ms)
+            trail.stays.append(evolve(stay, is_pending=True) if job_id in pending else stay)
+            self.changed_ms = now_ms
+        return [self.trails[job_id] for job_id in moves]
+
+    @property
+    def accepted(self) -> list[Trail]:
+        """The jobs, without spawns that are pending or were dropped, in the order of `accepted`."""
+        found = (
+            trail
+            for trail in self.trails.values()
+            if any(stay.is_open and not stay.is_pending for stay in trail.stays[:2])
+        )
+        return sorted(found, key=lambda trail: trail.accepted.revision)
+
+    def jobs(self, revision: int, *states: State, queue: str = "") -> list[tuple[Trail, Stay]]:
+        """Return the jobs that were in some states at a revision, in one queue or in all."""
+        return [
+            (trail, stay)
+            for trail in self.trails.values()
+            if queue in ("", trail.id.queue) and (stay := trail.at(revision))
+            if stay.state in states
+        ]
+
+    def keys(self, prefix: bytes) -> list[bytes]:
+        """Return the keys of gates, pipelines or signals that have ever been under a prefix."""
+        return [key for key in self._values if key.startswith(prefix)]
+
+    def changes(self, key: bytes) -> Sequence[tuple[int, bytes | None]]:
+        """Return the revisions that have changed a key, with its values; None for a deletion."""
+        return self._values.get(key, ())
+
+    def written(self, key: bytes, revision: int) -> tuple[int, bytes | None]:
+        """Return the last of the `changes` of a key up to a revision; 0 and None without one."""
+        changes = self.changes(key)
+        index = bisect_right(changes, revision, key=lambda change: change[0])
+        return changes[index - 1] if index else (0, None)
+
+    def value(self, key: bytes, revision: int) -> bytes | None:
+        """Return the value of a key at a revision; None if it did not exist."""
+        return self.written(key, revision)[1]
+
+    def shut_by(self, queue: str, revision: int) -> list[str]:
+        """Return what closed a queue at a revision: "pause", and "gate-NAME" for gates."""
+        keys = self._shut[queue].items()
+        return [why for why, key in keys if self.value(key, revision) is not None]
+
+    def gate(self, name: str, revision: int) -> tuple[Gate, GateState] | None:
+        """Return a gate and its state at a revision; None if it did not exist."""
+        gate = decode(self.value(GATES.spec(name), revision) or b"", Gate)
+        state = decode(self.value(GATES.state(name), revision) or b"", GateState)
+        return (gate, state) if gate and state else None
+
+    def rule(self, limit: str, revision: int) -> tuple[Limit, int] | None:
+        """Return the rule that a user had set for a limit at a revision, and when it was set."""
+        for name in (limit, limit.partition(".")[0] + ".*"):
+            since, value = self.written(PLACES.rule(name), revision)
+            if value is not None and (rule := decode_rule(value)):
+                return rule, since
+        return None
+
+    def admitted(self, limit: str, revision: int) -> list[tuple[Trail, Stay]]:
+        """Return the jobs that had a slot of a limit at a revision."""
+        found = self.jobs(revision, State.READY, State.HELD)
+        return [(trail, stay) for trail, stay in found if limit in stay.job.limits]
+
+
+def _stay(trail: Trail, puts: dict[str, tuple[str, bytes]], revision: int, now_ms: float) -> Stay:
+    if "done" in puts:
+        ending = decode_ending(puts["done"][1])
+        assert ending is not None, puts
+        return Stay(revision, now_ms, ending.state, trail.last.job, ending=ending)
+    if not puts:
+        return Stay(revision, now_ms, None, trail.last.job)
+    place = "held" if "held" in puts else next(iter(puts))  # it may have passed through another
+    worker, value = puts[place]
+    job = decode_job(value)
+    assert job is not None, value
+    is_released = False
+    if trail.stays and (last := trail.last).is_open:
+        # A debounced call that joins a job before its retry makes a new job of it.
+        is_renewed = last.state is State.LATER and last.label != job.args["label"]
+        is_released = (last.is_released or last.state is State.HELD) and not is_renewed
+    return Stay(revision, now_ms, State(place), job, worker, is_released=is_released)

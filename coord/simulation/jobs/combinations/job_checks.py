@@ -1,0 +1,307 @@
+"""Checks the promises about single jobs: how they are made, when they start, and how they end."""
+
+from collections import Counter, defaultdict
+from fnmatch import fnmatchcase
+from itertools import pairwise
+
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.history import PLACES, Stay, Trail, run_ms
+from coord.simulation.jobs.combinations.plan import TENANT
+from coord.simulation.jobs.combinations.record import Fate, Record, Request, Start, Way
+from coord.workers.jobs.job import Ending
+from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import PipelinePlaces, stage_of
+
+ROUNDING_MS = 2  # clocks show whole milliseconds
+
+
+def check_jobs(record: Record) -> None:
+    """Check all jobs of a run.
+
+    Raises:
+        Violation: a promise does not hold.
+    """
+    _check_calls(record)
+    _check_unique_keys(record)
+    _check_cancels(record)
+    for trail in record.history.trails.values():
+        for stay in trail.stays:
+            _check_options(record.requests[stay.label], trail, stay)
+            _check_causes(trail, stay)
+            if stay.ending is not None:
+                _check_ending(record, trail, stay, stay.ending)
+        for claim in trail.entries(State.HELD):
+            _check_claim(record, trail, claim)
+        _check_attempts(record, trail)
+    for start in record.starts:
+        _check_start(record, start)
+    for call, size in Counter(start.call for start in record.starts).items():
+        if size > max(1, record.requests[record.starts[call].label].function.batch):
+            raise Violation(f"{size} jobs share the call of {record.starts[call]}")
+
+
+def serves(record: Record, worker: str, queue: str) -> bool:
+    """Tell whether a worker was started for a queue, by its name or by a pattern."""
+    seat = record.plan.seats[record.lives[worker].seat]
+    return any(fnmatchcase(queue, each) for each in seat.queues)
+
+
+# --- how jobs are made ----------------------------------------------------------------------------
+
+
+def _check_calls(record: Record) -> None:
+    """Check that each call has made one job if it was acknowledged, and never two."""
+    made: dict[str, list[Trail]] = defaultdict(list)
+    for trail in record.history.accepted:
+        for label in dict.fromkeys(stay.label for stay in trail.stays):
+            made[label].append(trail)
+    for label, request in record.requests.items():
+        if len(made[label]) > 1 and request.way in (Way.ENQUEUE, Way.SPAWN):
+            raise Violation(f"{label} was made twice: {[trail.id for trail in made[label]]}")
+        if request.answer is None:
+            continue
+        if request.answer not in record.history.trails:
+            raise Violation(f"{label} was told of {request.answer}, which is not in the log")
+        trail = record.history.trails[request.answer]
+        if request.is_rejected and made[label]:
+            raise Violation(f"{label} was rejected, and made {made[label][0].id}")
+        if trail not in made[label] and not _shares_key(record, request, trail):
+            raise Violation(f"{label} was told of {trail.id}, the job of another call")
+        if request.function.is_debounced and not request.is_rejected:
+            _check_debounced(record, request, trail)
+    for start in record.starts:
+        if start.spawned:
+            _check_spawned(record, start, made[start.spawned])
+
+
+def _shares_key(record: Record, request: Request, trail: Trail) -> bool:
+    key = request.unique_key
+    return bool(key) and record.requests[trail.first.label].unique_key == key
+
+
+def _check_debounced(record: Record, request: Request, trail: Trail) -> None:
+    """Check that a run has started after a debounced call, if its job has succeeded."""
+    starts = (start for start in record.starts if start.job == trail.id)
+    if trail.last.state is State.DONE and all(each.at_ms < request.at_ms for each in starts):
+        raise Violation(f"no run of {trail.id} has followed the debounced call {request.label}")
+
+
+def _check_spawned(record: Record, start: Start, made: list[Trail]) -> None:
+    """Check that a job is spawned in the transaction that completes its parent, and only then."""
+    parent, request = record.history.trails[start.job], record.requests[start.spawned]
+    done = next((stay for stay in parent.stays if _result(stay) == start.number), None)
+    trails = record.history.trails.values()
+    stays = (stay for trail in trails for stay in trail.stays if stay.label == start.spawned)
+    first = min((stay.revision for stay in stays), default=None)
+    if first is not None and (done is None or first != done.revision):
+        raise Violation(f"{start.spawned} was spawned at {first}, apart from its parent's end")
+    if done is None or made:
+        return
+    # Another call with its key stands for it, unless it is still pending or was cancelled then.
+    pending = next((trail for trail in trails if trail.first.label == start.spawned), None)
+    if pending is not None and pending.last.state is not None:
+        return
+    decided = done.revision if pending is None else pending.last.revision
+    rivals = (each for each in trails if each is not pending and _shares_key(record, request, each))
+    if not any(_has_key(each, decided) for each in rivals):
+        raise Violation(f"{start.job} is done, and has not spawned {start.spawned}")
+
+
+def _result(stay: Stay) -> int | None:
+    is_done = stay.ending is not None and stay.state is State.DONE
+    return int(bytes(stay.ending.result)) if stay.ending and is_done else None
+
+
+def _has_key(trail: Trail, revision: int) -> bool:
+    """Tell whether a job may have had its unique key at a revision, or just before it."""
+    if trail.first.job.unique_until_unix_ms:  # the steward frees the key, maybe late
+        return trail.first.revision <= revision
+    return trail.is_open_at(revision - 1) or trail.is_open_at(revision)
+
+
+def _check_options(request: Request, trail: Trail, stay: Stay) -> None:
+    """Check that a job has what its function and its call have declared, however it was made."""
+    function, job = request.function, stay.job
+    limits = {f"tenant.{request.account}" if each == TENANT else each for each in function.limits}
+    wanted = function.name, request.queue, request.priority, function.attempts_max
+    found = job.name, trail.id.queue, trail.id.priority, job.attempts_max
+    if found != wanted or not limits <= set(job.limits):
+        raise Violation(f"{trail.id} is {job}, but was called as {request}")
+
+
+def _check_unique_keys(record: Record) -> None:
+    """Check that no job is made while another has its unique key, and only that one is replaced."""
+    by_key: dict[str, list[Trail]] = defaultdict(list)
+    for trail in record.history.accepted:
+        if key := record.requests[trail.first.label].unique_key:
+            by_key[key].append(trail)
+    for key, trails in by_key.items():
+        for old, new in pairwise(trails):
+            stay, until_unix_ms = (
+                old.at(new.accepted.revision),
+                old.accepted.job.unique_until_unix_ms,
+            )
+            assert stay is not None
+            if _policy(record, new.accepted) is WhenTaken.DEBOUNCE or _is_replaced(
+                record, old, stay
+            ):
+                continue
+            if (
+                _policy(record, old.accepted) is WhenTaken.DEBOUNCE
+                and stay.state is not State.LATER
+            ):
+                continue  # once it is due, it may pass its key on
+            is_taken = stay.is_open and not old.replayed(stay.revision)
+            if new.accepted.at_ms < run_ms(until_unix_ms) if until_unix_ms else is_taken:
+                raise Violation(f"{new.id} was made while {old.id} had the unique key {key}")
+
+
+def _policy(record: Record, stay: Stay) -> WhenTaken | None:
+    unique = record.requests[stay.label].function.unique
+    return unique.policy if unique else None
+
+
+def _is_replaced(record: Record, trail: Trail, stay: Stay) -> bool:
+    """Tell whether a stay is the end of a job for another one with its unique key."""
+    request = record.requests[trail.first.label]
+    return stay.state is State.CANCELLED and any(
+        other.accepted.revision == stay.revision
+        and _shares_key(record, request, other)
+        and _policy(record, other.accepted) in (WhenTaken.REPLACE, WhenTaken.DEBOUNCE)
+        for other in record.history.accepted
+    )
+
+
+# --- how they start -------------------------------------------------------------------------------
+
+
+def _check_claim(record: Record, trail: Trail, claim: Stay) -> None:
+    """Check that a worker claims from its queues, by priority and then by arrival."""
+    queue = trail.id.queue
+    if not serves(record, claim.worker, queue):
+        raise Violation(f"{trail.id} was claimed by {claim.worker}, which is not for its queue")
+    if claim.is_released:  # such jobs may be claimed one by one
+        return
+    for other, stay in record.history.jobs(claim.revision, State.READY, queue=queue):
+        if other.id < trail.id and stay.revision < claim.revision:
+            raise Violation(f"{trail.id} was claimed before {other.id} ({claim.revision})")
+
+
+def _check_start(record: Record, start: Start) -> None:
+    trail, claim = record.history.trails[start.job], record.claim_of(start)
+    request, job = record.requests[start.label], claim.job
+    if claim.label != start.label:
+        raise Violation(f"{start} has other arguments than the claimed job {job}")
+    if start.attempt > job.attempts_max:
+        raise Violation(f"{start} is beyond {job.attempts_max} attempts")
+    if trail.replayed(claim.revision):
+        return  # a replay drops both times
+    if start.at_ms < _earliest_ms(request, trail) - ROUNDING_MS:
+        raise Violation(f"{start} is before its delay of {request.delay_ms} ms")
+    # A claim that was lost with its worker counts as a start, as nobody can know better.
+    is_first = start.attempt == 1 and not any(
+        each.job == start.job for each in record.starts[: start.number]
+    )
+    if is_first and request.expires_after_ms and not job.was_started:
+        latest_ms = run_ms(job.expires_unix_ms) + ROUNDING_MS
+        if start.at_ms > latest_ms + record.suspended_ms(start.worker, claim.at_ms, start.at_ms):
+            raise Violation(f"{start} is after its expiry at {run_ms(job.expires_unix_ms)} ms")
+
+
+def _earliest_ms(request: Request, trail: Trail) -> float:
+    due_ms, unique = request.at_ms + request.delay_ms, request.function.unique
+    if not request.function.is_debounced or unique is None:
+        return due_ms
+    own = next(stay for stay in trail.stays if stay.label == request.label and not stay.is_pending)
+    if own.state is not State.LATER:
+        return request.at_ms  # it has joined a job that keeps its position, or the wait is over
+    first_ms = run_ms(own.job.created_unix_ms)
+    return min(due_ms, first_ms + unique.wait_max_ms) if unique.wait_max_ms else due_ms
+
+
+def _check_attempts(record: Record, trail: Trail) -> None:
+    """Check that no more attempts fail in a row than are allowed, by the function's own count."""
+    failures: Counter[tuple[int, str, int]] = Counter()
+    snoozes = 0
+    for start in record.starts:
+        if start.job != trail.id or record.requests[start.label].function.is_durable:
+            continue
+        claim = record.claim_of(start)
+        snoozes += start.fate is Fate.SNOOZED
+        end = next((stay for stay in trail.stays if stay.revision > claim.revision), claim)
+        row = trail.replayed(claim.revision), start.label, snoozes
+        if failures[row] >= claim.job.attempts_max:
+            raise Violation(f"{start} follows {failures[row]} failed attempts")
+        failures[row] += start.fate is Fate.FAILED and end.state is State.LATER
+
+
+# --- how they end ---------------------------------------------------------------------------------
+
+
+def _check_causes(trail: Trail, stay: Stay) -> None:
+    """Check that functions raise only what they mean to, and so that nothing is refused late."""
+    causes = [stay.ending.cause] if stay.ending else [each.cause for each in stay.job.history[-1:]]
+    for cause in causes:
+        if "Traceback" in cause and "on purpose" not in cause:
+            raise Violation(f"{trail.id} has failed by accident: {cause}")
+
+
+def _check_ending(record: Record, trail: Trail, stay: Stay, ending: Ending) -> None:
+    """Check that a job has a reason to end as it does."""
+    job = stay.job
+    starts = [each for each in record.starts if each.job == trail.id and each.at_ms <= stay.at_ms]
+    match ending.state:
+        case State.DONE:
+            is_right = any(
+                (each.number, each.fate, each.worker)
+                == (_result(stay), Fate.RETURNED, ending.worker)
+                and record.claim_of(each).revision == ending.token
+                for each in starts
+            )
+        case State.DEAD:
+            is_hopeless = any(each.fate is Fate.HOPELESS for each in starts)
+            is_durable = record.requests[stay.label].function.is_durable  # its steps count, too
+            failures = sum(each.fate is Fate.FAILED for each in starts) if is_durable else 0
+            is_right = is_hopeless or max(ending.attempt, failures) >= job.attempts_max
+        case State.EXPIRED:
+            has_started = any(
+                each.label == stay.label and each.fate is not Fate.UNKNOWN and record.is_valid(each)
+                for each in starts
+            )
+            is_late = job.expires_unix_ms > 0 and stay.at_ms >= run_ms(job.expires_unix_ms)
+            is_right = is_late and not has_started
+        case _:
+            is_right = _is_replaced(record, trail, stay) or _is_cancelled(record, trail, stay)
+    if not is_right:
+        raise Violation(f"{trail.id} has no reason to end at {stay.revision} as {ending}")
+
+
+def _is_cancelled(record: Record, trail: Trail, stay: Stay) -> bool:
+    """Tell whether a user, a pipeline, a schedule or a parent may have cancelled a job."""
+    request = record.requests[stay.label]
+    if request.way is Way.SCHEDULE or any(each.job == trail.id for each in record.cancels):
+        return True
+    if family := stage_of(stay.job.group):
+        return bool(record.history.keys(PipelinePlaces(PLACES).stops_of(family[0])))
+    parents = (start.job for start in record.starts if trail.id in (start.awaits or ()))
+    return stay.job.has_parent or any(each.job in parents for each in record.cancels)
+
+
+def _check_cancels(record: Record) -> None:
+    """Check that a job is not claimed and started after its cancellation was acknowledged."""
+    for cancel in record.cancels:
+        trail = record.history.trails[cancel.job]
+        if cancel.answer is None:
+            continue
+        if cancel.answer is not State.HELD:
+            if all(stay.state is not cancel.answer for stay in trail.stays):
+                raise Violation(f"{cancel}, but the job was never in that state")
+            continue
+        for start in record.starts:
+            if start.job != cancel.job or record.requests[start.label].function.is_durable:
+                continue  # a durable function runs to undo its work
+            claim = record.claim_of(start)
+            is_replayed = trail.replayed(claim.revision) > cancel.asked_revision
+            if claim.revision > cancel.revision and not is_replayed:
+                raise Violation(f"{start} was claimed after {cancel}")

@@ -1,0 +1,111 @@
+"""Checks limits and order keys against the real starts of functions.
+
+`JobRules` counts the slots of the limits that a job names, and `job_checks` that it names them.
+"""
+
+from collections import defaultdict
+from itertools import pairwise
+
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.history import Trail
+from coord.simulation.jobs.combinations.job_checks import ROUNDING_MS
+from coord.simulation.jobs.combinations.record import Record, Start, Way
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import queue_limit
+from coord.workers.limits.rule import Limit
+
+
+def check_limits(record: Record) -> None:
+    """Check the rates, the limits of queues, the order keys and the debounce keys of a run.
+
+    Raises:
+        Violation: a promise does not hold.
+    """
+    for (limit, rule, _), starts in starts_under_rates(record).items():
+        _check_rate(limit, rule, starts)
+    _check_enqueued_in_order(record)
+    for trail in record.history.trails.values():
+        for claim in trail.entries(State.HELD):
+            limit = queue_limit(trail.id.queue)
+            found = record.history.rule(limit, claim.revision)
+            if found and found[1] < trail.first.revision and limit not in claim.job.limits:
+                raise Violation(f"{trail.id} was claimed without the limit of its queue")
+    for start in record.starts:
+        _check_turn(record, start)
+
+
+def starts_under_rates(record: Record) -> dict[tuple[str, Limit, int], list[Start]]:
+    """Return the starts by limit, rule and the revision of the rule.
+
+    A job counts for the rule that has admitted it. A worker that has lost its claim unawares is
+    beyond the reach of any limit.
+    """
+    found: dict[tuple[str, Limit, int], list[Start]] = defaultdict(list)
+    for start in filter(record.is_valid, record.starts):
+        claim = record.claim_of(start)
+        admitted = record.history.trails[start.job].admitted(claim.revision)
+        for limit in claim.job.limits:
+            ruled = record.history.rule(limit, admitted)
+            if ruled and ruled[0].rate and ruled == record.history.rule(limit, start.revision):
+                found[limit, *ruled].append(start)
+    return found
+
+
+def _check_rate(limit: str, rule: Limit, starts: list[Start]) -> None:
+    for index, first in enumerate(starts):
+        for count, last in enumerate(starts[index:], 1):
+            window_ms = last.at_ms - first.at_ms
+            if count > rule.burst_max + (window_ms + ROUNDING_MS) * rule.rate / rule.period_ms:
+                raise Violation(
+                    f"{count} jobs started within {window_ms:.0f} ms under {limit} ({rule}, burst "
+                    f"{rule.burst_max}): from {first} to {last}"
+                )
+
+
+def _check_enqueued_in_order(record: Record) -> None:
+    """Check that the jobs of one order key are numbered as they were called, also in one list."""
+    by_key: dict[str, list[Trail]] = defaultdict(list)
+    for request in record.requests.values():
+        trail = record.history.trails.get(request.answer) if request.answer else None
+        is_own = trail is not None and trail.first.label == request.label
+        if trail and is_own and request.order_key and request.way is Way.ENQUEUE:
+            by_key[request.order_key].append(trail)
+    for trails in by_key.values():
+        for earlier, later in pairwise(trails):
+            if not is_older(earlier, later):
+                raise Violation(f"{later.id} is ahead of {earlier.id}, which was called first")
+
+
+def is_older(one: Trail, other: Trail) -> bool:
+    """Tell whether a job was enqueued before another, whatever their priorities."""
+    return one.id.item[1:] < other.id.item[1:]
+
+
+def ahead_of(record: Record, trail: Trail, revision: int) -> list[Trail]:
+    """Return the older jobs with a job's order key that it has to wait for at a revision."""
+    key, found = record.requests[trail.first.label].order_key, []
+    for other in record.history.trails.values() if key else ():
+        request, stay = record.requests[other.first.label], other.at(revision)
+        if stay is not None and request.order_key == key and is_older(other, trail):
+            blocks = stay.state is State.DEAD and request.function.on_dead == "block"
+            found += [other] if stay.is_open or blocks else []
+    return found
+
+
+def _check_turn(record: Record, start: Start) -> None:
+    """Check that a job starts alone under its order key or debounce key, and in its turn."""
+    history, request = record.history, record.requests[start.label]
+    trail, claim = history.trails[start.job], record.claim_of(start)
+    for other in ahead_of(record, trail, claim.revision):
+        # A replayed job does not call back one that was admitted while it had ended.
+        if other.replayed(claim.revision) <= trail.admitted(claim.revision):
+            raise Violation(f"{start} is out of order: {other.id} has the same key and is older")
+    for other, stay in history.jobs(claim.revision, State.HELD):
+        rival = record.requests[stay.label]
+        is_ordered = request.order_key and request.order_key == rival.order_key
+        is_debounced = request.function.is_debounced and rival.function.is_debounced
+        is_kept_apart = (
+            is_debounced and request.unique_key and request.unique_key == rival.unique_key
+        )
+        if other is not trail and (is_ordered or is_kept_apart):
+            raise Violation(f"{start} is beside {other.id}, which has the same key")

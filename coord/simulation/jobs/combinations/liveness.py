@@ -1,0 +1,207 @@
+"""Checks a run that has come to rest: all that has not ended waits for a true reason.
+
+For each job, the checker finds by itself what keeps it from running. `explain_job` must name one of
+these reasons, and none that is false. Gates and stages are checked likewise.
+"""
+
+from collections.abc import Iterator
+
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.application import FAR_MS
+from coord.simulation.jobs.combinations.conditions import Moment, jobs_of, runs
+from coord.simulation.jobs.combinations.gate_checks import (
+    GATE,
+    awaits_stages,
+    holding_back,
+    next_batch,
+    spec_of,
+    unreleased,
+)
+from coord.simulation.jobs.combinations.history import PLACES, Trail, run_ms
+from coord.simulation.jobs.combinations.job_checks import serves
+from coord.simulation.jobs.combinations.limit_checks import ahead_of
+from coord.simulation.jobs.combinations.plan import SIGNAL
+from coord.simulation.jobs.combinations.record import Record
+from coord.simulation.jobs.schedule_programs import LoopTimer
+from coord.workers.gates.conditions import Evaluation
+from coord.workers.jobs.checks import UNIX_MS_MAX
+from coord.workers.jobs.names import DEBOUNCE_LIMITS
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.job_explaining import JobExplanation, explain_job
+from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED, Run, StageState
+from coord.workers.pipelines.store import PipelineStore
+
+_Reason = tuple[str, str]
+"""What a job waits for, as in `Reason.what`, and the name of that limit or gate."""
+_NO_WORKER = "no living worker"
+
+
+class Rest:
+    """The state of a run at rest, with the workers that live."""
+
+    def __init__(self, record: Record, living: list[str]) -> None:
+        self._record = record
+        self._history = record.history
+        self._revision = record.revision
+        self._now_ms = record.schedule.now_ms
+        self._living = living
+        self._store = PipelineStore(record.cluster.client(), PLACES, LoopTimer())
+
+    async def check(self) -> list[str]:
+        """Return what each waiting job and stage waits for, to be counted.
+
+        Raises:
+            Violation: something waits without a reason, or its explanation is wrong.
+        """
+        counted = []
+        for trail in self._history.trails.values():
+            if trail.last.is_open:
+                told = await explain_job(self._store, trail.id)
+                counted += [f"jobs that wait for: {what}" for what in self._check_job(trail, told)]
+            elif trail.id in self._record.waiting:
+                raise Violation(f"a program still waits for {trail.id}, which has ended")
+        for gate in self._record.plan.gates:
+            self._check_gate(gate.name)
+        for made, run in runs(self._history, self._revision).items():
+            if run.state not in RUN_ENDED:
+                counted += await self._check_pipeline(made, run)
+        return counted
+
+    # --- jobs -----------------------------------------------------------------------------------
+
+    def _check_job(self, trail: Trail, told: JobExplanation) -> list[str]:
+        true = list(self._reasons(trail))
+        text = "\n".join(told.lines())
+        if not true:
+            raise Violation(f"{trail.id} waits without a reason; it is explained as:\n{text}")
+        named = [
+            (reason.what, reason.name if reason.what in ("limit", "gate") else "")
+            for reason in told.reasons
+            if reason.what != "worker" or _NO_WORKER in reason.words
+            if reason.what != "limit" or "has room" not in reason.words
+        ]
+        false = [each for each in named if each not in true and not self._is_full(each)]
+        if false or not set(named) & set(true):
+            raise Violation(f"{trail.id} waits for {true}, but is explained as:\n{text}")
+        return list(dict.fromkeys(what for what, _ in true))
+
+    def _reasons(self, trail: Trail) -> Iterator[_Reason]:
+        """Yield all that rightly keeps a job from running."""
+        stay, queue = trail.last, trail.id.queue
+        if stay.state is State.HELD or self._is_to_be_cancelled(trail):
+            return
+        if stay.state is State.LATER and not self._sleeps(trail):
+            return
+        if not stay.is_released and 0 < run_ms(stay.job.expires_unix_ms) < self._now_ms:
+            return
+        if stay.state is State.LATER:
+            yield "time", ""
+        for why in holding_back(self._history, queue, stay, self._revision):
+            yield ("gate", why.removeprefix(GATE)) if why.startswith(GATE) else ("pause", "")
+        if not self._has_worker(trail):
+            yield "worker", ""
+        if ahead_of(self._record, trail, self._revision):
+            yield "order", ""
+        if stay.state is State.PARKED:
+            yield from (("limit", name) for name in stay.job.limits if self._is_taken(name, trail))
+
+    def _is_to_be_cancelled(self, trail: Trail) -> bool:
+        """Tell whether a job sleeps although a cancel was acknowledged."""
+        replayed = trail.replayed(self._revision)
+        return trail.last.state is State.LATER and any(
+            each.job == trail.id and each.answer is State.HELD and each.asked_revision > replayed
+            for each in self._record.cancels
+        )
+
+    def _sleeps(self, trail: Trail) -> bool:
+        """Tell whether a job has asked for a time that has not come, or awaits what has not."""
+        job = trail.last.job
+        if job.due_unix_ms != UNIX_MS_MAX:
+            return self._record.requests[trail.last.label].delay_ms == FAR_MS
+        starts = (each for each in self._record.starts if each.job == trail.id)
+        awaits = list(filter(self._record.is_valid, starts))[-1].awaits
+        if awaits is None:
+            return False
+        if awaits:
+            return all(self._history.trails[child].last.is_open for child in awaits)
+        keys = self._history.keys(PLACES.signals + f"{trail.id}/{SIGNAL}/".encode())
+        return all(self._history.value(key, self._revision) is None for key in keys)
+
+    def _has_worker(self, trail: Trail) -> bool:
+        record, name = self._record, trail.last.job.name
+        able = (each for each in self._living if name in record.lives[each].functions)
+        return any(serves(record, worker, trail.id.queue) for worker in able)
+
+    def _is_full(self, reason: _Reason) -> bool:
+        """Tell whether a reason names a limit whose slots or tokens are all given out."""
+        what, limit = reason
+        holders = len(self._history.admitted(limit, self._revision)) if what == "limit" else 0
+        if ruled := self._history.rule(limit, self._revision):
+            rule = ruled[0]
+            return 0 < rule.concurrency <= holders or (rule.rate > 0 and rule.burst_max <= holders)
+        return limit.startswith(DEBOUNCE_LIMITS) and holders > 0
+
+    def _is_taken(self, limit: str, trail: Trail) -> bool:
+        """Tell whether a limit is full of jobs that wait for a worker as this one would."""
+        holders = [each for each, _ in self._history.admitted(limit, self._revision)]
+        return self._is_full(("limit", limit)) and all(
+            each.id.queue == trail.id.queue and not self._has_worker(each) for each in holders
+        )
+
+    # --- gates and stages -----------------------------------------------------------------------
+
+    def _check_gate(self, name: str) -> None:
+        found = self._history.gate(name, self._revision)
+        if found is None:
+            return
+        gate, state = found
+        if state.is_open == (GATE + name in self._history.shut_by(gate.queue, self._revision)):
+            raise Violation(f"gate {name} is {state.word}, and its queue is not")
+        if state.is_open and (state.by_hand or gate.rearm == "never"):
+            return
+        batch = next_batch(self._record, gate, self._revision)
+        moment = Moment(self._history, self._revision, self._now_ms, gate=name, batch=batch)
+        holds = moment.holds(gate.condition)
+        if gate.rearm == "empty":
+            is_needed = bool(unreleased(self._record, gate, self._revision))
+            is_ready = bool(self._history.jobs(self._revision, State.READY, queue=gate.queue))
+            holds = is_needed or is_ready if state.is_open else holds and is_needed
+        if holds != state.is_open:
+            raise Violation(f"gate {name} stays {state.word} without a reason: {gate}")
+
+    async def _check_pipeline(self, made: str, run: Run) -> list[str]:
+        told, counted = await self._store.explain(made), []
+        moment = Moment(self._history, self._revision, self._now_ms, pipeline=made)
+        spec = spec_of(self._history, made)
+        has_jobs = {
+            stage.name: any(
+                stay.is_open for stay in jobs_of(self._history, made, stage.name, self._revision)
+            )
+            for stage in spec.stages
+        }
+        for stage in spec.stages:
+            state, explained = run.stages[stage.name].state, told.stage(stage.name)
+            if has_jobs[stage.name] != bool(explained.open):
+                what = None
+            elif has_jobs[stage.name]:
+                what = "their jobs"
+            elif state in STAGE_ENDED:
+                continue
+            elif state is not StageState.WAITING:
+                what = None
+            elif awaits_stages(stage, run) or (stage.gate and not moment.holds(stage.gate)):
+                what = "earlier stages" if awaits_stages(stage, run) else "their gate"
+                what = what if _is_unmet(explained.waits_for) else None
+            else:  # what follows a stop waits until the stopped jobs have ended
+                what = "stopped jobs" if run.cause and any(has_jobs.values()) else None
+            if what is None:
+                text = "\n".join(told.lines())
+                raise Violation(f"stage {stage.name} waits without a reason:\n{text}")
+            counted.append(f"stages that wait for: {what}")
+        if not counted:
+            raise Violation(f"pipeline {made} does not end, although all its stages have")
+        return counted
+
+
+def _is_unmet(told: Evaluation | None) -> bool:
+    return told is not None and bool(told.missing())

@@ -1,0 +1,294 @@
+"""What a seed draws before its run: features, functions, limits, gates, workers and faults.
+
+There are few functions, queues and keys, so that the features meet on the same jobs.
+"""
+
+from collections.abc import Iterator
+from enum import Enum
+from random import Random
+from typing import Literal
+
+from attrs import frozen
+
+from coord.simulation.jobs.combinations.features import JobFeature
+from coord.simulation.jobs.schedule_programs import START_UNIX_MS
+from coord.workers.app.call import Unique
+from coord.workers.gates.conditions import (
+    AllOf,
+    AnyOf,
+    Condition,
+    Drained,
+    PipelineDone,
+    QueueSize,
+    Signal,
+    Time,
+    Waited,
+)
+from coord.workers.gates.gate import Gate
+from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.transitions import queue_limit
+from coord.workers.limits.rule import Limit
+from coord.workers.schedules.schedule import Overlap
+
+FAULTS_END_MS = 3_000
+"""Until then, programs enqueue and meddle, and faults strike."""
+FAULT_MS_MAX = 1_600
+PIPELINE_NAMES = ("early", "late")  # conditions wait for the first
+QUEUES = ("mail.a", "mail.b")
+LATE_QUEUE = "mail.late"  # gets its first job in the second half
+PATTERN = "mail.*"
+SIGNAL = "go"
+TENANT = "tenant.{account}"
+_FUNCTIONS = 3
+_FAULTS_MS = (30, 300, 900, FAULT_MS_MAX)
+_TAKES = 0.55  # how likely a function is to take a feature of its run
+
+
+@frozen
+class Function:
+    """A job function as it is declared.
+
+    Attributes:
+        on_dead: that of its order; "" if it has none.
+        batch: the most jobs in one call; 0 if it takes them one by one.
+        wait_ms: how long a job waits for others to share its call.
+        is_new: whether only the new release has it.
+    """
+
+    name: str
+    queue: str
+    attempts_max: int
+    limits: tuple[str, ...]
+    unique: Unique | None
+    on_dead: Literal["", "block", "skip"]
+    batch: int
+    wait_ms: int
+    is_durable: bool
+    is_new: bool
+
+    @property
+    def is_debounced(self) -> bool:
+        """Whether its calls join each other."""
+        return self.unique is not None and self.unique.policy is WhenTaken.DEBOUNCE
+
+
+@frozen
+class Seat:
+    """The settings of a worker and its successors; `ahead` is how many jobs it prefetches."""
+
+    queues: tuple[str, ...]
+    slots: int
+    ahead: int
+    fair: bool
+    ttl_ms: int
+    is_old: bool
+
+
+class Blow(Enum):
+    """What a fault does to a worker."""
+
+    KILL = "killed"
+    STOP = "stopped"
+    DEPLOY = "replaced by the new release"
+    SUSPEND = "suspended"
+    STALL = "with delayed messages"
+    LOSE = "with lost messages"
+    BUSY = "busy"
+
+
+@frozen
+class Fault:
+    """A blow that lasts for a while; without a `seat`, it strikes the steward."""
+
+    at_ms: int
+    blow: Blow
+    seat: int | None
+    lasts_ms: int
+
+
+@frozen
+class Plan:
+    """All that is drawn before a run.
+
+    Attributes:
+        queues: those that jobs are in from the start.
+        job_ms: the mean duration of a job.
+        is_steady: whether limits stay as they are.
+        overlap: that of the schedule, if there is one.
+    """
+
+    seed: int
+    features: tuple[JobFeature, ...]
+    queues: tuple[str, ...]
+    functions: dict[str, Function]
+    limits: dict[str, Limit]
+    gates: tuple[Gate, ...]
+    seats: tuple[Seat, ...]
+    faults: tuple[Fault, ...]
+    job_ms: int
+    is_steady: bool
+    overlap: Overlap
+
+    def lines(self) -> Iterator[str]:
+        """Yield it as text."""
+        yield f"features: {', '.join(self.features)}"
+        yield f"jobs take {self.job_ms} ms; limits {'stay' if self.is_steady else 'change'}"
+        yield f"overlap of schedules: {self.overlap.value}"
+        yield from (f"limit {name}: {rule!r}" for name, rule in self.limits.items())
+        yield from map(repr, (*self.functions.values(), *self.gates, *self.seats, *self.faults))
+
+
+def draw_plan(seed: int) -> Plan:
+    """Return the plan of a seed."""
+    luck = Random(f"{seed}/plan")
+    share = luck.choice((0.25, 0.5, 0.75))
+    features = tuple(each for each in JobFeature if luck.random() < share)
+    queues = QUEUES[: luck.choice((1, 2, 2))]
+    limits = _limits(luck, features, queues)
+    own = [TENANT if "*" in name else name for name in limits if not name.startswith("queue.")]
+    functions = [_function(luck, f"f{n}", features, queues, own) for n in range(_FUNCTIONS)]
+    gates = range(luck.choice((1, 1, 2)) if JobFeature.GATES in features else 0)
+    seats = tuple(_seat(luck, features, queues) for _ in range(luck.choice((1, 2, 2, 3))))
+    return Plan(
+        seed,
+        features,
+        queues,
+        {each.name: each for each in functions},
+        limits,
+        tuple(draw_gate(luck, f"g{n}", queues) for n in gates),
+        seats,
+        _faults(luck, seats),
+        job_ms=luck.choice((5, 40, 150)),
+        is_steady=luck.random() < 0.7,
+        overlap=luck.choice(tuple(Overlap)),
+    )
+
+
+def _limits(
+    luck: Random, features: tuple[JobFeature, ...], queues: tuple[str, ...]
+) -> dict[str, Limit]:
+    if JobFeature.LIMITS not in features and JobFeature.RATES not in features:
+        return {}
+    names = luck.sample(("provider", "tenant.*", *map(queue_limit, queues)), luck.randint(1, 2))
+    return {name: draw_limit(luck, features) for name in names}
+
+
+def draw_limit(luck: Random, features: tuple[JobFeature, ...]) -> Limit:
+    """Return a rule with a concurrency, a rate or both, as far as the features have them."""
+    kinds = [each for each in (JobFeature.LIMITS, JobFeature.RATES) if each in features]
+    kinds = luck.sample(kinds, luck.randint(1, len(kinds)))
+    concurrency = luck.randint(1, 3) if JobFeature.LIMITS in kinds else 0
+    if JobFeature.RATES not in kinds:
+        return Limit(concurrency)
+    return Limit(concurrency, rate=luck.choice((4, 8, 15)), burst=luck.choice((0, 0, 3)))
+
+
+def _function(
+    luck: Random,
+    name: str,
+    features: tuple[JobFeature, ...],
+    queues: tuple[str, ...],
+    limits: list[str],
+) -> Function:
+    taken = [each for each in features if luck.random() < _TAKES]
+    for rivals in (
+        (JobFeature.UNIQUE, JobFeature.DEBOUNCE),  # two policies of one option
+        (JobFeature.ORDER, JobFeature.DEBOUNCE),
+        (JobFeature.BATCH, JobFeature.DURABLE),
+    ):
+        if set(rivals) <= set(taken):
+            taken.remove(luck.choice(rivals))
+    return Function(
+        name,
+        luck.choice(queues),
+        attempts_max=luck.choice((1, 3, 5)),
+        limits=tuple(each for each in limits if luck.random() < 0.7),
+        unique=_unique(luck, taken),
+        on_dead=luck.choice(("block", "skip")) if JobFeature.ORDER in taken else "",
+        batch=luck.choice((2, 4)) if JobFeature.BATCH in taken else 0,
+        wait_ms=luck.choice((0, 60, 400)),
+        is_durable=JobFeature.DURABLE in taken,
+        is_new=JobFeature.DEPLOYS in taken,
+    )
+
+
+def _unique(luck: Random, taken: list[JobFeature]) -> Unique | None:
+    scope: Literal["job", "space"] = luck.choice(("job", "space"))
+    if JobFeature.DEBOUNCE in taken:
+        wait_max_ms = luck.choice((0, 300))
+        return Unique(key="{key}", policy=WhenTaken.DEBOUNCE, scope=scope, wait_max_ms=wait_max_ms)
+    if JobFeature.UNIQUE in taken:
+        policy = luck.choice((WhenTaken.REJECT, WhenTaken.KEEP, WhenTaken.REPLACE))
+        return Unique(key="{key}", policy=policy, scope=scope, window_ms=luck.choice((0, 0, 400)))
+    return None
+
+
+def draw_gate(luck: Random, name: str, queues: tuple[str, ...]) -> Gate:
+    """Return a gate of one of the queues."""
+    queue = luck.choice(queues)
+    rearm: Literal["never", "empty", "unmet"] = luck.choice(("never", "empty", "empty", "unmet"))
+    condition = draw_condition(luck, (queue, queue, *queues), closes=queue)
+    holds_returned = rearm == "empty" and luck.random() < 0.15
+    return Gate(name, condition, queue, rearm, hold_returned=holds_returned)
+
+
+def draw_condition(
+    luck: Random, queues: tuple[str, ...], *, closes: str = "", other: bool = True
+) -> Condition:
+    """Return a condition of a stage, or of a gate that `closes` a queue.
+
+    With `other`, it may wait for the first of `PIPELINE_NAMES`.
+    """
+
+    def leaf(*, may_drain: bool = True) -> Condition:
+        queue = luck.choice(queues)
+        leaves: list[Condition] = [
+            QueueSize(queue, luck.randint(1, 4)),
+            QueueSize(queue, luck.randint(3, 8)),
+            QueueSize(queue, luck.randint(3, 8)),
+            QueueSize(queue, 1, luck.choice(("later", "dead", "parked", "held", "claimable"))),
+            Waited(queue, luck.choice((100, 700))),
+            Signal(SIGNAL),
+            Time(START_UNIX_MS + luck.randrange(1, FAULTS_END_MS + 1_000)),
+        ]
+        leaves += [Drained(queue)] * 2 if may_drain and queue != closes else []
+        leaves += [PipelineDone(PIPELINE_NAMES[0], well=luck.random() < 0.5)] if other else []
+        return luck.choice(leaves)
+
+    way = luck.random()
+    if way < 0.6:
+        return leaf()
+    if way < 0.9:
+        return AnyOf((leaf(), leaf()))
+    return AllOf((leaf(may_drain=False), leaf(may_drain=False)))  # drained with jobs is refused
+
+
+def _seat(luck: Random, features: tuple[JobFeature, ...], queues: tuple[str, ...]) -> Seat:
+    own = tuple(luck.sample(queues, len(queues) if luck.random() < 0.85 else 1))
+    if JobFeature.PATTERNS in features and luck.random() < 0.7:
+        own = luck.choice(((PATTERN,), (own[0], PATTERN)))
+    return Seat(
+        own,
+        slots=luck.choice((1, 2, 4)),
+        ahead=luck.choice((2, 10)) if JobFeature.PREFETCH in features else 0,
+        fair=luck.random() < 0.5,
+        ttl_ms=luck.choice((600, 1_200)),
+        is_old=JobFeature.DEPLOYS in features and luck.random() < 0.7,
+    )
+
+
+def _faults(luck: Random, seats: tuple[Seat, ...]) -> tuple[Fault, ...]:
+    blows: list[Blow] = [each for each in Blow if each is not Blow.DEPLOY]
+    targets = [None, *range(len(seats))]
+    struck = [(luck.choice(blows), luck.choice(targets)) for _ in range(luck.choice((0, 2, 4, 6)))]
+    struck += [
+        (Blow.DEPLOY, n) for n, seat in enumerate(seats) if seat.is_old and luck.random() < 0.9
+    ]
+    faults = [
+        Fault(luck.randrange(100, FAULTS_END_MS), blow, seat, luck.choice(_FAULTS_MS))
+        for blow, seat in struck
+    ]
+    if luck.random() < 0.4:  # all at once, and so late that no new job hides what is left behind
+        at_ms = luck.randrange(FAULTS_END_MS * 2 // 3, FAULTS_END_MS)
+        faults += [Fault(at_ms, Blow.BUSY, seat, FAULT_MS_MAX) for seat in range(len(seats))]
+    return tuple(sorted(faults, key=lambda each: each.at_ms))

@@ -1,0 +1,156 @@
+"""Runs one seed: a user and workers under faults, until all has come to rest; then the checks."""
+
+import asyncio
+import contextlib
+import logging
+import sys
+import time
+import traceback
+from collections.abc import Callable, MutableMapping
+from typing import Any, NoReturn
+
+import structlog
+
+from coord.protocol.model import Event
+from coord.simulation.cluster.campaign import Outcome
+from coord.simulation.cluster.loop_process import LoopProcess
+from coord.simulation.cluster.schedule import Schedule, Trace
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.checks import JobLog
+from coord.simulation.jobs.combinations.coverage import count_pairs
+from coord.simulation.jobs.combinations.fleet import Fleet
+from coord.simulation.jobs.combinations.gate_checks import check_gates
+from coord.simulation.jobs.combinations.history import PLACES, History
+from coord.simulation.jobs.combinations.job_checks import check_jobs
+from coord.simulation.jobs.combinations.limit_checks import check_limits
+from coord.simulation.jobs.combinations.links import TimedCluster
+from coord.simulation.jobs.combinations.liveness import Rest
+from coord.simulation.jobs.combinations.plan import FAULT_MS_MAX, FAULTS_END_MS, draw_plan
+from coord.simulation.jobs.combinations.programs import User
+from coord.simulation.jobs.combinations.record import Record
+from coord.simulation.jobs.flow_rules import FlowRules
+from coord.simulation.jobs.pipelines import read_pipelines
+from coord.simulation.jobs.schedule_rules import check_books
+from coord.simulation.recipes.hold_checks import Told
+from coord.workers.schedules.schedule import Overlap
+
+_QUIET_MS = 1_000  # without a change; then all may be at rest
+_PATIENCE_MS = 10_000  # without a change; then what waits without a reason is stuck
+_RUN_MS_MAX = 180_000
+
+
+def run_seed(seed: int, show: Callable[[str], None] | None = None) -> Outcome:
+    """Run one seed, and pass each line of its trace to `show`.
+
+    Returns:
+        The result; a violation or any error of the product is a failure, not an exception.
+    """
+    started, run, failure = time.monotonic(), _Run(seed, show), ""
+    before = structlog.get_config()
+    structlog.configure(
+        processors=[run.note_log],
+        wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING),
+        logger_factory=structlog.ReturnLoggerFactory(),
+    )
+    try:
+        run.play()
+    except Violation as violation:
+        failure = f"Violation: {violation}"
+    except (Exception, asyncio.CancelledError):  # noqa: BLE001 - it has ended a process: a finding
+        failure = traceback.format_exc()
+    finally:
+        structlog.configure(**before)
+    record = run.record
+    digest = record.schedule.trace.digest()
+    return Outcome(seed, failure, dict(record.counts), digest, time.monotonic() - started)
+
+
+class _Run:
+    def __init__(self, seed: int, show: Callable[[str], None] | None) -> None:
+        self._schedule = schedule = Schedule(seed, Trace(show))
+        self._history = History()
+        self._errors: list[str] = []
+        cluster = TimedCluster(schedule, self._note_revision)
+        self.record = Record(draw_plan(seed), schedule, cluster, self._history)
+
+    def play(self) -> None:
+        """Run and check everything.
+
+        Raises:
+            Violation: a promise does not hold.
+        """
+        with contextlib.ExitStack() as closing:
+            user = User(self.record)
+            closing.callback(user.process.kill)
+            fleet = closing.enter_context(contextlib.closing(Fleet(self.record)))
+            stuck = self._come_to_rest(user, fleet)
+            self._check_safety()  # first, because a broken promise often leaves jobs stuck
+            if stuck is not None:
+                raise stuck
+        self.record.counts.update(count_pairs(self.record))
+
+    def note_log(self, _: object, level: str, entry: MutableMapping[str, Any]) -> NoReturn:
+        """Put a warning of the product into the trace; no fault of a run explains an error."""
+        self._schedule.note(f"{level}: {entry['event']} {entry.get('error', '')}")
+        if entry.get("exc_info") and (error := sys.exception()) is not None:
+            self._errors.append(f"{entry['event']}: {''.join(traceback.format_exception(error))}")
+        raise structlog.DropEvent
+
+    def _note_revision(self, events: tuple[Event, ...]) -> None:
+        revision, note = events[0].kv.mod_revision, self._schedule.note
+        for trail in self._history.feed(events, self._schedule.now_ms):
+            stay = trail.last
+            state = stay.state.value if stay.state else "deleted"
+            note(f"{revision}: {trail.id} ({stay.label}) is {state} {stay.worker}")
+        for event in events:
+            note(f"{revision}:     {event.kind.name.lower()} {event.kv.key.decode()}")
+
+    def _come_to_rest(self, user: User, fleet: Fleet) -> Violation | None:
+        """Run until all that waits has a reason; return what is wrong if that never happens."""
+        schedule = self._schedule
+        self._run_until(FAULTS_END_MS + FAULT_MS_MAX)
+        while schedule.now_ms < _RUN_MS_MAX and not self._errors:
+            self._run_until(schedule.now_ms + _QUIET_MS / 2)
+            quiet_ms = schedule.now_ms - self._history.changed_ms
+            if quiet_ms < _QUIET_MS:
+                continue
+            try:
+                self._check_rest(user, fleet)
+            except Violation as stuck:
+                if quiet_ms >= _PATIENCE_MS:
+                    return stuck
+            else:
+                return None
+        return Violation(self._errors[0] if self._errors else "the jobs never come to rest")
+
+    def _run_until(self, until_ms: float) -> None:
+        while self._schedule.step(until_ms):
+            pass
+
+    def _check_rest(self, user: User, fleet: Fleet) -> None:
+        if not user.is_done or fleet.lingering:
+            raise Violation(f"the user, or workers that were stopped, go on: {fleet.lingering}")
+
+        async def check() -> None:
+            self.record.counts.update(await Rest(self.record, fleet.living).check())
+
+        # With a schedule of its own, so that nothing else moves meanwhile.
+        still = Schedule(0)
+        still.now_ms = self._schedule.now_ms
+        LoopProcess("checker", still).start(check())
+        while still.step(self._schedule.now_ms + 1):
+            pass
+
+    def _check_safety(self) -> None:
+        record, log = self.record, self.record.cluster.log
+        told = Told(log, record.cluster.seen_ms, {}, record.journal)
+        for check in (check_jobs, check_limits, check_gates):
+            check(record)
+        jobs, flows = JobLog(told, PLACES), FlowRules(PLACES)
+        jobs.read()
+        jobs.check_told()
+        for events in log.values():
+            flows.feed(events)
+        read_pipelines(told, PLACES, may_overlap=record.plan.overlap is Overlap.ALLOW)
+        check_books(log, PLACES.space)
+        record.counts.update(+jobs.counts)  # without the counters of other simulations

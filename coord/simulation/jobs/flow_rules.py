@@ -1,0 +1,113 @@
+"""A simple model of durable functions, which checks every revision of the store.
+
+A record is written only while its job is held, and its result never changes: a step that ran again
+would write another one. A signal is taken in order and into a record. No job falls asleep beside a
+signal that it waits for, no cancelled job skips an undo, and an ended job leaves no record.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+
+from coord.protocol.model import Event, EventKind
+from coord.simulation.cluster.violation import Violation
+from coord.workers.flows.records import Kind, Record, Status, decode_record
+from coord.workers.flows.steps import decode_value
+from coord.workers.jobs.durable import decode_signal
+from coord.workers.jobs.job import decode_ending, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+
+
+class FlowRules:
+    """The model described in the module.
+
+    Attributes:
+        results: for each job, the results of all steps that were ever recorded.
+        counts: what has happened, by name.
+    """
+
+    def __init__(self, places: Places) -> None:
+        self.results: dict[str, list[object]] = defaultdict(list)
+        self.counts: Counter[str] = Counter()
+        self._space = places.space
+        self._held: set[str] = set()
+        self._records: dict[str, dict[str, Record]] = defaultdict(dict)
+        self._signals: dict[tuple[str, str], dict[str, bytes]] = defaultdict(dict)
+
+    def feed(self, events: Sequence[Event]) -> None:
+        """Check the events of one revision.
+
+        Raises:
+            Violation: a rule does not hold.
+        """
+        changes = [
+            (event.kv.key.removeprefix(self._space).decode(errors="replace").split("/"), event)
+            for event in events
+        ]
+        written = [self._record(parts, event) for parts, event in changes if parts[0] == "flow"]
+        ended = {f"{p[1]}:{p[3]}" for p, _ in changes if p[0] == "queue" and p[2] == "done"}
+        for parts, event in changes:
+            is_put = event.kind is EventKind.PUT
+            match parts:
+                case ["queue", queue, "held", _, item]:
+                    (self._held.add if is_put else self._held.discard)(f"{queue}:{item}")
+                case ["queue", queue, "later", item] if is_put:
+                    self._check_sleep(f"{queue}:{item}", event.kv.value)
+                case ["queue", queue, "done", item] if is_put:
+                    self._check_ending(f"{queue}:{item}", event.kv.value)
+                case ["signal", job, name, number] if is_put:
+                    self._signals[job, name][number] = event.kv.value
+                case ["signal", job, name, number]:
+                    may_go = job in ended or job not in self._held
+                    self._check_taken(job, name, number, None if may_go else written)
+
+    def _record(self, parts: list[str], event: Event) -> Record | None:
+        _, job, place, *path = parts
+        name, records = "/".join(path), self._records[job]
+        if place != "record":
+            return None
+        if event.kind is not EventKind.PUT:
+            del records[name]
+            return None
+        record, before = decode_record(event.kv.value), records.get(name)
+        if record is None or job not in self._held:
+            raise Violation(f"{job}: {name} was recorded without a claim: {record}")
+        records[name] = record
+        if before is not None and before.is_final and before.kind is not Kind.POSITION:
+            if before.value != record.value:
+                raise Violation(f"{job}: {name} ran again: {before}, then {record}")
+        elif record.status is Status.DONE:
+            self.counts[f"records: {record.kind.name.lower()}"] += 1
+            if record.kind is Kind.STEP:
+                self.results[job].append(decode_value(record.value))
+        return record
+
+    def _check_sleep(self, job_id: str, value: bytes) -> None:
+        job = decode_job(value)
+        if job is None or not job.is_durable or job.tries:
+            return
+        self.counts["sleeps"] += 1
+        for name in job.signals:
+            if self._signals.get((job_id, name)):
+                raise Violation(f"{job_id} fell asleep beside its signal {name}")
+
+    def _check_taken(
+        self, job: str, name: str, number: str, written: list[Record | None] | None
+    ) -> None:
+        waiting = self._signals[job, name]
+        is_first, signal = number == min(waiting), decode_signal(waiting.pop(number))
+        if written is None:
+            return
+        values = [each.value for each in written if each and each.kind is Kind.SIGNAL]
+        if not is_first or signal is None or signal.value not in values:
+            raise Violation(f"{job}: signal {name} {number} was taken out of order, or is lost")
+
+    def _check_ending(self, job: str, value: bytes) -> None:
+        ending = decode_ending(value)
+        if ending is None or ending.state is State.DEAD:
+            return
+        if left := self._records.pop(job, None):
+            raise Violation(f"{job} has ended, and has left {list(left)}")
+        is_skipped = any(line.status == "planned" for line in ending.journal)
+        if is_skipped and ending.state is State.CANCELLED:
+            raise Violation(f"{job} was cancelled, and not undone: {ending.journal}")

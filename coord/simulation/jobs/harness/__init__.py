@@ -1,0 +1,1 @@
+"""Test doubles and small worlds for unit tests of jobs, pipelines and schedules."""

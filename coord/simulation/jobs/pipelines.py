@@ -1,0 +1,341 @@
+"""Simulated programs that use pipelines, and checks: started once, in order, stopped, ended."""
+
+import asyncio
+import contextlib
+from collections import Counter, defaultdict
+
+from coord.errors import CoordError, Misuse
+from coord.protocol.model import Event, EventKind, KeyValue
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.checks import judged
+from coord.simulation.jobs.play import FUNCTION, QUEUES, Play
+from coord.simulation.jobs.schedule_programs import LoopTimer
+from coord.simulation.recipes.actor import Actor, Program
+from coord.simulation.recipes.hold_checks import Told
+from coord.simulation.recipes.journal import Order
+from coord.simulation.recipes.key_history import in_order
+from coord.workers.errors import (
+    NothingToRetry,
+    PipelineEnded,
+    PipelineRuns,
+    UnknownPipeline,
+)
+from coord.workers.gates.conditions import AnyOf, Signal, Time
+from coord.workers.jobs.job import Backoff, decode_ending
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.names import PIPELINE_GROUPS
+from coord.workers.pipelines.keys import PipelinePlaces, group_of, stage_of
+from coord.workers.pipelines.run import (
+    RUN_ENDED,
+    STAGE_ENDED,
+    Run,
+    RunState,
+    decode_pipeline,
+    decode_run,
+)
+from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
+from coord.workers.pipelines.stops import Stop, read_notice
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.schedule import Once, Overlap, Schedule
+from coord.workers.schedules.store import ScheduleStore
+
+PIPELINES_MAX = 4  # per program
+SIGNAL = "go"
+SCHEDULE = "scheduled"
+_KEEP_MS = 3_600_000
+_REFUSALS = (NothingToRetry, PipelineEnded, PipelineRuns, UnknownPipeline)
+
+
+def starting(play: Play) -> Program:
+    """Return a program that starts pipelines, each with its own name, and waits for all of them."""
+
+    async def start(actor: Actor) -> None:
+        store = PipelineStore(actor.client, play.places, LoopTimer())
+        started: list[str] = []
+        with actor.at_work(play.busy):
+            while len(started) < PIPELINES_MAX and not actor.is_over():
+                await actor.think(5.0)
+                name = f"{actor.name}.{len(started)}"
+                pipeline = _drawn(actor, name, store.site.timer.now_unix_ms())
+                started.append(await _start(actor, play, store, pipeline))
+            if actor.luck.random() < 0.5:
+                started += await _scheduled(actor, play, store)
+            for pipeline_id in started:
+                await _wait_for(actor, store, pipeline_id)
+
+    return start
+
+
+async def _start(actor: Actor, play: Play, store: PipelineStore, pipeline: Pipeline) -> str:
+    while True:
+        try:
+            pipeline_id = await store.start(pipeline, once=pipeline.name)
+        except CoordError as error:
+            actor.failed(error)
+            await actor.think()
+            continue
+        name = pipeline.name.encode()
+        actor.journal.orders.append(Order(_orders(play), name, pipeline_id))
+        return pipeline_id
+
+
+async def _scheduled(actor: Actor, play: Play, store: PipelineStore) -> list[str]:
+    """Let a schedule start pipelines for a while; return those that have not ended."""
+    schedules = ScheduleStore(actor.client, play.places, LoopTimer())
+    overlap = actor.luck.choice((Overlap.SKIP, Overlap.QUEUE, Overlap.CANCEL_OLD))
+    pipeline = Pipeline(SCHEDULE, (Stage("only", (_call(actor),)),), keep_ms=_KEEP_MS)
+    while True:
+        try:
+            # Single times, because a repeating rule would go on for ever if this program crashed.
+            for _ in range(3):
+                rule = Once(schedules.timer.now_unix_ms() + 100)
+                with contextlib.suppress(Misuse):  # the time has passed during a fault
+                    await schedules.set(
+                        Schedule.of_pipeline(SCHEDULE, pipeline, rule, overlap=overlap)
+                    )
+                await asyncio.sleep(0.15)
+            await schedules.forget(SCHEDULE)
+            return [made for made, run in await store.list() if run.schedule]
+        except CoordError as error:
+            actor.failed(error)
+            await actor.think()
+
+
+async def _wait_for(actor: Actor, store: PipelineStore, pipeline_id: str) -> None:
+    while True:
+        try:
+            run = await store.wait(pipeline_id)
+        except CoordError as error:
+            actor.failed(error)
+            await actor.think()
+            continue
+        if run.state not in RUN_ENDED:
+            raise Violation(f"pipeline {pipeline_id} was said to have ended: {run}")
+        actor.count("ends of pipelines told")
+        return
+
+
+def meddling(play: Play) -> Program:
+    """Return a program that cancels and retries pipelines, and gives them signals."""
+
+    async def meddle(actor: Actor) -> None:
+        store = PipelineStore(actor.client, play.places, LoopTimer())
+        with actor.at_work(play.busy):
+            while not actor.is_over():
+                await actor.think(10.0)
+                known = [o.id for o in actor.journal.orders if o.queue == _orders(play) and o.id]
+                if not known:
+                    continue
+                try:
+                    await _act(actor, store, actor.luck.choice(known))
+                except _REFUSALS as refusal:
+                    actor.count(f"pipelines: told {type(refusal).__name__}")
+                except CoordError as error:
+                    actor.failed(error)
+
+    return meddle
+
+
+async def _act(actor: Actor, store: PipelineStore, pipeline_id: str) -> None:
+    way = actor.luck.random()
+    if way < 0.2:
+        await store.cancel(pipeline_id, "on purpose", hard=actor.luck.random() < 0.3)
+        actor.count("pipelines: cancelled")
+    elif way < 0.5 and (await store.status(pipeline_id)).state is RunState.DONE:
+        await store.retry(pipeline_id, "last", again=True)
+        actor.count("pipelines: run anew")
+    elif way < 0.7:
+        await store.retry(pipeline_id)
+        actor.count("pipelines: taken up again")
+    else:
+        await store.signal(pipeline_id, SIGNAL)
+        actor.count("pipelines: signals given")
+
+
+def _drawn(actor: Actor, name: str, now_unix_ms: int) -> Pipeline:
+    luck = actor.luck
+    waits = AnyOf((Signal(SIGNAL), Time(now_unix_ms + luck.choice((0, 300, 900)))))
+    jobs = tuple(_call(actor, f"{name}/{n}") for n in range(luck.randint(1, 5)))
+    listed = luck.choice(
+        (
+            Stage("listed", jobs, on_failure="stop"),
+            Stage("listed", jobs, on_failure="continue"),
+            Stage("listed", jobs, on_failure="retry", retries=2),
+        )
+    )
+    if luck.random() < 0.5:
+        second = Stage("each", for_each=ForEach("listed", _call(actor), "result"), gate=waits)
+    else:
+        more = tuple(_call(actor, f"{name}/more/{n}") for n in range(2))
+        second = Stage("each", jobs=more, after=("listed",), on_failure="continue")
+    last = Stage("last", collect=Collect(("listed", "each"), _call(actor), "results"))
+    told = Collect(("listed", "last"), _call(actor), failures_arg="failures")
+    tidy = Stage("tidy", collect=told, when="always" if luck.random() < 0.5 else "failure")
+    return Pipeline(name, (listed, second, last, tidy), keep_ms=_KEEP_MS)
+
+
+def _call(actor: Actor, body: str = "") -> Call:
+    return Call(
+        FUNCTION,
+        {"body": body} if body else {},
+        queue=actor.luck.choice(QUEUES),
+        attempts_max=actor.luck.choice((1, 3)),
+        backoff=Backoff(base_ms=20, max_ms=100),
+        result_ttl_ms=500,
+    )
+
+
+def _orders(play: Play) -> bytes:
+    return play.space + b"pipelines"
+
+
+def check_pipelines(told: Told, play: Play) -> Counter[str]:
+    """Check everything that happened to the jobs and pipelines of a play.
+
+    Returns:
+        Counters of what happened, by name.
+
+    Raises:
+        Violation: a rule does not hold.
+    """
+    counts = judged(told, play).counts
+    log = read_pipelines(told, play.places)
+    log.check_end(told, _orders(play))
+    counts["pipelines started"] = len(log.started)
+    counts["pipelines started by a schedule"] = len(log.dues)
+    counts["claims after a stop"] = log.dropped
+    for state in sorted(RUN_ENDED, key=lambda state: state.value):
+        counts[f"pipelines {state.value}"] = sum(end is state for end in log.ends.values())
+    return Counter({f"{play.name}: {what}": number for what, number in counts.items()})
+
+
+def read_pipelines(told: Told, places: Places, *, may_overlap: bool = False) -> "PipelineLog":
+    """Return the pipelines in the log; those of a schedule must not overlap unless they may.
+
+    Raises:
+        Violation: a rule does not hold.
+    """
+    log = PipelineLog(places, may_overlap=may_overlap)
+    for event in in_order(told.events):
+        if event.kv.key.startswith(places.space):
+            log.take(event)
+    return log
+
+
+class PipelineLog:
+    """The pipelines in the log."""
+
+    def __init__(self, places: Places, *, may_overlap: bool) -> None:
+        self.started: dict[str, str] = {}
+        self.ends: dict[str, RunState] = {}
+        self.dues: dict[tuple[str, ...], str] = {}
+        self.dropped = 0
+        self._stops: dict[str, list[tuple[Stop, int]]] = defaultdict(list)
+        self._may_overlap = may_overlap
+        self._space = places
+        self._places = PipelinePlaces(places)
+        self._once = places.pipelines + b"once/"
+        self._specs: dict[str, Pipeline] = {}
+        self._has_ended: dict[str, bool] = {}
+        self._open: dict[str, set[str]] = defaultdict(set)
+
+    def take(self, event: Event) -> None:
+        """Check one event.
+
+        Raises:
+            Violation: it must not have happened.
+        """
+        kv, places = event.kv, self._places
+        if kv.key.startswith(self._space.groups + PIPELINE_GROUPS.encode()):
+            self._take_job(event)
+        if event.kind is not EventKind.PUT:
+            return
+        last = kv.key.rpartition(b"/")[2].decode()
+        if kv.key.startswith(places.specs):
+            self._specs[last] = decode_pipeline(kv.value)
+        elif kv.key.startswith(places.stops):
+            stop = read_notice(places, kv)
+            self._stops[stop.pipeline].append((stop, kv.mod_revision))
+        elif kv.key == places.run(last):
+            self._take_run(last, kv)
+        elif kv.key.startswith(self._once):
+            name = kv.key.split(b"/")[-2].decode()
+            if name in self.started:
+                raise Violation(f"pipeline {name!r} was started twice")
+            self.started[name] = last
+        elif kv.key.startswith(places.ended):
+            run = decode_run(kv.value)
+            if run is None or run.state not in RUN_ENDED:
+                raise Violation(f"{kv} is no end of a pipeline")
+            self.ends[last] = run.state
+            self._stops.pop(last, None)  # a user may replay its dead jobs
+
+    def _take_run(self, made: str, kv: KeyValue) -> None:
+        run = decode_run(kv.value)
+        for name, at in run.stages.items() if run else ():
+            self._has_ended[group_of(made, name)] = at.state in STAGE_ENDED
+        if kv.version == 1:
+            self._check_start(made, run)
+
+    def _check_start(self, made: str, run: Run | None) -> None:
+        """Check that a schedule starts one pipeline for a due time, after the previous one."""
+        if run is not None and run.schedule and not run.retries:
+            overlaps = not set(self.dues.values()) <= set(self.ends)
+            if run.tags in self.dues or (overlaps and not self._may_overlap):
+                raise Violation(f"pipeline {made} {run.tags} repeats or overlaps {self.dues}")
+            self.dues[run.tags] = made
+
+    def _check_stop(self, group: str, kv: KeyValue) -> None:
+        """Check that a job that was claimed after its pipeline stopped has not begun."""
+        family, ending = stage_of(group), decode_ending(kv.value)
+        assert family is not None
+        assert ending is not None
+        made, stage = family
+        when = self._specs[made].stage(stage).when
+        for stop, revision in self._stops[made]:
+            is_other_failure = when != "success" and stop.stage not in ("", stage)
+            is_spared = is_other_failure or (when == "always" and stop.is_soft)
+            if ending.token > revision and not is_spared:
+                if ending.started_unix_ms:
+                    raise Violation(f"{kv.key!r} began after {stop} at revision {revision}")
+                self.dropped += 1
+
+    def _take_job(self, event: Event) -> None:
+        prefix = self._space.groups
+        group, kind, job = event.kv.key.removeprefix(prefix).decode().split("/")
+        if kind == "ended" and event.kind is EventKind.PUT:
+            self._check_stop(group, event.kv)
+        if kind != "open":
+            return
+        if event.kind is EventKind.DELETE:
+            self._open[group].discard(job)
+            return
+        if self._has_ended.get(group):
+            return  # a user has replayed a dead job, which does not open its stage again
+        self._check_order(group, job)
+        self._open[group].add(job)
+
+    def _check_order(self, group: str, job: str) -> None:
+        """Check that a stage has no jobs while a stage it waits for has unfinished ones."""
+        family = stage_of(group)
+        assert family is not None, group
+        pipeline_id, stage = family
+        for awaited in self._specs[pipeline_id].stage(stage).awaits:
+            if self._open[f"pipeline.{pipeline_id}.{awaited}"]:
+                raise Violation(f"{job} of {group} is there before {awaited} has ended")
+
+    def check_end(self, told: Told, orders: bytes) -> None:
+        """Check that all pipelines have ended, and that programs were told the right ids.
+
+        Raises:
+            Violation: a rule does not hold.
+        """
+        for order in told.journal.orders:
+            if order.queue == orders:
+                is_known = self.started.get(order.body.decode()) == order.id
+                if not is_known:
+                    raise Violation(f"{order}, and the log says {self.started}")
+        if any(self._open.values()):
+            raise Violation(f"jobs of groups are open when all is over: {self._open}")
+        if set(self.ends) != set(self._specs):
+            raise Violation(f"started were {sorted(self._specs)}, ended {sorted(self.ends)}")

@@ -1,0 +1,60 @@
+"""Schedules with real workers: consoles edit them, let them fire, and remove them at the end."""
+
+from collections import Counter
+
+from coord.errors import CoordError
+from coord.simulation.jobs import schedule_programs
+from coord.simulation.jobs.checks import check_jobs
+from coord.simulation.jobs.play import Play, Wish
+from coord.simulation.jobs.schedule_programs import LoopTimer
+from coord.simulation.jobs.schedule_rules import check_books
+from coord.simulation.recipes.actor import Actor, Program
+from coord.simulation.recipes.hold_checks import Told
+from coord.workers.errors import UnknownSchedule
+from coord.workers.jobs.job import Job
+from coord.workers.schedules.store import ScheduleStore
+
+SCHEDULED = schedule_programs.JOB.name
+
+
+def none(actor: Actor, body: str, now_unix_ms: int) -> Wish:
+    """Return a job; unused, as only schedules enqueue jobs in this play."""
+    return Wish("default", Job(SCHEDULED, {"body": body}, created_unix_ms=now_unix_ms))
+
+
+PLAY = Play("schedules", none, schedule_programs.SPACE)
+
+
+def editing() -> Program:
+    """Return a console program that removes all schedules at its end."""
+
+    async def edit(actor: Actor) -> None:
+        with actor.at_work(PLAY.busy):
+            await schedule_programs.console(actor)
+            await actor.think(20.0)
+            store = ScheduleStore(actor.client, PLAY.places, LoopTimer())
+            for name in schedule_programs.NAMES:
+                await _remove(actor, store, name)
+
+    return edit
+
+
+async def _remove(actor: Actor, store: ScheduleStore, name: str) -> None:
+    while True:
+        try:
+            await store.remove(name)
+            return
+        except UnknownSchedule:
+            return
+        except CoordError as error:
+            actor.failed(error)
+            await actor.think()
+
+
+def check_schedules(told: Told, play: Play) -> Counter[str]:
+    """Check the jobs and due times of all schedules."""
+    counts = check_jobs(told, play)
+    counts.update(check_books(told.events, play.space))
+    # These jobs enqueue no others and hardly ever use up their attempts, so these counters may be
+    # 0.
+    return Counter({what: number for what, number in counts.items() if number})

@@ -1,0 +1,72 @@
+"""Programs for a plain barrier: some close and open it, others wait to pass.
+
+Nobody may pass if it was closed during the whole wait, and every waiter must notice that it is
+open.
+"""
+
+from coord.errors import CoordError
+from coord.recipes.barrier import Barrier
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.recipes.actor import Actor
+from coord.simulation.recipes.cancellations import asked
+from coord.simulation.recipes.hold_checks import Told
+from coord.simulation.recipes.journal import Crossing
+from coord.simulation.recipes.key_history import lives
+
+KEY = b"barrier"
+_WAITERS = "waiters at the barrier"
+
+
+async def keep(actor: Actor) -> None:
+    """Close and open the barrier, or let a session's end open it. At the end, open it for good."""
+    barrier = Barrier(actor.client, KEY)
+    while not actor.is_over() or actor.journal.at_work[_WAITERS]:
+        await actor.think()
+        way = actor.luck.random()
+        try:
+            if actor.is_over() or way < 0.4:
+                await barrier.open()
+            elif way < 0.7:
+                await barrier.shut()
+                await actor.think(4.0)
+            else:
+                async with actor.client.session(actor.ttl_ms) as session:
+                    await barrier.shut(session)
+                    await actor.think(4.0)
+        except CoordError as error:
+            actor.failed(error)
+
+
+async def pass_by(actor: Actor) -> None:
+    """Wait until the barrier is open, repeatedly."""
+    barrier = Barrier(actor.client, KEY)
+    with actor.at_work(_WAITERS):
+        while not actor.is_over():
+            await actor.think(2.0)
+            began_ms = actor.now_ms
+            try:
+                await asked(actor, barrier.wait)
+            except CoordError as error:
+                actor.failed(error)
+            else:
+                actor.journal.crossings.append(Crossing(began_ms, actor.now_ms))
+
+
+def check_barrier(told: Told) -> dict[str, int]:
+    """Check that everybody who passed found it open at some moment of the wait."""
+    shut = [
+        (told.seen_ms[life.token], told.seen_ms.get(life.end, float("inf")), life)
+        for life in lives(told.events, KEY)
+    ]
+    waited = 0
+    for crossing in told.journal.crossings:
+        before = [each for each in shut if each[0] < crossing.began_ms < each[1]]
+        waited += bool(before)
+        for _, until_ms, life in before:
+            if crossing.passed_ms < until_ms:
+                raise Violation(f"barrier: {crossing} while it was closed ({life})")
+    return {
+        "barrier: shut": len(shut),
+        "barrier: passed": len(told.journal.crossings),
+        "barrier: passed after waiting": waited,
+    }

@@ -1,0 +1,100 @@
+"""Programs that enter and leave a double barrier together, though not all get in.
+
+There are more programs than places, and waits to enter are cancelled at any moment. After they are
+told to stop, programs enter once more, so that each has to notice that the others are there.
+"""
+
+from coord.client.racing import unless
+from coord.errors import CoordError
+from coord.recipes.barrier import DoubleBarrier, Inside
+from coord.recipes.errors import BarrierFull, StillHeld
+from coord.recipes.parts.interfaces import KeptLease
+from coord.recipes.parts.line import lease_name
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.recipes.actor import Actor
+from coord.simulation.recipes.cancellations import asked
+from coord.simulation.recipes.hold_checks import Told
+from coord.simulation.recipes.journal import Visit
+from coord.simulation.recipes.key_history import lives
+
+NAME = "meeting"
+PARTICIPANTS = 2
+_INSIDE, _TOGETHER = b"meeting/inside/", b"meeting/together"
+
+
+async def meet(actor: Actor) -> None:
+    """Enter and leave repeatedly. After the end, do so once more, unless nobody else is left."""
+    with actor.at_work(NAME):
+        is_last = False
+        while not is_last:
+            is_last = actor.is_over() and _is_alone(actor)
+            try:
+                async with actor.client.session(actor.ttl_ms) as session:
+                    for _ in range(actor.luck.randint(1, 3)):
+                        was_over = actor.is_over()
+                        if not await _meet(actor, session):
+                            break
+                        is_last |= was_over
+            except BarrierFull:
+                actor.count("refused at a full barrier")
+                await actor.think()
+            except CoordError as error:
+                actor.failed(error)
+                await actor.think()
+
+
+def _is_alone(actor: Actor) -> bool:
+    return actor.journal.at_work[NAME] == 1
+
+
+async def _meet(actor: Actor, session: KeptLease) -> bool:
+    """Enter and leave. Return False if this failed, or if the session's end does the leaving."""
+    await actor.think()
+    inside = await _enter(actor, session)
+    if inside is None:
+        return False
+    visit = Visit(session.lease, inside.together_since)
+    actor.journal.visits.append(visit)
+    await actor.think()
+    if actor.luck.random() < 0.1 and not actor.is_over():
+        return False
+    await inside.leave()
+    visit.left_ms = actor.now_ms
+    return True
+
+
+async def _enter(actor: Actor, session: KeptLease) -> Inside | None:
+    """Wait to enter. Return None if the wait was given up."""
+    barrier = DoubleBarrier(actor.client, NAME, PARTICIPANTS)
+    patience_ms = actor.luck.choice((5.0, 50.0, 500.0)) if actor.luck.random() < 0.3 else None
+    entering = asked(actor, lambda: barrier.enter(session, patience_ms))
+    alone = actor.until(lambda: actor.is_over() and _is_alone(actor))
+    try:
+        return await unless(alone, entering, None)
+    except StillHeld:
+        actor.count("waits given up")
+        return None
+
+
+def check_meetings(told: Told) -> dict[str, int]:
+    """Check that all who entered were together, in the right number, and left together."""
+    places = lives(told.events, _INSIDE)
+    last_of = {life.token: int(life.value) for life in lives(told.events, _TOGETHER)}
+    let_in: dict[int, set[int]] = {}
+    for visit in told.journal.visits:
+        since = visit.together_since
+        together = [
+            life for life in places if life.token <= last_of.get(since, 0) and since < life.end
+        ]
+        if len(together) != PARTICIPANTS:
+            raise Violation(f"{NAME}: {visit}, but inside were {together}")
+        if lease_name(visit.lease) not in {life.key.removeprefix(_INSIDE) for life in together}:
+            raise Violation(f"{NAME}: {visit} is not one of {together}")
+        let_in.setdefault(since, set()).add(visit.lease)
+        gone_ms = max(told.seen_ms.get(life.end, float("inf")) for life in together)
+        if visit.left_ms is not None and visit.left_ms < gone_ms:
+            raise Violation(f"{NAME}: {visit} left before all of {together}")
+    return {
+        "meetings": len(let_in),
+        "meetings left": sum(visit.left_ms is not None for visit in told.journal.visits),
+    }

@@ -1,0 +1,110 @@
+"""Programs that report the progress of their tasks, and others that look at all tasks.
+
+The last report of a task must arrive, even if earlier ones were skipped. An observer must see what
+the log has at the observer's revision.
+"""
+
+import asyncio
+
+import msgspec
+
+from coord.errors import CoordError
+from coord.recipes.parts.waiting import while_kept
+from coord.recipes.progress import Board, Progress, Reporter
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.recipes.actor import Actor
+from coord.simulation.recipes.cancellations import asked
+from coord.simulation.recipes.hold_checks import Told
+from coord.simulation.recipes.journal import Glance
+from coord.simulation.recipes.key_history import state_at, states
+
+PREFIX = b"tasks/"
+_STEPS = 20
+_REPORTERS = "reporters"
+
+
+async def report(actor: Actor) -> None:
+    """Work on a task of its own, repeatedly."""
+    with actor.at_work(_REPORTERS):
+        while not actor.is_over():
+            try:
+                await asked(actor, lambda: _report(actor))
+            except CoordError as error:
+                actor.failed(error)
+            await actor.think()
+
+
+async def _report(actor: Actor) -> None:
+    task = f"{actor.name}/{actor.luck.randrange(1 << 30)}"
+    async with (
+        actor.client.session(actor.ttl_ms) as session,
+        Reporter(actor.client, session, PREFIX, by=actor.name) as reporter,
+        Board(actor.client, PREFIX) as board,
+    ):
+        for done in range(1, _STEPS + 1):
+            reporter.report(task, done, _STEPS)
+            reporter.report(f"{task}/part", done)
+            if actor.luck.random() < 0.3:
+                await actor.think(0.5)
+        reporter.clear(f"{task}/part")
+        while not _has_arrived(board, task):
+            await while_kept(session, board.change())
+        actor.count("last reports that arrived")
+
+
+def _has_arrived(board: Board, task: str) -> bool:
+    tasks = board.tasks
+    return task in tasks and tasks[task].done == _STEPS and f"{task}/part" not in tasks
+
+
+async def look(actor: Actor) -> None:
+    """Look at all tasks until the last reporter has ended."""
+    ended = False
+    while not ended:
+        try:
+            ended = await asked(actor, lambda: _look(actor))
+        except CoordError as error:
+            actor.failed(error)
+            await actor.think()
+
+
+async def _look(actor: Actor) -> bool:
+    over = asyncio.ensure_future(actor.until(lambda: _is_over(actor)))
+    try:
+        async with Board(actor.client, PREFIX) as board:
+            while not (over.done() and not board.tasks):
+                actor.journal.glances.append(Glance(board.revision, board.tasks))
+                change = asyncio.ensure_future(board.change())
+                try:
+                    await asyncio.wait(
+                        (change,) if over.done() else (change, over),
+                        return_when=asyncio.FIRST_COMPLETED,
+                    )
+                    if change.done():
+                        change.result()
+                finally:
+                    change.cancel()
+                    await asyncio.gather(change, return_exceptions=True)
+        return True
+    finally:
+        over.cancel()
+
+
+def _is_over(actor: Actor) -> bool:
+    return actor.is_over() and not actor.journal.at_work[_REPORTERS]
+
+
+def check_reports(told: Told) -> dict[str, int]:
+    """Check what the observers saw."""
+    truth = states(told.events, PREFIX)
+    for glance in told.journal.glances:
+        there = {
+            key.removeprefix(PREFIX).decode(): msgspec.json.decode(kv.value, type=Progress)
+            for key, kv in state_at(truth, glance.revision).items()
+        }
+        if glance.tasks != there:
+            raise Violation(f"tasks: {glance}, but the log has {there}")
+    return {
+        "reports of tasks": len(truth) - 1,
+        "tasks looked at": len(told.journal.glances),
+    }

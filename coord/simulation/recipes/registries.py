@@ -1,0 +1,162 @@
+"""Programs that register a service at contested addresses, and others that call it.
+
+A list must match the log at its revision. A lookup must return the state at some moment between its
+request and its answer. A balancer must choose listed instances, each as often as its policy
+requires.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import ExitStack
+
+import msgspec
+
+from coord.errors import CoordError, Unavailable
+from coord.protocol.model import KeyValue
+from coord.recipes.balancer import Balancer, Policy
+from coord.recipes.registry import Instance, Instances, Registry
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.recipes.actor import Actor
+from coord.simulation.recipes.cancellations import asked
+from coord.simulation.recipes.hold_checks import Told
+from coord.simulation.recipes.journal import Lookup, Spread
+from coord.simulation.recipes.key_history import state_at, states
+
+SERVICE = "shop"
+PREFIX = b"services/shop/"
+_ADDRESSES = ("a:80", "b:80", "c:80", "d:80")
+_WEIGHTS = (1, 1, 2, 100)
+_SERVERS = "servers of the shop"
+_CHOSEN_MAX = 60
+_OFF_MAX = 2.0  # largest deviation of a weighted share, in turns, in any sequence of choices
+
+
+async def serve(actor: Actor) -> None:
+    """Register for a while, at an address that others want too."""
+    registry = Registry(actor.client)
+    with actor.at_work(_SERVERS):
+        while not actor.is_over():
+            try:
+                await asked(actor, lambda: _serve(actor, registry))
+            except CoordError as error:
+                actor.failed(error)
+            await actor.think()
+
+
+async def _serve(actor: Actor, registry: Registry) -> None:
+    luck = actor.luck
+    instance = Instance(luck.choice(_ADDRESSES), luck.choice(_WEIGHTS), {"by": actor.name})
+    async with registry.register(SERVICE, instance, ttl_ms=actor.ttl_ms):
+        await actor.think(10.0)
+
+
+async def call(actor: Actor) -> None:
+    """Distribute calls over the listed instances, and look them up, until none is left."""
+    ended = False
+    while not ended:
+        try:
+            ended = await asked(actor, lambda: _call(actor))
+        except CoordError as error:
+            actor.failed(error)
+            await actor.think()
+
+
+async def _call(actor: Actor) -> bool:
+    registry = Registry(actor.client)
+    async with registry.follow(SERVICE) as instances:
+        luck = actor.luck
+        policy = luck.choice(tuple(Policy))
+        balancer = Balancer(
+            instances,
+            policy,
+            pause_s=luck.choice((0.01, 0.1, 1.0)),
+            now_s=asyncio.get_running_loop().time,
+        )
+        while not _is_over(actor):
+            await actor.think()
+            _spread(actor, instances, balancer, policy)
+            if luck.random() < 0.2:
+                began_ms = actor.now_ms
+                found = await registry.lookup(SERVICE)
+                actor.journal.lookups.append(Lookup(began_ms, actor.now_ms, found))
+        await instances.until(lambda: not instances.living)
+        return True
+
+
+def _is_over(actor: Actor) -> bool:
+    return actor.is_over() and not actor.journal.at_work[_SERVERS]
+
+
+def _spread(actor: Actor, instances: Instances, balancer: Balancer, policy: Policy) -> None:
+    """Make several calls at once. One of them may fail."""
+    listed, paused = instances.living, balancer.paused
+    able = tuple(each for each in listed if each.address not in paused) or listed
+    chosen = []
+    with ExitStack() as calls:
+        for _ in range(actor.luck.randint(1, _CHOSEN_MAX)):
+            busy = {each.address: balancer.busy(each) for each in able}
+            try:
+                instance = calls.enter_context(balancer.calling())
+            except Unavailable:
+                if listed:
+                    raise Violation(f"balancer: chose none of {listed}") from None
+                break
+            chosen.append((instance.address, busy))
+    if chosen and actor.luck.random() < 0.1:
+        balancer.failed(instance)
+    actor.journal.spreads.append(Spread(policy, instances.revision, listed, able, tuple(chosen)))
+
+
+def check_service(told: Told) -> dict[str, int]:
+    """Check the lists, lookups and choices."""
+    truth = states(told.events, PREFIX)
+    for spread in told.journal.spreads:
+        there = _instances(state_at(truth, spread.revision))
+        if spread.listed != there:
+            raise Violation(f"registry: {spread.listed} at {spread.revision}; there were {there}")
+        _check_spread(spread)
+    seen_ms = [told.seen_ms.get(revision, 0.0) for revision, _ in truth] + [float("inf")]
+    for lookup in told.journal.lookups:
+        during = (
+            _instances(keys)
+            for (_, keys), since_ms, until_ms in zip(truth, seen_ms, seen_ms[1:], strict=False)
+            if since_ms <= lookup.ended_ms and until_ms >= lookup.began_ms
+        )
+        if lookup.found not in during:
+            raise Violation(f"registry: {lookup}, but that was true at no moment")
+    return {
+        "changes of the service": len(truth) - 1,
+        "services looked up": len(told.journal.lookups),
+        "calls spread": sum(len(spread.chosen) for spread in told.journal.spreads),
+        "calls spread beside failures": sum(
+            spread.able != spread.listed for spread in told.journal.spreads
+        ),
+    }
+
+
+def _instances(keys: Mapping[bytes, KeyValue]) -> tuple[Instance, ...]:
+    return tuple(msgspec.json.decode(kv.value, type=Instance) for _, kv in sorted(keys.items()))
+
+
+def _check_spread(spread: Spread) -> None:
+    """Check that only available instances got calls, and each its share."""
+    weights = {each.address: each.weight for each in spread.able}
+    counts = Counter({address: 0 for address in weights})
+    counts.update(address for address, _ in spread.chosen)
+    if counts.keys() != weights.keys():
+        raise Violation(f"balancer: chose {counts} from {weights}")
+    if spread.policy is Policy.LEAST_BUSY:
+        for address, busy in spread.chosen:
+            loads = {each: busy[each] / weights[each] for each in weights}
+            if loads[address] > min(loads.values()):
+                raise Violation(f"balancer: chose {address}, with calls {busy}, weights {weights}")
+    elif spread.policy is Policy.ROUND_ROBIN:
+        if weights and max(counts.values()) - min(counts.values()) > 1:
+            raise Violation(f"balancer: uneven turns: {counts}")
+    else:
+        total = sum(weights.values())
+        for address, weight in weights.items():
+            due = len(spread.chosen) * weight / total
+            if abs(counts[address] - due) > _OFF_MAX:
+                raise Violation(f"balancer: {counts} for the weights {weights}")

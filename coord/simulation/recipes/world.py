@@ -1,0 +1,127 @@
+"""A simulated cluster whose applications are programs that use recipes.
+
+The nodes, the network, the faults and the checks of the log are those of coord.testing. This module
+adds the processes, their faults, and the checks of the recipes' guarantees after the end of the
+run.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Any
+
+from coord.client import ops
+from coord.client.settings import Settings
+from coord.protocol.requests import RangeReply
+from coord.simulation.cluster.clients import SimClient
+from coord.simulation.cluster.faults import Fault, Swarm
+from coord.simulation.cluster.process import Main, Process
+from coord.simulation.cluster.schedule import Trace
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.cluster.world import Application, World
+from coord.simulation.recipes.hold_checks import Told
+from coord.simulation.recipes.journal import Journal
+from coord.simulation.recipes.player import Manners, Player
+from coord.simulation.recipes.random_source import seeded
+from coord.simulation.recipes.workloads import Part
+
+
+class RecipeWorld(World):
+    """One cluster, processes that run some of the recipes, and faults.
+
+    Args:
+        seed: the seed of all random numbers.
+        swarm: the properties of the cluster and its faults. `clients` more clients send random
+            requests.
+        manners: how the processes behave.
+        parts: the recipes that they run.
+        trace: receives what happens.
+    """
+
+    FINISH_MS = 30_000.0
+
+    def __init__(
+        self,
+        seed: int,
+        swarm: Swarm,
+        manners: Manners,
+        parts: Sequence[Part],
+        trace: Trace | None = None,
+    ) -> None:
+        self.journal = Journal()
+        self.players: list[Player] = []
+        self.parts = parts
+        self._manners = manners
+        super().__init__(seed, swarm, trace)
+
+    def run(self, plan: tuple[Fault, ...]) -> None:
+        """Run with faults, end them, wait until everything is at rest, and check; see World."""
+        try:
+            with seeded(self.schedule):
+                super().run(plan)
+        except Violation as violation:
+            raise Violation(f"{violation}{self._unfinished()}") from violation
+        finally:
+            for player in self.players:
+                player.kill()
+
+    def judge(self) -> None:
+        """Check the cluster, then the recipes."""
+        super().judge()
+        sessions = {s.lease: s for player in self.players for s in player.sessions}
+        told = Told(self.replay.events, self.store_checks.seen_ms, sessions, self.journal)
+        for part in self.parts:
+            self.journal.counts.update(Counter(part.check(told)))
+
+    # --- as programs' oracle ----------------------------------------------------------------
+
+    @property
+    def revision(self) -> int:
+        """The newest revision of any node."""
+        return max((int(store.revision) for store in self._stores()), default=0)
+
+    def keys(self, prefix: bytes) -> int | None:
+        """Return the number of keys under a prefix in the newest store, or None without a node."""
+        stores = self._stores()
+        if not stores:
+            return None
+        newest = max(stores, key=lambda store: store.revision)
+        reply = newest.read(ops.get(prefix, prefix=True, count_only=True))
+        assert isinstance(reply, RangeReply)
+        return reply.count
+
+    def _stores(self) -> list[Any]:
+        nodes = [host.process for host in self.hosts]
+        return [node.store for node in nodes if node is not None]
+
+    # --- what lives in it -------------------------------------------------------------------
+
+    def _applications(self, addresses: list[str]) -> Sequence[Application]:
+        clients: list[Application] = [
+            SimClient(f"c{n}", self.schedule, self.network, addresses, self.swarm, self.history)
+            for n in range(1, self.swarm.clients + 1)
+        ]
+        luck = self.schedule.stream("cast")
+        for number in range(1, self._manners.players + 1):
+            player = Player(
+                f"p{number}",
+                self.schedule,
+                self._process,
+                addresses,
+                self._manners,
+                [
+                    program
+                    for part in self.parts
+                    for program in part.draw(luck, is_first=number == 1)
+                ],
+                self.journal,
+                self,
+            )
+            self.players.append(player)
+        return [*clients, *self.players]
+
+    def _process(self, name: str, settings: Settings, pace: float, main: Main) -> Process:
+        return Process(name, self.schedule, self.network, settings, pace, main)
+
+    def _unfinished(self) -> str:
+        waiting = [f"{player.name}: {player.at_work}" for player in self.players if player.at_work]
+        return "; at work: " + ", ".join(waiting) if waiting else ""

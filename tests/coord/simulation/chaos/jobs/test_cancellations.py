@@ -1,0 +1,37 @@
+"""The fault test notices a job that begins in spite of a stop."""
+
+import pytest
+
+from coord.protocol.model import Cause, Event, EventKind, KeyValue
+from coord.simulation.chaos.jobs.cancellations import StopLog
+from coord.simulation.chaos.jobs.checks import Effects
+from coord.simulation.jobs.job_keys import spot_of
+from coord.simulation.jobs.job_rules import Entry
+from coord.workers.jobs.job import Job, JobId, encode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+
+ID, JOB = JobId("q", "5" + "0" * 20), Job("work", group="pipeline.7.work")
+
+
+@pytest.mark.parametrize(
+    ("claim_revision", "late_ms", "frozen", "errors"),
+    [(9, 1, (), 0), (11, 1, (), 1), (11, 1, ("w",), 1), (9, 5000, (), 1), (9, 5000, ("w",), 0)],
+)
+def test_only_a_job_claimed_before_the_stop_may_begin_and_only_until_its_worker_hears(
+    claim_revision: int, late_ms: int, frozen: tuple[str, ...], errors: int
+) -> None:
+    log, held = StopLog(Places()), f"coord/queue/q/held/w/{ID.item}".encode()
+    for kv in (
+        KeyValue(held, encode_job(JOB), claim_revision, claim_revision, 1, claims=1),
+        KeyValue(b"coord/pipeline/stop/7//", b"enough", 10, 10, 1),
+    ):
+        log.take(Event(EventKind.PUT, Cause.WRITTEN, kv), spot_of(Places(), kv.key), 100)
+    _, wrong = log.judge({ID: Entry(State.DONE, JOB)}, Effects({ID: [(1, 100 + late_ms)]}), frozen)
+    assert len(wrong) == errors
+
+
+def test_an_acknowledged_pipeline_that_never_ends_is_told() -> None:
+    log = StopLog(Places())
+    log.started("7")
+    assert log.judge({}, Effects(), ())[1] == ["7 has not ended"]

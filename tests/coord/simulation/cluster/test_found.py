@@ -1,0 +1,107 @@
+"""What campaigns have found, kept: the worlds in which it showed, and what must come of them.
+
+Seeds drift as the code around them changes, so each mistake has a test of its own as well, next
+to the code that made it.
+"""
+
+import attrs
+import pytest
+
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.requests import Compact, Put
+from coord.simulation.cluster.campaign import run_seed
+from coord.simulation.cluster.faults import (
+    ChangeWish,
+    Crash,
+    Fault,
+    MemberWish,
+    Partition,
+    Shape,
+    Swarm,
+)
+from coord.simulation.cluster.host import peer_address
+from coord.simulation.cluster.world import World
+from coord.store.machine import Store
+
+FOUND = {
+    2037: "the notice of compaction found a full queue and was lost: a watch waited forever",
+    2292: "an entry compacted the revisions it made itself: every node with watches went down",
+    5400188: "the operator took the option to create the cluster from its only, unstarted member",
+    2317: "as 2037",
+    2336: "as 2037",
+    30279: "clients clung to a cluster that never began: its first member had lost its disk",
+    20022: "a client's credit found a full queue and was never repeated: its watches starved",
+}
+
+
+@pytest.mark.parametrize("seed", FOUND)
+def test_seeds_that_found_something_stay_quiet(seed: int) -> None:
+    assert run_seed(seed, packs=False).failure == ""
+
+
+def test_a_leader_that_removed_itself_and_restarted_before_it_knew_is_told() -> None:
+    assert run_seed(9201503).failure == ""
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_watches_behind_full_queues_are_all_told_of_compaction(seed: int) -> None:
+    """Queues of two messages, thirty revisions of history, and clients hard to reach."""
+    swarm = Swarm(
+        fault_ms=2_500.0,
+        loss=0.1,
+        delay_mean_ms=8.0,
+        client_queue=2,
+        history_revisions=30,
+        think_ms=5.0,
+    )
+    cut = Partition(Shape.ISOLATE, 0, 400.0, salt=1, clients=True)
+    World(seed, swarm).run((Fault(600.0, cut), Fault(1_500.0, attrs.evolve(cut, target=1))))
+
+
+def test_history_of_an_entry_that_compacts_itself_is_gone_not_broken() -> None:
+    store = Store()
+    frame = WriteFrame(1, 0, 1, (Put(b"k", b"1"), Put(b"k", b"2"), Compact(3)))
+    applied = store.apply(1, Batch(0, (frame,)))
+    assert (applied.first_revision, applied.last_revision) == (2, 3)
+    assert [event.kv.value for (event,) in store.events(3, 3)] == [b"2"]
+
+
+def _join(at_ms: float, **more: bool) -> Fault:
+    return Fault(at_ms, ChangeWish(MemberWish.JOIN, 0, **more))
+
+
+def test_a_member_follows_a_leader_that_came_while_it_was_away() -> None:
+    """Its list names nobody who is left, so it could not have answered."""
+    plan = (
+        Fault(700.0, Crash(2, 0, 6_000.0)),
+        _join(800.0),
+        _join(1_500.0),
+        Fault(2_300.0, ChangeWish(MemberWish.REMOVE, 0)),
+        Fault(3_500.0, ChangeWish(MemberWish.REMOVE, 1)),
+    )
+    world = World(1, Swarm(nodes=3, spares=2, fault_ms=7_000.0))
+    world.run(plan)
+    assert [host.name for host in world.hosts if host.up] == ["n3", "n4", "n5"]
+
+
+def test_a_leader_that_moved_is_answered_by_who_has_not_heard_of_it() -> None:
+    plan = (_join(500.0, observer=True), Fault(1_500.0, ChangeWish(MemberWish.MOVE, 0)))
+    world = World(2, Swarm(nodes=1, spares=1, fault_ms=3_000.0))
+    world.run(plan)
+    assert world.hosts[0].address == peer_address(1, moves=1)
+
+
+def test_one_of_two_voters_can_move() -> None:
+    world = World(3, Swarm(nodes=2, fault_ms=3_000.0))
+    world.run((Fault(1_000.0, ChangeWish(MemberWish.MOVE, 1)),))
+    assert world.hosts[1].address == peer_address(2, moves=1)
+
+
+def test_a_first_member_that_moves_before_the_cluster_exists_is_found() -> None:
+    """The others went on knocking at its old address only, so it never heard them."""
+    assert run_seed(5501381, sick=True).failure == ""
+
+
+def test_a_log_that_is_exchanged_on_a_slow_disk_is_found_by_its_mark() -> None:
+    """The simulated crash also took the mark back, which no member can notice."""
+    assert run_seed(7301947, sick=True).failure == ""

@@ -1,0 +1,94 @@
+"""Members that lose their disks, come, go and move in a simulated cluster, one wish at a time."""
+
+import pytest
+
+from coord.raft.messages import Member, Membership
+from coord.simulation.cluster.faults import ChangeWish, Fault, MemberWish, PowerLoss, Swarm, Wipe
+from coord.simulation.cluster.invariants import RaftChecks
+from coord.simulation.cluster.member_checks import PromotionChecks, count_changes
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.cluster.world import World
+
+
+def _run(swarm: Swarm, *plan: Fault, seed: int = 1) -> World:
+    world = World(seed, swarm)
+    world.run(plan)
+    return world
+
+
+def _names(world: World) -> list[str]:
+    return [host.name for host in world.hosts if host.process is not None]
+
+
+def _changes(world: World) -> dict[str, int]:
+    return count_changes(world.checks.first_list, world.checks.log)
+
+
+def test_a_member_that_lost_its_disk_is_refused_replaced_and_votes_again() -> None:
+    world = _run(Swarm(fault_ms=3_000.0), Fault(800.0, Wipe(1, 100.0)))
+    assert world.losses.wipes == world.operator.refusals == 1
+    changes = _changes(world)
+    assert changes == {"replaced": 1, "joined": 1, "promoted": 1}
+    assert len(set(world.hosts[1].clusters)) == 1
+
+
+def test_no_more_disks_are_lost_than_the_others_can_bear() -> None:
+    blows = [Fault(800.0, Wipe(0, 1_000.0, more=4)), Fault(900.0, Wipe(2, 1_000.0))]
+    world = _run(Swarm(nodes=5, fault_ms=1_500.0), *blows)
+    assert world.losses.wipes == 2
+    assert _run(Swarm(nodes=1, fault_ms=1_500.0), blows[0]).losses.wipes == 0
+
+
+def test_disks_may_be_lost_before_there_is_a_cluster_and_with_the_power() -> None:
+    plan = (
+        Fault(1.0, Wipe(0, 50.0)),
+        Fault(900.0, Wipe(2, 1.0, power=True)),
+        Fault(1_000.0, PowerLoss(100.0)),
+    )
+    world = _run(Swarm(fault_ms=2_500.0), *plan)
+    assert world.losses.wipes == 2
+    assert _names(world) == ["n1", "n2", "n3"]
+
+
+def test_a_cluster_grows_from_one_to_three_and_back() -> None:
+    joins = [Fault(500.0 + 700 * n, ChangeWish(MemberWish.JOIN, 0)) for n in (0, 1)]
+    leaves = [Fault(2_500.0 + 1_000 * n, ChangeWish(MemberWish.REMOVE, n)) for n in (0, 1)]
+    world = _run(Swarm(nodes=1, spares=2, fault_ms=5_000.0), *joins, *leaves)
+    assert _names(world) == ["n3"]
+    assert _changes(world) == {"joined": 2, "promoted": 2, "removed": 2}
+
+
+def test_an_observer_votes_when_it_is_told_to() -> None:
+    join = ChangeWish(MemberWish.JOIN, 0, observer=True, announced=True)
+    world = _run(Swarm(nodes=1, spares=1, fault_ms=2_000.0), Fault(500.0, join))
+    assert "promoted" not in _changes(world)
+    promote = Fault(1_500.0, ChangeWish(MemberWish.PROMOTE, 1))
+    world = _run(Swarm(nodes=1, spares=1, fault_ms=2_500.0), Fault(500.0, join), promote)
+    assert _changes(world)["promoted"] == 1
+
+
+@pytest.mark.parametrize("announced", [False, True])
+def test_a_member_moves_with_its_data(announced: bool) -> None:
+    move = ChangeWish(MemberWish.MOVE, 0, announced=announced)
+    world = _run(Swarm(fault_ms=2_500.0), Fault(800.0, move))
+    assert world.operator.refusals == 0
+    assert _changes(world) == {"moved": 1}
+
+
+def test_a_member_that_ends_with_all_its_data_is_an_error() -> None:
+    world = World(1, Swarm())
+    with pytest.raises(Violation, match="has all its data"):
+        world.operator.heed(world.hosts[0], "run `coord member replace n1` and start it again")
+    with pytest.raises(Violation, match="does not say what helps"):
+        world.operator.heed(world.hosts[0], "no luck today")
+
+
+def test_whoever_votes_before_it_has_caught_up_is_named() -> None:
+    class Committed(RaftChecks):
+        committed = 5
+
+    checks = PromotionChecks(Committed())
+    checks.observe(Membership((1,)))
+    checks.observe(Membership((1,), (2,)))
+    with pytest.raises(Violation, match="node 2 votes and has not caught up with 5"):
+        checks.observe(Membership((1, 2), directory=(Member(2, "n2", "a"),)))

@@ -1,0 +1,84 @@
+"""A few seeds of combined features; `make sim-combinations` runs thousands."""
+
+import os
+import subprocess
+import sys
+from collections import Counter
+
+import pytest
+from click.testing import CliRunner
+
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations import __main__ as command
+from coord.simulation.jobs.combinations.coverage import pair_name, table, uncovered
+from coord.simulation.jobs.combinations.features import REFUSED, JobFeature, Pair, check_refused
+from coord.simulation.jobs.combinations.plan import draw_plan
+from coord.simulation.jobs.combinations.run import run_seed
+from coord.workers.worker.fetcher import Fetcher
+
+
+def test_a_few_seeds_keep_every_promise() -> None:
+    totals: Counter[str] = Counter()
+    for seed in range(8):
+        outcome = run_seed(seed)
+        assert outcome.failure == "", f"seed {seed}"
+        totals.update(outcome.counts)
+    assert totals["jobs made"] > 100
+    assert any(count for what, count in totals.items() if what.startswith("jobs that wait for"))
+    assert len(uncovered(totals)) < len(uncovered({})) / 2
+
+
+def test_only_features_that_have_acted_are_counted() -> None:
+    drawn = acted = 0
+    for seed in range(8, 14):
+        features, counts = draw_plan(seed).features, run_seed(seed).counts
+        found = {each for each in JobFeature if counts.get(f"jobs with {each}")}
+        assert found - {JobFeature.DELAY} <= set(features)  # debouncing delays jobs, too
+        drawn, acted = drawn + len(features), acted + len(found)
+    assert 0 < acted < drawn
+
+
+@pytest.mark.parametrize("pair", REFUSED, ids=" + ".join)
+def test_a_pair_that_makes_no_sense_is_refused(pair: Pair) -> None:
+    check_refused(pair)
+    assert pair not in uncovered({})
+    assert f"refused when declared: {pair[0]} + {pair[1]}" in table({})
+
+
+def test_a_pair_that_is_listed_as_refused_and_is_not_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    pair = JobFeature.PRIORITY, JobFeature.DELAY
+    monkeypatch.setitem(REFUSED, pair, lambda: None)
+    with pytest.raises(Violation, match="priority with delay was not refused"):
+        check_refused(pair)
+
+
+def test_a_campaign_fails_if_a_pair_has_not_met(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("coord.simulation.cluster.report._FULL_SEEDS", 1)
+    monkeypatch.setattr(command, "_SEEDS_FOR_ALL_PAIRS", 1)
+    told = CliRunner().invoke(command.main, ["--seeds", "1", "--jobs", "1"])
+    assert told.exit_code == 1
+    assert f"never happened: {pair_name(uncovered(run_seed(0).counts)[0])}" in told.output
+    assert "of 171 pairs" in told.output
+
+
+def test_a_failing_seed_is_printed_with_its_replay(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Fetcher, "wanted", lambda *_, **__: 1 / 0)
+    told = CliRunner().invoke(command.main, ["--first", "3", "--seeds", "1", "--jobs", "1"])
+    assert told.exit_code == 1
+    assert "replay: python -m coord.simulation.jobs.combinations --seed 3 " in told.output
+
+
+@pytest.mark.integration
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_a_seed_gives_the_same_run_in_any_process(seed: int) -> None:
+    told = subprocess.run(
+        [sys.executable, "-m", "coord.simulation.jobs.combinations", "--seed", str(seed)],
+        env=os.environ | {"PYTHONHASHSEED": str(seed)},
+        capture_output=True,
+        text=True,
+        check=True,
+    )
+    assert f"trace {run_seed(seed).trace}" in told.stdout

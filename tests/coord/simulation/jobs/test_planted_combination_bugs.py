@@ -1,0 +1,119 @@
+"""Mistakes where two features meet; the simulation of combinations must find each by itself."""
+
+import re
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from coord.simulation.jobs.combinations.plan import draw_plan
+from coord.simulation.jobs.combinations.run import run_seed
+from coord.workers.gates import chore, condition_reads, released
+from coord.workers.gates.conditions import QueueSize
+from coord.workers.jobs import order
+from coord.workers.jobs.keys import Places
+from coord.workers.limits import queue_access
+from coord.workers.limits.chore import _Metering
+from coord.workers.limits.revoking import Revoker
+from coord.workers.pipelines import job_explaining
+from coord.workers.worker.held_job import HeldJob
+
+pytestmark = pytest.mark.slow
+_SEEDS = 1_000  # each mistake is found long before
+Plant = Callable[[pytest.MonkeyPatch], None]
+
+
+def _returned_jobs_stay_behind(patch: pytest.MonkeyPatch) -> None:
+    """A batch gate closes once its jobs are claimed, and those that come back stay behind it."""
+    for module in (released, chore):
+        patch.setattr(module, "lets_released_pass", lambda *_: False)
+
+
+def _prefetched_jobs_stay_behind(patch: pytest.MonkeyPatch) -> None:
+    """Likewise, but only the jobs that a busy worker has claimed ahead and returned."""
+    patch.setattr(released, "is_released", lambda kv, job: kv.claims > 0 or job.was_started)
+
+
+def _parked_jobs_do_not_count(patch: pytest.MonkeyPatch) -> None:
+    """A gate waits for a size that a limit never lets the ready jobs reach."""
+    honest = condition_reads.counted_prefixes
+
+    def counted(places: Places, leaf: Any) -> tuple[bytes, ...]:
+        is_size = isinstance(leaf, QueueSize) and leaf.place == "ready"
+        return honest(places, leaf)[: 1 if is_size else None]
+
+    patch.setattr(condition_reads, "counted_prefixes", counted)
+
+
+def _batch_ends_before_its_parked_jobs(patch: pytest.MonkeyPatch) -> None:
+    """A batch gate takes a queue for empty in which jobs are parked."""
+
+    async def is_needed(_: object, state: Any, reading: Any) -> bool:
+        return bool(reading.ready - (reading.parked if state.is_open else 0))
+
+    patch.setattr(chore.Keeper, "_is_needed", is_needed)
+
+
+async def _nothing(*_: object) -> None:
+    """Do nothing."""
+
+
+def _rate_binds_admissions(patch: pytest.MonkeyPatch) -> None:
+    """Tokens are spent on jobs that no worker has room for, which then start together."""
+    patch.setattr(_Metering, "refresh", _nothing)
+
+
+def _restart_needs_no_token(patch: pytest.MonkeyPatch) -> None:
+    """The jobs of a lost worker all start again at once."""
+    patch.setattr(HeldJob, "needs_token", False)
+
+
+def _closed_queue_keeps_its_slots(patch: pytest.MonkeyPatch) -> None:
+    """Jobs that cannot start are admitted, and keep others from a limit."""
+
+    async def always_open(client: Any, places: Places, queue: str) -> released.Access:
+        found = await released.read_access(client, places, queue)
+        return released.Access(found.revision, released.EVERY_REVISION)
+
+    patch.setattr(queue_access, "read_access", always_open)
+    patch.setattr(Revoker, "_contended", lambda _: {})
+
+
+def _order_is_only_a_limit(patch: pytest.MonkeyPatch) -> None:
+    """Jobs of one key run one at a time, but a retry goes to the back."""
+    patch.setattr(order, "entering_new", lambda *_: [])
+
+
+def _pause_is_not_explained(patch: pytest.MonkeyPatch) -> None:
+    """The explanation of a job leaves out what closes its queue."""
+
+    async def nothing_closes(*_: object) -> dict[str, str]:
+        return {}
+
+    patch.setattr(job_explaining, "closed_by", nothing_closes)
+
+
+@pytest.mark.parametrize(
+    ("plant", "needs", "said"),
+    [
+        (_returned_jobs_stay_behind, {"gates"}, "(?s)without a reason.*held shut by gate"),
+        (_prefetched_jobs_stay_behind, {"gates", "prefetch"}, "waits without a reason"),
+        (_parked_jobs_do_not_count, {"gates", "limits"}, r"gate \w+ stays shut without a reason"),
+        (_batch_ends_before_its_parked_jobs, {"gates", "limits"}, "of its batch behind"),
+        (_rate_binds_admissions, {"rates"}, "jobs started within"),
+        (_restart_needs_no_token, {"rates"}, "jobs started within"),
+        (_closed_queue_keeps_its_slots, {"limits", "pause"}, "(?s)without a reason.*is full"),
+        (_order_is_only_a_limit, {"order"}, "is out of order"),
+        (_pause_is_not_explained, {"pause"}, "but is explained as"),
+    ],
+)
+def test_a_planted_mistake_is_found(
+    monkeypatch: pytest.MonkeyPatch, plant: Plant, needs: set[str], said: str
+) -> None:
+    plant(monkeypatch)
+    # Seeds without the features are skipped only to save time.
+    seeds = (seed for seed in range(_SEEDS) if needs <= set(draw_plan(seed).features))
+    found = next((seed for seed in seeds if re.search(said, run_seed(seed).failure)), None)
+    assert found is not None
+    monkeypatch.undo()
+    assert run_seed(found).failure == ""

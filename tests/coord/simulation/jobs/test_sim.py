@@ -1,0 +1,164 @@
+"""A short campaign over jobs; `make sim-jobs` runs hundreds of seeds. Mistakes must be noticed."""
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+import coord.workers.jobs.enqueueing
+import coord.workers.worker.committer
+from coord.client import ops
+from coord.errors import MaybeDone
+from coord.protocol.requests import Txn
+from coord.simulation.jobs.__main__ import main
+from coord.simulation.jobs.campaign import parts_of, run_seed
+from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
+from coord.workers.flows import recorder
+from coord.workers.flows.replay import Replay
+from coord.workers.flows.waker import _Waker
+from coord.workers.jobs.durable import FlowKeys
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.transitions import Move, end_held
+from coord.workers.limits.chore import Attention
+from coord.workers.limits.usage import Usage
+from coord.workers.steward.due import DueChore
+from coord.workers.worker.fetcher import QueueFetcher
+
+_SEEDS = (7, 10)  # quick ones
+
+
+def test_a_few_seeds_keep_every_promise() -> None:
+    totals: Counter[str] = Counter()
+    for seed in _SEEDS:
+        outcome = run_seed(seed, ["jobs"])
+        assert outcome.failure == "", f"seed {seed}"
+        totals.update(outcome.counts)
+    for what in ("jobs acknowledged", "attempts started", "endings: done", "jobs that fell due"):
+        assert totals[f"jobs: {what}"] > 0, what
+
+
+def test_the_command_repeats_a_seed_to_the_letter() -> None:
+    told = CliRunner().invoke(main, ["--seed", "10", "--part", "schedules", "--plan"])
+    assert told.exit_code == 0, told.output
+    outcome = run_seed(10, ["schedules"])
+    assert f"trace {outcome.trace}" in told.output
+    assert "schedules: claims" in told.output
+
+
+def test_a_seed_is_about_one_or_two_plays_and_about_those_asked_for() -> None:
+    assert {len(parts_of(seed)) for seed in range(20)} == {1, 2}
+    assert {part.name for seed in range(5) for part in parts_of(seed, ["jobs"])} == {"jobs"}
+
+
+def _first_failure(name: str, seeds: int, first: int = 0) -> str:
+    for seed in range(first, first + seeds):
+        failure = run_seed(seed, [name]).failure
+        if failure:
+            return failure
+    return ""
+
+
+@pytest.mark.slow
+def test_a_worker_that_claims_from_a_shut_queue_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    honest = QueueFetcher.claiming
+
+    def claim(self: QueueFetcher, limit: int) -> Txn:
+        return Txn((), honest(self, limit).success, ())
+
+    monkeypatch.setattr(QueueFetcher, "claiming", claim)
+    assert "claimed while shut" in _first_failure("gated jobs", 8)
+
+
+@pytest.mark.slow
+def test_a_verdict_that_is_not_fenced_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    def end(*args: Any) -> Move:
+        return Move((), end_held(*args).ops)
+
+    monkeypatch.setattr(coord.workers.worker.committer, "end_held", end)
+    assert "job " in _first_failure("jobs", 12, first=12)
+
+
+@pytest.mark.slow
+def test_a_steward_that_does_not_count_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    for counting in ("promise", "occupy"):
+        monkeypatch.setattr(Usage, counting, lambda *_: None)
+    assert "one too many under" in _first_failure("limited jobs", 8)
+
+
+@pytest.mark.slow
+def test_a_steward_before_its_time_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    honest = DueChore.__init__
+
+    def hurry(self: DueChore, timer: Any) -> None:
+        honest(self, SkewedTimer(timer, 2_000))
+
+    monkeypatch.setattr(DueChore, "__init__", hurry)
+    assert "in line at" in _first_failure("jobs", 8)
+
+
+@pytest.mark.slow
+def test_a_steward_that_forgets_when_to_look_again_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def forget(self: Attention, times: Mapping[str, int]) -> None:
+        """Look when something happens only."""
+
+    monkeypatch.setattr(Attention, "call_at", forget)
+    assert "still wait" in _first_failure("limited jobs", 12)
+
+
+@pytest.mark.slow
+def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    honest = coord.workers.jobs.enqueueing.enqueue
+
+    async def repeat(*args: Any) -> JobId:
+        while True:
+            try:
+                return await honest(*args)
+            except MaybeDone:
+                continue
+
+    monkeypatch.setattr(coord.workers.jobs.enqueueing, "enqueue", repeat)
+    assert "was made twice" in _first_failure("jobs", 20)
+
+
+@pytest.mark.slow
+def test_durable_functions_keep_their_promises() -> None:
+    outcome = run_seed(10, ["durable functions"])
+    assert outcome.failure == ""
+    assert outcome.counts["durable functions: functions that returned"] > 0
+
+
+def _forgetting_steps(self: Replay, key: str, value: bytes, honest: Any = Replay._restore) -> None:
+    if not key.endswith("/act#1"):
+        honest(self, key, value)
+
+
+async def _no_notes(*_: object) -> dict[int, str]:
+    return {}
+
+
+async def _never(*_: object) -> None:
+    """Wake nobody."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("owner", "name", "mistake", "said"),
+    [
+        (Replay, "_restore", _forgetting_steps, "ran again"),
+        (recorder, "_fence", lambda held: ops.missing(b"nothing"), "recorded without a claim"),
+        (recorder.Recorder, "_noted", _no_notes, "was made twice"),
+        (_Waker, "_until_ended", _never, "still wait"),
+        (FlowKeys, "forgetting", lambda keys: (), "has ended, and has left"),
+    ],
+)
+def test_a_mistake_in_durable_functions_is_noticed(
+    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, mistake: Any, said: str
+) -> None:
+    monkeypatch.setattr(owner, name, mistake)
+    assert said in _first_failure("durable functions", 30, first=10)

@@ -1,0 +1,303 @@
+"""Does the campaign find what it is for? Mistakes are planted in recipes, and it must object.
+
+The number of seeds is several times what the first finding took.
+"""
+
+from typing import Any
+
+import attrs
+import pytest
+
+import coord.client.leases
+import coord.recipes.barrier
+import coord.recipes.build
+import coord.recipes.config
+import coord.recipes.election
+import coord.recipes.gates.gate
+import coord.recipes.lock
+import coord.recipes.multilock
+import coord.recipes.partitioner
+import coord.recipes.parts.claims
+import coord.recipes.parts.line
+import coord.recipes.rwlock
+import coord.recipes.semaphore
+from coord.client import ops
+from coord.errors import MaybeDone
+from coord.protocol.requests import Compare
+from coord.recipes.balancer import Balancer
+from coord.recipes.monitor import Monitor, What
+from coord.recipes.parts.hold import Hold, Holds
+from coord.recipes.parts.interfaces import KeptLease, KeyStore
+from coord.recipes.parts.line import Place
+from coord.recipes.parts.listing import Listing
+from coord.recipes.progress import Reporter
+from coord.recipes.queue import Claimed, Queue
+from coord.recipes.registry import Instance
+from coord.simulation.recipes.campaign import parts_named, run_seed
+
+
+def _first_failure(name: str, seeds: int, first: int = 0, without: str = "") -> str:
+    """Run some seeds of one part, without one of its programs, until one of them fails."""
+    (part,) = parts_named([name])
+    programs = tuple(program for program in part.programs if program[0] != without)
+    for seed in range(first, first + seeds):
+        failure = run_seed(seed, (attrs.evolve(part, programs=programs),)).failure
+        if failure:
+            return failure
+    return ""
+
+
+def _nothing_to_compare(_: object) -> Compare:
+    return ops.missing("nobody ever writes this")
+
+
+def _no_judgement(*_: object) -> dict[str, int]:
+    return {}
+
+
+async def _at_once(*_: object) -> None:
+    """Stand in for a wait."""
+
+
+def test_a_lock_that_does_not_wait_for_its_turn_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(coord.recipes.lock, "wait_in_line", _at_once)
+    assert "lock: Tenure" in _first_failure("lock", 10)
+
+
+def test_a_writer_beside_readers_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(coord.recipes.rwlock, "wait_in_line", _at_once)
+    assert "rw: Tenure" in _first_failure("rw", 10)
+
+
+def test_one_permit_too_many_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Generous(coord.recipes.semaphore.Semaphore):
+        async def _take(self, *args: Any, **options: Any) -> Any:
+            await self._agree()
+            self.limit = 3
+            return await super()._take(*args, **options)
+
+    monkeypatch.setattr("coord.simulation.recipes.holders.Semaphore", Generous)
+    assert "sem: " in _first_failure("sem", 10)
+
+
+@pytest.mark.parametrize(("part", "first"), [("lock", 30), ("rw", 20)])
+def test_a_hold_taken_away_by_waits_given_up_before_is_noticed(
+    part: str, first: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def forget(self: Holds, session: KeptLease, key: bytes, share: Any) -> None:
+        """Forget who uses a place while others are still on their way out of it."""
+        if not share.users:
+            self._shares(session).pop(key, None)
+
+    monkeypatch.setattr(Holds, "_forget", forget)
+    assert "but it ended at" in _first_failure(part, 30, first)
+
+
+def test_locks_taken_together_in_any_order_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Unordered(coord.recipes.multilock.MultiLock):
+        def __init__(self, client: KeyStore, names: list[str], value: str) -> None:
+            super().__init__(client, names, value)
+            self._locks = [coord.recipes.lock.Lock(client, name, value) for name in names]
+
+    monkeypatch.setattr("coord.simulation.recipes.holders.MultiLock", Unordered)
+    assert "liveness" in _first_failure("several", 20)
+
+
+def test_a_barrier_that_lets_in_before_all_are_there_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    class Hasty(coord.recipes.barrier.DoubleBarrier):
+        def __init__(self, client: KeyStore, name: str, participants: int) -> None:
+            super().__init__(client, name, participants - 1)
+
+    monkeypatch.setattr("coord.simulation.recipes.double_barriers.DoubleBarrier", Hasty)
+    assert "but inside were" in _first_failure("meeting", 10)
+
+
+def test_an_office_taken_away_by_a_campaign_given_up_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def keep(self: Holds, session: KeptLease, hold: Hold) -> None:
+        """Let whoever gives up last take the place along."""
+        self.forget(session, hold.key)
+
+    monkeypatch.setattr(Holds, "keep", keep)
+    # Latches keep their places: beside them there are too few campaigns that are given up.
+    assert "but it ended at" in _first_failure("office", 30, without="stand")
+
+
+@pytest.mark.slow
+def test_a_wait_that_may_miss_what_it_waits_for_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def from_now(client: KeyStore, key: bytes, *_: object) -> None:
+        async with client.watch(key) as watch:
+            async for _batch in watch:
+                return
+
+    monkeypatch.setattr(coord.recipes.parts.line, "until_gone", from_now)
+    assert "liveness" in _first_failure("lock", 35, first=25)  # one seed in six shows it
+
+
+def test_writes_without_the_guard_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Place, "guard", _nothing_to_compare)
+    assert "lock: " in _first_failure("lock", 20)
+
+
+def test_a_session_believed_in_too_long_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    renewed = coord.client.leases.LeaseKeeper.renewed
+
+    def believe(self: Any, kept: Any, sent_ms: float, ttl_ms: float) -> None:
+        renewed(self, kept, sent_ms + 500.0, ttl_ms)
+
+    monkeypatch.setattr(coord.client.leases.LeaseKeeper, "renewed", believe)
+    assert "session" in _first_failure("lock", 30)
+
+
+def test_a_completion_by_a_former_holder_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Claimed, "guard", _nothing_to_compare)
+    assert "queue: " in _first_failure("queue", 20)
+
+
+@pytest.mark.slow
+def test_a_put_repeated_in_doubt_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    put = Queue.put
+
+    async def insist(self: Queue, *args: Any, **options: Any) -> str:
+        while True:
+            try:
+                return await put(self, *args, **options)
+            except MaybeDone:
+                continue
+
+    monkeypatch.setattr(Queue, "put", insist)
+    assert "queue: " in _first_failure("queue", 30)
+
+
+@pytest.mark.slow
+def test_claims_nobody_knows_of_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def nothing(_: object) -> list[object]:
+        return []
+
+    monkeypatch.setattr(coord.recipes.parts.claims.Claimer, "_unnoticed", nothing)
+    assert "liveness" in _first_failure("queue", 40, first=35)  # one seed in four shows it
+
+
+@pytest.mark.slow
+def test_taking_from_a_queue_that_is_shut_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(coord.recipes.gates.gate.SizeGate, "guard", _nothing_to_compare)
+    assert "gated queue: taken" in _first_failure("gated queue", 10)
+
+
+def test_a_gate_that_opens_too_soon_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Hasty(coord.recipes.gates.gate.SizeGate):
+        def __init__(self, client: KeyStore, name: bytes, items: bytes, target: int) -> None:
+            super().__init__(client, name, items, target - 2)
+
+    monkeypatch.setattr("coord.simulation.recipes.gates.SizeGate", Hasty)
+    assert "gate: " in _first_failure("size gate", 10)
+
+
+def test_a_result_published_twice_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def publish(
+        self: coord.recipes.build.Build, _: object, value: bytes, after: int
+    ) -> object:
+        await self._client.put(self.key, value)
+        return await self._published(after)
+
+    monkeypatch.setattr(coord.recipes.build.Build, "_publish", publish)
+    monkeypatch.setattr(coord.recipes.election, "wait_in_line", _at_once)
+    monkeypatch.setattr("coord.simulation.recipes.builds.check_holders", _no_judgement)
+    assert "build: published more than once" in _first_failure("build", 10)
+
+
+def test_two_leaders_at_once_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(coord.recipes.election, "wait_in_line", _at_once)
+    assert "its turn" in _first_failure("build", 10)
+    assert "its turn" in _first_failure("office", 10)
+
+
+def test_work_begun_before_it_is_free_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def give_up(self: coord.recipes.partitioner.Partitioner, items: list[str]) -> None:
+        shares = [self._held[item][0] for item in items]
+        for share in shares:
+            await self._let_go(share.key, share.token)
+        await self._stop(items)
+
+    monkeypatch.setattr(coord.recipes.partitioner.Partitioner, "_give_up", give_up)
+    assert "parts: Tenure" in _first_failure("division", 20)
+
+
+def test_a_copy_that_skips_changes_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    take = Listing.take
+    monkeypatch.setattr(Listing, "take", lambda self, events: take(self, events[:1]))
+    failure = _first_failure("group", 10)
+    assert "group: Listing" in failure or "liveness" in failure
+
+
+def test_passing_a_barrier_that_is_shut_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(coord.recipes.barrier, "until_gone", _at_once)
+    assert "while it was closed" in _first_failure("barrier", 5)
+
+
+def test_a_list_of_instances_that_keeps_those_who_left_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    take = Listing.take
+
+    def keep(self: Listing[Any], events: Any) -> None:
+        take(self, [event for event in events if event.kv.version])
+
+    monkeypatch.setattr(Listing, "take", keep)
+    failure = _first_failure("service", 5)
+    assert "registry: " in failure or "liveness" in failure
+
+
+def test_turns_owed_to_those_who_stay_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    def choose(self: Balancer, able: tuple[Instance, ...]) -> Instance:
+        for each in able:
+            self._credit[each.address] = self._credit.get(each.address, 0) + each.weight
+        chosen = max(able, key=lambda each: self._credit[each.address])
+        self._credit[chosen.address] -= sum(each.weight for each in able)
+        return chosen
+
+    monkeypatch.setattr(Balancer, "_next_by_weight", choose)
+    assert "balancer: " in _first_failure("service", 5)
+
+
+def test_a_monitor_that_takes_a_death_for_a_leave_is_noticed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    tell = Monitor._tell
+
+    def told(self: Monitor, key: bytes, what: What, value: bytes, revision: int) -> None:
+        tell(self, key, What.LEFT if what is What.VANISHED else what, value, revision)
+
+    monkeypatch.setattr(Monitor, "_tell", told)
+    assert "monitor: got" in _first_failure("monitor", 10)
+
+
+def test_a_bad_setting_that_replaces_a_good_one_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    parse = coord.recipes.config.parse
+
+    def forgive(raw: bytes, kind: Any) -> Any:
+        return -1 if raw == b"many" else parse(raw, kind)
+
+    monkeypatch.setattr(coord.recipes.config, "parse", forgive)
+    assert "settings: " in _first_failure("settings", 5)
+
+
+def test_a_report_lost_behind_the_one_before_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def send(self: Reporter) -> None:
+        sending, steps = self._next()
+        if steps:
+            await self._client.txn(success=steps)
+        for task in sending:  # also where it was reported on anew meanwhile
+            self._unsent.pop(task, None)
+
+    monkeypatch.setattr(Reporter, "_send", send)
+    assert "liveness" in _first_failure("progress", 5)

@@ -1,0 +1,313 @@
+"""`/api/jobs`: search, show, retry, cancel and delete jobs; one, several, or all that match."""
+
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from contextlib import aclosing, suppress
+from typing import Any, Literal
+
+import msgspec
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from coord.errors import CoordError, ErrorCode, Misuse, Refused
+from coord.workers.app.handle import AsyncJobHandle
+from coord.workers.app.json_form import as_json
+from coord.workers.console.api.flows import journal_of
+from coord.workers.console.console import Console, console_of
+from coord.workers.console.match import Match
+from coord.workers.console.redaction import redacted
+from coord.workers.console.responses import (
+    event_stream,
+    get,
+    int_parameter,
+    post,
+    read_body,
+    server_event,
+)
+from coord.workers.jobs.cancelling import CHUNK_JOBS, WAITING
+from coord.workers.jobs.checks import UNIX_MS_MAX
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.encoded import described_args
+from coord.workers.jobs.finding import Found, find, find_all, find_surely
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.listing import Page, search
+from coord.workers.jobs.logs import follow_log
+from coord.workers.jobs.newest import Searched, search_newest
+from coord.workers.jobs.states import State
+from coord.workers.overview.facts import why_in_short
+from coord.workers.pipelines.job_explaining import explain_job
+from coord.workers.views.job_text import attempts_of, job_json
+from coord.workers.views.pipeline_text import explanation_json
+from coord.workers.worker_registry import read_entry
+
+PAGE_JOBS = 50
+PAGE_JOBS_MAX = 100
+COUNT_JOBS = 2_000  # searched in one request to count jobs
+ACT_JOBS = 256  # matching jobs that one request changes
+IDS_MAX = 1_000
+LINE_CHARS = 100
+Action = Literal["retry", "cancel", "delete"]
+APPLIES = {
+    "retry": frozenset({State.DEAD}),
+    "cancel": frozenset({State.HELD, *WAITING}),
+    "delete": frozenset(State) - {State.HELD},
+}
+"""The states of jobs that each action applies to."""
+COUNTED = frozenset({State.HELD, State.DEAD, *WAITING})
+"""States that the store counts. Done, cancelled and expired jobs of a queue are not separated."""
+
+
+class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The jobs to change.
+
+    Attributes:
+        ids: their ids; or
+        match: a search, of which one request changes the next 256 jobs.
+        after: where to continue; from the previous response.
+        reason: why they are cancelled.
+    """
+
+    ids: tuple[str, ...] = ()
+    match: Match | None = None
+    after: str = ""
+    reason: str = ""
+
+
+async def list_jobs(request: Request) -> dict[str, Any]:
+    """Return a page of jobs, and where the next page starts."""
+    console = console_of(request)
+    limit = int_parameter(request, "limit", PAGE_JOBS, PAGE_JOBS_MAX)
+    match, after = _match_of(request), request.query_params.get("after")
+    if request.query_params.get("order") == "newest":
+        found = await _newest(console, match, limit, after or "")
+        jobs = await _with_causes(console, Page(found.jobs, found.after))
+        return {"jobs": [_row(each) for each in jobs], "after": found.after, "left": found.left}
+    page = await _search(console, match, frozenset(State), limit, after)
+    jobs = await _with_causes(console, page)
+    return {"jobs": [_row(found) for found in jobs], "after": page.after}
+
+
+async def count_jobs(request: Request) -> dict[str, Any]:
+    """Return how many of the next 2,000 jobs match, and where to continue counting."""
+    console, match = console_of(request), _match_of(request)
+    if match.state and COUNTED.issuperset(match.state) and match.is_plain:
+        names = match.queue or await console.jobs.queues()
+        counts = [await console.jobs.counts(name) for name in names]
+        return {"count": sum(each[state] for each in counts for state in match.state), "after": ""}
+    after = request.query_params.get("after")
+    page = await _search(console, match, frozenset(State), COUNT_JOBS, after)
+    return {"count": len(page.jobs), "after": page.after}
+
+
+async def show_job(request: Request) -> dict[str, Any]:
+    """Return all details of a job, and what it waits for."""
+    console, full = console_of(request), "full" in request.query_params
+    job_id = JobId.parse(request.path_params["id"])
+    found = await find_surely(console.jobs.site, job_id)
+    details = job_json(found)
+    is_cut = False
+    for part, value in (("job", "args"), ("ending", "args"), ("ending", "result")):
+        if details[part] is not None:
+            complete = redacted(details[part][value], full=True)
+            details[part][value] = complete if full else redacted(details[part][value])
+            is_cut |= details[part][value] != complete
+    progress, started_unix_ms = None, 0
+    if found.state is State.HELD:
+        started_unix_ms = await _running_since(console, found)
+        progress = await AsyncJobHandle[object](console.jobs, job_id).progress()
+    waits = await explain_job(console.pipelines, job_id)
+    return {
+        **details,
+        "attempts": as_json(attempts_of(found)),
+        "progress": as_json(progress),
+        "started_unix_ms": started_unix_ms,
+        "waits_for": as_json(waits.reasons),
+        "journal": await journal_of(console, job_id, full=full),
+        "is_cut": is_cut,
+        "stage": waits.stage,
+        "pipeline": None if waits.pipeline is None else explanation_json(waits.pipeline),
+        "can": [action for action, states in APPLIES.items() if found.state in states],
+    }
+
+
+async def follow_output(request: Request) -> Response:
+    """Send the log of a running job as it is written, as server-sent events."""
+    console = console_of(request)
+    job_id = JobId.parse(request.path_params["id"])
+    await find_surely(console.jobs.site, job_id)
+
+    async def events() -> AsyncGenerator[bytes, None]:
+        why = ""
+        try:
+            async with aclosing(follow_log(console.jobs, job_id)) as pieces:
+                async for piece in pieces:
+                    text = piece.data.decode(errors="backslashreplace")
+                    log = {"attempt": piece.attempt, "start": piece.start, "text": text}
+                    yield server_event("log", log)
+        except CoordError as error:  # such as a missing permission to ask the worker for the log
+            why = str(error)
+        yield server_event("end", {"error": why})
+
+    return event_stream(events())
+
+
+def _change(action: Action) -> Callable[[Request], Awaitable[dict[str, Any]]]:
+    """Return the handler of an action."""
+
+    async def change(request: Request) -> dict[str, Any]:
+        """Change the jobs; return how many, the refused ones, and where to continue."""
+        console, body = console_of(request), await read_body(request, ActionBody)
+        if bool(body.ids) == (body.match is not None) or len(body.ids) > IDS_MAX:
+            raise Misuse(
+                f"the body needs up to {IDS_MAX} ids, or a match", ErrorCode.INVALID_OPTION
+            )
+        after = ""
+        ids: Sequence[JobId] = [JobId.parse(each) for each in body.ids]
+        if body.match is not None:
+            page = await _search(console, body.match, APPLIES[action], ACT_JOBS, body.after)
+            ids, after = [found.id for found in page.jobs], page.after
+        return await change_jobs(console, action, ids, body.reason) | {"after": after}
+
+    return change
+
+
+async def change_jobs(
+    console: Console,
+    action: Action,
+    ids: Sequence[JobId],
+    reason: str = "",
+    *,
+    only_dead: bool = False,
+) -> dict[str, Any]:
+    """Change jobs; return how many are `done`, and the `refused` ones with the reasons."""
+
+    async def change_one(job_id: JobId) -> str:
+        try:
+            await _change_job(console, action, job_id, reason, only_dead)
+        except Refused as error:
+            return str(error)
+        return ""
+
+    errors = dict(zip(map(str, ids), await with_each(ids, change_one), strict=True))
+    refused = [{"id": job_id, "error": why} for job_id, why in errors.items() if why]
+    return {"done": len(errors) - len(refused), "refused": refused}
+
+
+async def _change_job(
+    console: Console, action: Action, job_id: JobId, reason: str, only_dead: bool
+) -> None:
+    jobs = console.jobs
+    if action == "retry":
+        await jobs.replay(job_id, by=console.user)
+    elif action == "cancel":
+        state = await jobs.cancel(job_id, reason or f"by {console.user}", by=console.user)
+        if state not in (State.CANCELLED, State.HELD):
+            raise Refused(f"the job has already ended: {state.value}")
+    else:
+        await jobs.delete(job_id, only_dead=only_dead)
+
+
+async def _newest(console: Console, match: Match, limit: int, after: str) -> Searched:
+    """Search all queues together; a whole id needs no search."""
+    site, states = console.jobs.site, set(match.state or State)
+    if match == Match(text=match.text) and not after:
+        with suppress(Misuse):  # it is no id
+            if (found := await find(site, JobId.parse(match.text))) is not None:
+                return Searched((found,), "", 0)
+    queues = set(match.queue or await console.jobs.queues())
+    return await search_newest(site, queues, states, match, limit, after, match.may_match)
+
+
+async def _running_since(console: Console, found: Found) -> int:
+    """Return the start of a running job; 0 unless its worker's entry lists it."""
+    reply = await console.jobs.client.get(console.jobs.places.workers + found.worker.encode())
+    entries = filter(None, (read_entry(kv.value) for kv in reply.kvs))
+    return next(
+        (job.started_unix_ms for each in entries for job in each.jobs if job.id == found.id), 0
+    )
+
+
+async def _search(
+    console: Console, match: Match, among: frozenset[State], limit: int, after: str | None
+) -> Page:
+    queues = sorted(match.queue or await console.jobs.queues())
+    states = among & set(match.state) if match.state else among
+    return await search(console.jobs.site, queues, states, match, limit, after or "")
+
+
+async def _with_causes(console: Console, page: Page) -> list[Found]:
+    """Return the jobs of a page; for dead ones, the cause is read from its own key."""
+    dead: dict[str, list[JobId]] = {}
+    for found in page.jobs:
+        if found.state is State.DEAD:
+            dead.setdefault(found.id.queue, []).append(found.id)
+    complete: dict[JobId, Found] = {}
+    for ids in dead.values():
+        for start in range(0, len(ids), CHUNK_JOBS):
+            read = await find_all(console.jobs.site, ids[start : start + CHUNK_JOBS])
+            complete.update((found.id, found) for found in read if found is not None)
+    return [complete.get(found.id, found) for found in page.jobs]
+
+
+def _row(found: Found) -> dict[str, Any]:
+    job, ending = found.job, found.ending
+    return {
+        "id": str(found.id),
+        "queue": found.id.queue,
+        "state": found.state.value,
+        "name": found.name,
+        "attempt": found.attempt,
+        "attempts_max": job.attempts_max if job else None,
+        "worker": found.worker or (ending.worker if ending else ""),
+        "tags": list(found.tags),
+        "args": _line(described_args(found.args or {})),
+        "created_unix_ms": found.created_unix_ms,
+        "due_unix_ms": job.due_unix_ms % UNIX_MS_MAX if job and found.state is State.LATER else 0,
+        "ended_unix_ms": ending.ended_unix_ms if ending else 0,
+        "why": why_in_short(found),
+    }
+
+
+def _line(args: dict[str, object]) -> str:
+    """Return arguments as one line, shortened."""
+    parts = (f"{name}={_text(value)}" for name, value in redacted(args).items())
+    line = " ".join(parts)
+    return line if len(line) <= LINE_CHARS else f"{line[: LINE_CHARS - 1]}…"
+
+
+def _text(value: object) -> str:
+    return value if isinstance(value, str) else msgspec.json.encode(value).decode()
+
+
+def _match_of(request: Request) -> Match:
+    """Return the search in a query string.
+
+    Raises:
+        Misuse: a parameter is unknown or has an invalid value.
+    """
+    query = request.query_params
+    fields: dict[str, Any] = {
+        name: query[name].strip() for name in query if name not in ("after", "limit", "order")
+    }
+    if query.get("order", "newest") != "newest":
+        raise Misuse("order: only newest is possible", ErrorCode.INVALID_OPTION)
+    if unknown := set(query.getlist("state")) - {state.value for state in State}:
+        states = ", ".join(state.value for state in State)
+        detail = f"no job has the state {min(unknown)!r:.100}; there are {states}"
+        raise Misuse(f"{detail}. A job that has failed for good is dead", ErrorCode.INVALID_OPTION)
+    fields |= {name: query.getlist(name) for name in ("queue", "state") if name in query}
+    try:
+        return msgspec.convert(fields, Match, strict=False)
+    except msgspec.ValidationError as error:
+        raise Misuse(str(error), ErrorCode.INVALID_OPTION) from None
+
+
+ROUTES: list[Route] = [
+    get("/api/jobs", list_jobs),
+    get("/api/jobs/count", count_jobs),
+    post("/api/jobs/retry", _change("retry")),
+    post("/api/jobs/cancel", _change("cancel")),
+    post("/api/jobs/delete", _change("delete")),
+    get("/api/jobs/{id}", show_job),
+    get("/api/jobs/{id}/log", follow_output),
+]

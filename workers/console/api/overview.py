@@ -1,0 +1,32 @@
+"""`/api/overview`: the state of the cluster, and what needs the attention of a person."""
+
+from typing import Any
+
+from starlette.requests import Request
+from starlette.routing import Route
+
+from coord.workers.app import json_form
+from coord.workers.console.api.activity import marks_since
+from coord.workers.console.console import console_of
+from coord.workers.console.needs import find_needs
+from coord.workers.console.responses import get
+from coord.workers.overview.text import as_json, head
+
+
+async def show(request: Request) -> dict[str, Any]:
+    """Return what `coord top` shows, what needs attention, and samples for the charts."""
+    console = console_of(request)
+    overview, rates = await console.overviews.read()
+    return {
+        **as_json(overview, rates),
+        "head": [{"text": text, "bad": bad} for text, bad in head(overview)],
+        "needs": json_form.as_json(await find_needs(console, overview)),
+        "samples": json_form.as_json(list(console.overviews.samples)),
+        "marks": await marks_since(
+            console,
+            min((each.unix_ms for each in console.overviews.samples), default=overview.unix_ms),
+        ),
+    }
+
+
+ROUTES: list[Route] = [get("/api/overview", show)]

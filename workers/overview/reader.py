@@ -1,0 +1,119 @@
+"""Reads the overview of a cluster with a bounded number of small reads.
+
+Jobs are counted, never listed.
+"""
+
+import asyncio
+from collections.abc import Iterable
+
+import msgspec
+from attrs import evolve
+
+from coord.diagnostics.members import AsksMembers, Member, read_member_list
+from coord.recipes.election import Election
+from coord.recipes.progress import Progress
+from coord.workers.jobs.error_groups import error_groups
+from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.store import JobStore
+from coord.workers.overview.unrun import look_for_unrun
+from coord.workers.overview.values import (
+    PIPELINES_MAX,
+    PROGRESS_MAX,
+    QUEUES_MAX,
+    SCHEDULES_MAX,
+    Overview,
+)
+from coord.workers.pipelines.run import Run
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.store import Listed, ScheduleStore
+from coord.workers.worker_registry import living_workers
+
+ASIDE_MAX = 16  # queues read at the same time
+_progress = msgspec.json.Decoder(Progress)
+
+
+async def look(store: JobStore) -> Overview:
+    """Return the current overview."""
+    site, client = store.site, store.client
+    reply, leader, members, listed, workers = await asyncio.gather(
+        client.get(site.places.steward, limit=1),
+        Election(client, site.places.steward).leader(),
+        read_members(store),
+        read_member_list(client),
+        living_workers(client, site.places),
+    )
+    queues, progress, pipelines, schedules = await asyncio.gather(
+        read_queues(store), _all_progress(store), _pipelines(store), _schedules(store)
+    )
+    unrun = await look_for_unrun(store, workers, queues[0], schedules[0])
+    return Overview(
+        unix_ms=site.timer.now_unix_ms(),
+        revision=reply.revision,
+        members=members,
+        steward="" if leader is None else leader.value.decode(errors="replace") or "(no name)",
+        queues=queues[0],
+        queues_count=queues[1],
+        workers=tuple(workers),
+        progress=progress,
+        pipelines=pipelines[0],
+        pipelines_count=pipelines[1],
+        schedules=schedules[0],
+        schedules_count=schedules[1],
+        listed=listed,
+        unrun=unrun,
+        errors=tuple(await error_groups(site)),
+    )
+
+
+async def read_members(store: JobStore) -> tuple[Member, ...]:
+    """Return the members of the cluster, by endpoint; none if the client cannot ask them."""
+    client: object = store.client
+    if not isinstance(client, AsksMembers):
+        return ()
+    answers = await client.statuses()
+    return tuple(Member.of(endpoint, answer) for endpoint, answer in sorted(answers.items()))
+
+
+async def with_members(overview: Overview, store: JobStore) -> Overview:
+    """Return the overview with the current state of the members."""
+    members, listed = await asyncio.gather(read_members(store), read_member_list(store.client))
+    return evolve(overview, members=members, listed=listed)
+
+
+async def read_queues(store: JobStore) -> tuple[tuple[QueueView, ...], int]:
+    """Return the first QUEUES_MAX queues, and the number of all."""
+    names = await store.queues()
+    shown: list[QueueView] = []
+    for at in range(0, min(len(names), QUEUES_MAX), ASIDE_MAX):
+        some: Iterable[str] = names[at : at + ASIDE_MAX]
+        shown += await asyncio.gather(*(store.view(name) for name in some))
+    return tuple(shown), len(names)
+
+
+async def _all_progress(store: JobStore) -> dict[str, Progress]:
+    prefix = store.places.progress
+    reply = await store.client.get(prefix, prefix=True, limit=PROGRESS_MAX)
+    found = {}
+    for kv in reply.kvs:
+        try:
+            found[kv.key.removeprefix(prefix).decode()] = _progress.decode(kv.value)
+        except (msgspec.MsgspecError, UnicodeDecodeError):
+            continue  # not a progress report
+    return found
+
+
+async def _pipelines(store: JobStore) -> tuple[tuple[tuple[str, Run], ...], int]:
+    pipelines = PipelineStore(store.client, store.places, store.site.timer)
+    found = await pipelines.list(limit=PIPELINES_MAX)
+    if len(found) < PIPELINES_MAX:
+        return tuple(found), len(found)
+    counted = await store.client.get(pipelines.places.live, prefix=True, count_only=True)
+    return tuple(found), counted.count
+
+
+async def _schedules(store: JobStore) -> tuple[tuple[Listed, ...], int]:
+    schedules = ScheduleStore(store.client, store.places, store.site.timer)
+    counted = await store.client.get(schedules.places.specs, prefix=True, count_only=True)
+    if not 0 < counted.count <= SCHEDULES_MAX:
+        return (), counted.count
+    return await schedules.list(), counted.count
