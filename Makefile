@@ -14,8 +14,8 @@ LONG += tests/platforms tests/web
 PLANTED := tests/coord/simulation/cluster/test_planted_bugs.py tests/coord/simulation/cluster/test_planted_member_bugs.py
 PLANTED += tests/coord/simulation/recipes/test_planted_bugs.py
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
-CHART := docs/operations/kubernetes/chart
-PATHS := $(wildcard coord tests examples)
+CHART := deploy/kubernetes/chart
+PATHS := $(wildcard coord tests examples benchmarks)
 
 .DEFAULT_GOAL := help
 .PHONY: help bytecode proto demo test test-macos test-long test-planted check check-newest check-python check-oldest format sim sim-recipes sim-jobs sim-combinations bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
@@ -91,30 +91,30 @@ sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job fe
 	$(BIN)/python -m coord.simulation.jobs.combinations --seeds $(SEEDS)
 
 bench: $(VENV)/.stamp ## measure throughput and latency of a local three-node cluster
-	$(BIN)/python -m tests.bench.coord_only
+	$(BIN)/python -m benchmarks.coord_only
 
 bench-etcd: $(VENV)/.stamp ## compare coord with etcd; fails below the required ratios
-	$(BIN)/python -m tests.bench.compare_etcd
-	$(BIN)/python -m tests.bench.compare_gateway
+	$(BIN)/python -m benchmarks.compare_etcd
+	$(BIN)/python -m benchmarks.compare_gateway
 
 test-etcd: $(VENV)/.stamp ## check that etcd's clients lose nothing in bursts and failovers
-	$(BIN)/python -m tests.bench.etcd_clients
+	$(BIN)/python -m benchmarks.etcd_clients
 
 test-kubernetes: $(VENV)/.stamp ## run Kubernetes' control plane on coord while members are killed
-	$(BIN)/python -m tests.bench.kubernetes
+	$(BIN)/python -m benchmarks.kubernetes
 
 image: ## build the container image with buildah, and check it; OFFLINE=1 needs no registry
 	.ci/image
 
 manifests: ## update the plain manifests for Kubernetes from the chart; needs helm
-	cp docs/prometheus/coord-alerts.yml $(CHART)/files/
+	cp deploy/prometheus/coord-alerts.yml $(CHART)/files/
 	helm template coord $(CHART) --namespace coord --skip-tests > $(CHART)/../manifests.yaml
 
 test-chart: $(VENV)/.stamp ## install the chart on a real control plane, and run its drills; needs root
 	$(BIN)/python -m pip install --quiet kubernetes-validate
 	$(PYTEST) tests/house/test_chart.py
 	root=$$(mktemp -d) && chmod 755 $$root && OFFLINE=1 ROOT=$$root .ci/image && \
-	    $(BIN)/python -m tests.bench.chart $$root; code=$$?; rm -rf $$root; exit $$code
+	    $(BIN)/python -m benchmarks.chart $$root; code=$$?; rm -rf $$root; exit $$code
 
 test-web: $(VENV)/.stamp ## test Django, FastAPI, Flask, Litestar, OpenTelemetry, Sentry and databases
 	$(BIN)/python -m pip install --quiet --editable '.[web-tests]'
@@ -125,69 +125,69 @@ test-keyboard: bytecode ## do every action of the console by keyboard alone; nee
 
 bench-outbox: $(VENV)/.stamp ## measure the outbox while its parts are killed; needs PostgreSQL
 	$(BIN)/python -m pip install --quiet --editable '.[web-tests]'
-	$(BIN)/python -m tests.bench.outbox
+	$(BIN)/python -m benchmarks.outbox
 
 bench-faults: $(VENV)/.stamp ## measure pauses under sick disks and links, beside etcd; needs root
-	$(BIN)/python -m tests.bench.sick_machines
+	$(BIN)/python -m benchmarks.sick_machines
 
 bench-recipes: $(VENV)/.stamp ## compare locks and queues with etcd's recipes
-	$(BIN)/python -m tests.bench.compare_recipes
+	$(BIN)/python -m benchmarks.compare_recipes
 
 bench-herd: $(VENV)/.stamp ## count the clients woken by a released lock or a new item, with 1 to 1000 waiting
-	$(BIN)/python -m tests.bench.herd
+	$(BIN)/python -m benchmarks.herd
 
 bench-holders: $(VENV)/.stamp ## measure how soon a lock is taken over after its holder fails
-	$(BIN)/python -m tests.bench.holder_faults
+	$(BIN)/python -m benchmarks.holder_faults
 
 bench-jobs: $(VENV)/.stamp ## compare jobs with Celery, Dramatiq and Huey; fails below the required ratios
 	$(BIN)/python -m pip install --quiet --editable '.[bench]'
-	$(BIN)/python -m tests.bench.compare_jobs
+	$(BIN)/python -m benchmarks.compare_jobs
 
 bench-flows: $(VENV)/.stamp ## measure durable functions; with DBOS=python, beside the DBOS of that interpreter
-	$(BIN)/python -m tests.bench.flows $(if $(DBOS),--dbos $(DBOS))
+	$(BIN)/python -m benchmarks.flows $(if $(DBOS),--dbos $(DBOS))
 
 bench-results: $(VENV)/.stamp ## measure job queries with many other jobs in the store
-	$(BIN)/python -m tests.bench.job_results
+	$(BIN)/python -m benchmarks.job_results
 
 bench-waiting: $(VENV)/.stamp ## measure the cost and delay of delayed jobs and schedules
-	$(BIN)/python -m tests.bench.waiting
+	$(BIN)/python -m benchmarks.waiting
 
 bench-celery: $(VENV)/.stamp ## compare Celery on coord, Redis and RabbitMQ, also with killed workers
 	$(BIN)/python -m pip install --quiet --editable '.[bench,celery]' flask
-	$(BIN)/python -m tests.bench.celery_brokers
-	$(BIN)/python -m tests.bench.celery_kills
-	$(BIN)/python -m tests.bench.celery_web
-	$(BIN)/python -m tests.bench.celery_sizes
+	$(BIN)/python -m benchmarks.celery_brokers
+	$(BIN)/python -m benchmarks.celery_kills
+	$(BIN)/python -m benchmarks.celery_web
+	$(BIN)/python -m benchmarks.celery_sizes
 
 test-celery: $(VENV)/.stamp ## run the integration tests of kombu and Celery on coord and Redis (one hour)
 	$(BIN)/python -m pip install --quiet --editable '.[bench,celery]' pytest-subtests pydantic django $(if $(CELERY),'celery==$(CELERY).*' 'kombu==$(CELERY).*')
-	$(BIN)/python -m tests.bench.celery_suites
+	$(BIN)/python -m benchmarks.celery_suites
 
 bench-tls: $(VENV)/.stamp ## compare connections with and without TLS
-	$(BIN)/python -m tests.bench.tls
-	$(BIN)/python -m tests.bench.tls_cluster
+	$(BIN)/python -m benchmarks.tls
+	$(BIN)/python -m benchmarks.tls_cluster
 
 bench-first: $(VENV)/.stamp ## measure the time from installing to a first result; PYTHON may name several
-	$(BIN)/python -m tests.bench.first_result $(or $(PYTHON),python3)
+	$(BIN)/python -m benchmarks.first_result $(or $(PYTHON),python3)
 
 bench-memory: $(VENV)/.stamp ## measure memory, restart and longest pause with a million keys
-	$(BIN)/python -m tests.bench.memory_restart
+	$(BIN)/python -m benchmarks.memory_restart
 
 bench-ended: $(VENV)/.stamp ## measure memory, snapshots, restart and queries with ten million ended jobs
-	$(BIN)/python -m tests.bench.ended_jobs
+	$(BIN)/python -m benchmarks.ended_jobs
 
 bench-scale: $(VENV)/.stamp ## measure puts for several sizes of store and cluster
-	$(BIN)/python -m tests.bench.scale
+	$(BIN)/python -m benchmarks.scale
 
 bench-growth: $(VENV)/.stamp ## measure how long large operations delay others as the store grows
-	$(BIN)/python -m tests.bench.growth
+	$(BIN)/python -m benchmarks.growth
 
 bench-steady: $(VENV)/.stamp ## measure memory and disk use during ten minutes of large writes to ten keys
-	$(BIN)/python -m tests.bench.steady_writes
+	$(BIN)/python -m benchmarks.steady_writes
 
 bench-profile: $(VENV)/.stamp ## measure the stages of a put in leader, follower and client
 	for who in leader follower client; do \
-		$(BIN)/python -m tests.bench.profile_leader --who $$who || exit 1; done
+		$(BIN)/python -m benchmarks.profile_leader --who $$who || exit 1; done
 
 chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60), and check the history
 	$(BIN)/python -m coord.simulation.chaos.cluster --seconds $(SECONDS)

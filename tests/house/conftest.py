@@ -35,7 +35,7 @@ def _project_files() -> list[str]:
     listed = subprocess.run(["git", "ls-files"], cwd=ROOT, capture_output=True, text=True)
     if listed.returncode == 0 and listed.stdout:
         return [path for path in listed.stdout.splitlines() if (ROOT / path).is_file()]
-    folders = (*PACKAGES, "tests", "examples", "docs")
+    folders = (*PACKAGES, "tests", "examples", "docs", "benchmarks", "deploy", ".ci")
     nested = [path for folder in folders for path in (ROOT / folder).rglob("*")]
     files = [path for path in (*ROOT.iterdir(), *nested) if path.is_file()]
     return sorted(str(path.relative_to(ROOT)) for path in files if "__pycache__" not in path.parts)

@@ -15,7 +15,7 @@ import yaml  # type: ignore[import-untyped]
 from coord.cli.main import main
 
 ROOT = Path(__file__).parents[2]
-CHART = ROOT / "docs/operations/kubernetes/chart"
+CHART = ROOT / "deploy/kubernetes/chart"
 ON = {"enabled": True}
 MAIL = {"app": "shop:app", "queues": ["mail", "mail.bulk"]}
 SCALED = {"workers": {"mail": MAIL | {"autoscaling": ON}}}
@@ -65,7 +65,7 @@ def unchangeable(objects):
 def test_the_chart_has_the_version_and_the_alerts_of_the_package():
     version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
     assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == version
-    alerts = (ROOT / "docs/prometheus/coord-alerts.yml").read_text()
+    alerts = (ROOT / "deploy/prometheus/coord-alerts.yml").read_text()
     assert (CHART / "files/coord-alerts.yml").read_text() == alerts, "run `make manifests`"
 
 

@@ -46,7 +46,7 @@ def test_no_test_sleeps_to_wait_for_something(sources: list[Any]) -> None:
     found = [
         f"{source.path}:{line}"
         for source in sources
-        if source.path.startswith("tests/") and not source.path.startswith("tests/bench/")
+        if source.path.startswith("tests/")
         for owner in ("time", "asyncio")
         for line in _calls(source.tree, owner, "sleep")
     ]

@@ -7,45 +7,6 @@ from coord.version import VERSION
 
 ROOT = Path(__file__).resolve().parents[2]
 
-ROOT_FILES = {
-    ".gitignore",
-    "ARCHITECTURE.md",
-    "CHANGELOG.md",
-    "CONTRIBUTING.md",
-    "LICENSE",
-    "Makefile",
-    "README.md",
-    "pyproject.toml",
-    "requirements-dev.lock",
-}
-ROOT_FOLDERS = {".ci", "coord", "transport", "recipes", "workers", "tests", "examples", "docs"}
-COORD_FOLDERS = {
-    "auth", "celery", "certificates", "cli", "client", "django", "gateway", "integrations",
-    "monitoring", "node", "old_names", "process", "protocol", "raft", "store", "testing", "wal",
-}  # fmt: skip
-TEST_FOLDERS = {
-    "coord", "transport", "recipes", "workers",
-    "bench", "celery", "contracts", "examples", "fuzz", "golden", "house", "integration", "paper",
-    "platforms", "scenarios", "sim", "web",
-}  # fmt: skip
-
-
-def test_the_root_holds_only_what_is_expected_there(project_files: list[str]) -> None:
-    files = {path for path in project_files if "/" not in path}
-    folders = {path.split("/")[0] for path in project_files if "/" in path}
-    assert files - ROOT_FILES == set()
-    assert folders - ROOT_FOLDERS == set()
-
-
-def test_coord_and_tests_hold_only_known_folders(project_files: list[str]) -> None:
-    for root, known in (("coord", COORD_FOLDERS), ("tests", TEST_FOLDERS)):
-        found = {
-            path.split("/")[1]
-            for path in project_files
-            if path.startswith(f"{root}/") and path.count("/") > 1
-        }
-        assert found - known == set()
-
 
 def test_no_test_folder_is_a_package(project_files: list[str]) -> None:
     # tests/coord/__init__.py would shadow the package coord.

@@ -13,7 +13,7 @@ from coord.workers.monitoring.metrics import OF_ALL_JOBS, OF_WORKER
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "monitoring.md").read_text()
-PROMETHEUS = ROOT / "docs" / "prometheus"
+PROMETHEUS = ROOT / "deploy" / "prometheus"
 METRICS: tuple[Metric[Any], ...] = (*OF_NODES, *OF_WORKER, *OF_ALL_JOBS)
 ALERTS = [
     rule

@@ -15,7 +15,7 @@ from coord.cli.serve import serve
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs" / "operations.md").read_text()
-FILES = ROOT / "docs" / "operations"
+FILES = ROOT / "deploy"
 OPTIONS = {
     option
     for parameter in serve.params
@@ -26,12 +26,12 @@ OPTIONS = {
 
 def test_the_page_shows_every_script_as_it_is_and_no_other() -> None:
     shown = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
-    scripts = {file.name: file.read_text() for file in FILES.glob("*.sh")}
+    scripts = {file.name: file.read_text() for file in FILES.glob("scripts/*.sh")}
     assert sorted(shown) == sorted(text.partition("set -eu\n")[2] for text in scripts.values())
-    assert [name for name in scripts if f"[{name}](operations/{name})" not in PAGE] == []
+    assert [name for name in scripts if f"[{name}](../deploy/scripts/{name})" not in PAGE] == []
 
 
-@pytest.mark.parametrize("script", sorted(FILES.glob("*.sh")), ids=lambda file: file.stem)
+@pytest.mark.parametrize("script", sorted(FILES.glob("scripts/*.sh")), ids=lambda file: file.stem)
 def test_the_shell_understands_every_script(script: Path) -> None:
     done = subprocess.run(["sh", "-n", str(script)], capture_output=True, text=True)
     assert (done.returncode, done.stderr) == (0, "")
@@ -40,7 +40,7 @@ def test_the_shell_understands_every_script(script: Path) -> None:
 def test_files_written_by_scripts_hold_options_of_serve() -> None:
     keys = {
         f"--{key}"
-        for file in FILES.glob("*.sh")
+        for file in FILES.glob("scripts/*.sh")
         for key in re.findall(r"^([a-z-]+) = ", file.read_text(), re.MULTILINE)
     }
     assert keys
@@ -48,7 +48,7 @@ def test_files_written_by_scripts_hold_options_of_serve() -> None:
 
 
 def test_the_unit_names_options_there_are_and_leaves_who_was_removed_alone() -> None:
-    unit = (FILES / "coord@.service").read_text()
+    unit = (FILES / "systemd/coord@.service").read_text()
     (command,) = re.findall(r"^ExecStart=(.*)$", unit, re.MULTILINE)
     program, name, *options = shlex.split(command)
     assert (Path(program).name, name) == ("coord", "serve")
@@ -58,7 +58,7 @@ def test_the_unit_names_options_there_are_and_leaves_who_was_removed_alone() -> 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
 def test_systemd_accepts_the_units(tmp_path: Path) -> None:
-    for file in (*FILES.glob("*.service"), *FILES.glob("*.timer")):
+    for file in (*FILES.glob("systemd/*.service"), *FILES.glob("systemd/*.timer")):
         # systemd looks whether the program is there.
         (tmp_path / file.name).write_text(
             file.read_text().replace("/opt/coord/bin/coord ", f"{sys.executable} ")

@@ -10,6 +10,7 @@ from random import Random
 import pytest
 
 import coord
+from benchmarks.cpu_time import resident_bytes
 from coord.errors import ErrorCode
 from coord.node.peers import Introduce, peer_frames
 from coord.protocol import limits
@@ -32,7 +33,6 @@ from coord.transport.base import LinkEvent, ignore_refusal
 from coord.transport.settings import LinkSettings
 from coord.transport.zeromq_channel import ZmqChannel, ZmqDialer
 from coord.transport.zmtp import open_node_transport
-from tests.bench.cpu_time import resident_bytes
 from tests.processes import runs
 
 pytestmark = pytest.mark.integration

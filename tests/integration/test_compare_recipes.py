@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.bench.compare_etcd import missing
+from benchmarks.compare_etcd import missing
 
 pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.slow]
 
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.foreign, pytest.mark.slow]
 def test_short_runs_of_all_loads_meet_the_floors_and_nothing_fails() -> None:
     ran = subprocess.run(
         [
-            *(sys.executable, "-m", "tests.bench.compare_recipes"),
+            *(sys.executable, "-m", "benchmarks.compare_recipes"),
             *("--rounds", "1", "--share", "0.05", "--base-port", "27000", "-w", "json"),
         ],
         capture_output=True,

@@ -21,7 +21,7 @@ from coord.testing.local_cluster import free_base_port, wait_for
 pytestmark = pytest.mark.integration
 
 ROOT = Path(__file__).resolve().parents[2]
-SCRIPTS = ROOT / "docs" / "operations"
+DEPLOY = ROOT / "deploy"
 SYSTEMCTL = ROOT / "tests" / "integration" / "systemctl.py"
 FOLDERS = ("/etc/coord", "/var/lib/coord", "/var/backups/coord", "/opt/coord")
 FIRST = ("n1", "n2", "n3")
@@ -60,7 +60,7 @@ class Machine:
             (self.root / folder[1:]).mkdir(parents=True)
         self.install("coord", run_code(None))
         self.install("systemctl", f'#!/bin/sh\nexec {sys.executable} {SYSTEMCTL} "$@"\n')
-        for file in filter(Path.is_file, SCRIPTS.iterdir()):
+        for file in (*DEPLOY.glob("scripts/*"), *DEPLOY.glob("systemd/*")):
             (self.root / file.name).write_text(self.placed(file.read_text()))
 
     def install(self, name: str, text: str) -> None:
@@ -331,7 +331,7 @@ def test_a_machines_own_store_grows_to_five_members_and_shrinks_to_one(site: Sit
 
 def test_the_container_file_makes_a_member_that_counts_as_healthy(site: Site) -> None:
     machine = site.machine("n1")
-    steps = [line.split(" ", 1) for line in (SCRIPTS / "Containerfile").read_text().splitlines()]
+    steps = [line.split(" ", 1) for line in (DEPLOY / "Containerfile").read_text().splitlines()]
 
     def placed(text: str) -> str:
         for port, own in (("7411", 1), ("7412", 2), ("7414", 4)):

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from benchmarks.herd import Disturbance, a_put, a_release
+from benchmarks.recipe_load import LOADS
 from coord.testing.local_cluster import LocalProcesses, started_cluster
-from tests.bench.herd import Disturbance, a_put, a_release
-from tests.bench.recipe_load import LOADS
 
 pytestmark = pytest.mark.integration
 
@@ -31,7 +31,7 @@ def test_a_load_reports_its_rate_and_that_nothing_went_wrong(
 ) -> None:
     ran = subprocess.run(
         [
-            *(sys.executable, "-m", "tests.bench.recipe_load", "--op", op),
+            *(sys.executable, "-m", "benchmarks.recipe_load", "--op", op),
             *(
                 "--clients",
                 str(CLIENTS),

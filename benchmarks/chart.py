@@ -1,0 +1,343 @@
+"""Installs the chart on Kubernetes' real control plane, and does what operators fear there.
+
+    OFFLINE=1 ROOT=/tmp/image .ci/image
+    python -m benchmarks.chart /tmp/image
+
+The pods are real processes from that image, with TLS and users (kubelet.py). A program writes keys
+and enqueues jobs all the while. Everything runs in a network namespace of its own.
+"""
+
+import base64
+import contextlib
+import json
+import os
+import random
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import click
+
+import coord
+from benchmarks.control_plane import PROGRAMS, ControlPlane
+from benchmarks.coord_cluster import pause
+from benchmarks.kubelet import BROKEN, Kubelet, Pod, can_run
+from coord.workers import App, Job, JobId, State
+
+CHART = Path(__file__).resolve().parents[1] / "deploy/kubernetes/chart"
+NEEDED = (*PROGRAMS, "kube-scheduler", "helm", "kubectl")
+NODES = ("a", "b", "c", "d")
+PATIENCE_S = 240.0
+LONG_JOB_S = 20
+JOBS = """
+import time
+from coord.workers import App, Context
+app = App()
+
+@app.job
+def nap(ctx: Context, seconds: int) -> int:
+    ctx.progress(0)
+    time.sleep(seconds)
+    return ctx.attempt
+"""
+_USER = random.randrange(10_000, 60_000)
+VALUES = {
+    "tls": {"enabled": True},
+    "users": {"enabled": True},
+    "gateway": {"enabled": True},
+    "podSecurityContext": {"runAsUser": _USER, "runAsGroup": _USER, "fsGroup": _USER},
+    "workers": {
+        "shop": {
+            "app": "jobs:app",
+            "image": {"tag": "shop"},
+            "slots": 2,
+            "graceSeconds": 30,
+            "extraEnv": [{"name": "PYTHONPATH", "value": "/app"}],
+            "volumes": [{"name": "app", "configMap": {"name": "app"}}],
+            "volumeMounts": [{"name": "app", "mountPath": "/app"}],
+        }
+    },
+}
+
+
+def run(words: str, *more: str, text: str | None = None) -> str:
+    """Run helm or kubectl, and return its output; raise RuntimeError if it fails."""
+    command = [*words.split(), *more, "--kubeconfig=kubeconfig", "--namespace=jobs"]
+    ran = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
+    if ran.returncode or "violate PodSecurity" in ran.stderr:
+        raise RuntimeError(f"{words}: {ran.stderr}")
+    return ran.stdout
+
+
+def until(what: str, holds: Callable[[], object]) -> None:
+    """Wait for something that nobody announces."""
+    end_s = time.monotonic() + PATIENCE_S
+    while not holds():
+        if time.monotonic() > end_s:
+            raise RuntimeError(f"waited in vain for {what}")
+        pause(0.2)
+
+
+class Load(threading.Thread):
+    """Writes a key every 50 ms, and enqueues a job with each fifth."""
+
+    def __init__(self, client: coord.Client, app: App) -> None:
+        super().__init__(daemon=True)
+        self.client, self.app = client, app
+        self.keys: list[bytes] = []
+        self.jobs: list[JobId] = []
+        self.longest_s, self.errors, self.is_over = 0.0, 0, False
+
+    def run(self) -> None:
+        """See Thread."""
+        last_s = time.monotonic()
+        while not self.is_over:
+            try:
+                self.client.put(key := b"load/%d" % len(self.keys))
+                self.keys.append(key)
+                self.longest_s = max(self.longest_s, time.monotonic() - last_s)
+                last_s = time.monotonic()
+                if len(self.keys) % 5 == 0:
+                    self.jobs.append(self.app.jobs.enqueue("default", Job("nap", {"seconds": 0})))
+            except coord.CoordError:
+                self.errors += 1
+            pause(0.05)
+
+    @contextlib.contextmanager
+    def during(self, what: str) -> Iterator[None]:
+        """Print a row for a drill, and check that nothing acknowledged is missing after it."""
+        self.longest_s, before = 0.0, (len(self.keys), len(self.jobs), self.errors)
+        began_s = time.monotonic()
+        yield
+        took_s, count = time.monotonic() - began_s, len(self.keys)
+        until("a write", lambda: len(self.keys) > count)
+        keys, jobs = set(self.keys), list(self.jobs)
+        lost = len(keys - {kv.key for kv in self.client.get("load/", prefix=True).kvs})
+        ended = self.app.results(map(self.app.handle, jobs), timeout_s=PATIENCE_S)
+        lost += sum(each.error is not None for each in ended)
+        counts = [
+            now - then
+            for now, then in zip((len(keys), len(jobs), self.errors), before, strict=True)
+        ]
+        cells = (what, f"{took_s:.0f} s", *counts, lost, f"{self.longest_s:.1f} s")
+        click.echo("| " + " | ".join(map(str, cells)) + " |")
+        assert not lost
+
+
+class Drills:
+    """One release of the chart."""
+
+    def __init__(self, plane: ControlPlane, kubelet: Kubelet) -> None:
+        self.plane, self.kubelet = plane, kubelet
+        self.access: dict[str, Any] = {}
+        self.values = dict[str, Any](VALUES)
+
+    def helm(self, words: str, **changes: Any) -> str:
+        """Install or upgrade, with these values from now on."""
+        self.values |= changes
+        return run(f"helm {words} coord", str(CHART), "--values=-", text=json.dumps(self.values))
+
+    def members(self) -> list[Pod]:
+        """Return the living pods of members, by name."""
+        found = [pod for pod in self.kubelet.living() if pod.host]
+        return sorted(found, key=lambda pod: pod.pod_name)
+
+    def settle(self, count: int = 3, tag: str = "") -> None:
+        """Wait until so many members with this image are ready, also in the eyes of the budget."""
+
+        def is_settled() -> bool:
+            pods = [each for each in self.members() if each.is_ready and not each.deleted.is_set()]
+            budget = self.plane.ask(
+                "GET", "/apis/policy/v1/namespaces/jobs/poddisruptionbudgets/coord"
+            )
+            alike = [each for each in pods if each.container["image"].endswith(tag)]
+            return len(alike) == count and bool(budget["status"]["disruptionsAllowed"])
+
+        until(f"{count} members", is_settled)
+
+    def as_root(self, words: str) -> str:
+        """Run a command of coord in the first pod."""
+        login = ["env", "COORD_USER=root", f"COORD_PASSWORD={self.access['password']}"]
+        command = self.members()[0].command([*login, *words.split(), "--timeout=60"])
+        return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+    def prepare(self) -> None:
+        """Create a restricted namespace with the application, and volumes to be claimed."""
+        run("kubectl create namespace jobs")
+        for mode in ("enforce", "warn"):
+            run(f"kubectl label namespace jobs pod-security.kubernetes.io/{mode}=restricted")
+        run("kubectl create configmap app", f"--from-literal=jobs.py={JOBS}")
+        for number in range(6):
+            spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"]}
+            volume = {
+                "metadata": {"name": f"v{number}"},
+                "spec": spec | {"hostPath": {"path": "/v"}},
+            }
+            self.plane.ask("POST", "/api/v1/persistentvolumes", volume)
+        until("an account", lambda: "default" in run("kubectl get serviceaccounts"))
+        run("kubectl apply --dry-run=server -f -", text=self.helm("template"))
+        run("kubectl apply --dry-run=server -f", str(CHART.with_name("manifests.yaml")))
+
+    def install(self) -> Load:
+        """Install, and return a load for the cluster once its first job has a result."""
+        began_s = time.monotonic()
+        self.helm("install")
+        secrets = json.loads(run("kubectl get secret coord-client coord-users -o json"))["items"]
+        for name, value in (secrets[0]["data"] | secrets[1]["data"]).items():
+            Path(name).write_bytes(base64.b64decode(value))
+            Path(name).chmod(0o600)
+        self.access = {"cacert": "ca.crt", "cert": "tls.crt", "key": "tls.key", "user": "root"}
+        self.access["password"] = Path("root").read_text()
+        until("a worker", lambda: any(pod.is_ready for pod in self.kubelet.living("coord-worker")))
+        endpoints = [f"tls://{pod.host}:7412" for pod in self.members()]
+        app = App(endpoints, **self.access)
+        app.handle(app.jobs.enqueue("default", Job("nap", {"seconds": 0}))).result(PATIENCE_S)
+        click.echo(f"from `helm install` to the first result: {time.monotonic() - began_s:.0f} s")
+        members = self.members()
+        assert max(pod.began_s for pod in members) < min(pod.ready_s or 1e18 for pod in members)
+        assert len({pod.spec["nodeName"] for pod in members}) == len(members)
+        until(
+            "the console", lambda: any(pod.is_ready for pod in self.kubelet.living("coord-console"))
+        )
+        run("helm test coord")
+        return Load(coord.connect(endpoints, timeout_ms=60_000, **self.access), app)
+
+    def upgrade(self) -> None:
+        """A new image replaces the members one by one."""
+        before = self.members()
+        self.helm("upgrade", image={"tag": "next"})
+        self.settle(tag="next")
+        after = self.members()
+        assert all(new.ready_s < old.ended_s for old, new in zip(before, after[1:], strict=False))
+
+    def broken_release(self) -> None:
+        """It stops at the first member; going back heals that, and meanwhile no other may leave."""
+        self.helm("upgrade", image={"tag": BROKEN})
+        until("the broken member", lambda: any(pod.exit_code == 1 for pod in self.members()))
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "coord-0"}}
+        path = "/api/v1/namespaces/jobs/pods/coord-0/eviction"
+        with self.plane.request("POST", path, eviction) as answer:
+            assert answer.status == 429, answer.read()
+        self.helm("upgrade", image={"tag": "next"})
+        self.settle(tag="next")
+
+    def drain(self) -> None:
+        """Each node in turn."""
+        for node in NODES:
+            run(f"kubectl drain {node} --delete-emptydir-data --timeout={PATIENCE_S:.0f}s")
+            run(f"kubectl uncordon {node}")
+        self.settle()
+
+    def lose_volume(self) -> None:
+        """The log names the command that heals it; the other members never stop."""
+        first, lost, third = self.members()
+        run("kubectl delete pvc data-coord-1 --wait=false")
+        run("kubectl delete pod coord-1")
+        until("a new pod", lambda: [pod for pod in self.members()[1:-1] if pod is not lost])
+        new = self.members()[1]
+        until("its refusal", lambda: new.exit_code == 2)
+        assert "`coord member replace coord-1`" in new.log.read_text()
+        self.as_root("coord member replace coord-1")
+        self.settle()
+        assert (first.exit_code, third.exit_code) == (None, None)
+
+    def grow_and_shrink(self) -> None:
+        """Pods with the same arguments join; leaving takes one command for each."""
+        self.helm("upgrade", members={"replicas": 4})
+        self.settle(4)
+        assert self.as_root("coord member list").count("coord-3") > 0
+        self.as_root("coord member remove coord-3")
+        self.helm("upgrade", members={"replicas": 3})
+        until("its end", lambda: len(self.members()) == 3)
+        self.settle()
+
+    def new_addresses(self) -> None:
+        """All members are killed at once, and return elsewhere."""
+        before = self.members()
+        for pod in before:
+            pod.send(signal.SIGKILL)
+        run("kubectl delete pod coord-0 coord-1 coord-2")
+        self.settle()
+        assert {pod.address for pod in before}.isdisjoint(pod.address for pod in self.members())
+
+    def stop_worker(self, app: App) -> None:
+        """A job of 20 s ends in its first attempt, although its pod is deleted."""
+        handle = app.handle(app.jobs.enqueue("default", Job("nap", {"seconds": LONG_JOB_S})))
+        until("the job", lambda: handle.progress() and handle.status().state is State.HELD)
+        (pod,) = self.kubelet.living("coord-worker")
+        run("kubectl delete pod", pod.pod_name)
+        assert (handle.result(PATIENCE_S), handle.wait().history, pod.exit_code) == (1, (), 0)
+
+    def no_worker(self, app: App) -> None:
+        """Without any worker, a delayed job still becomes ready, for an autoscaler to see."""
+        run("kubectl scale deployment coord-worker-shop --replicas=0")
+        until("no worker", lambda: not self.kubelet.living("coord-worker"))
+        job = Job("nap", {"seconds": 0}, due_unix_ms=app.timer.now_unix_ms() + 2_000)
+        handle = app.handle(app.jobs.enqueue("default", job))
+        until("the delayed job", lambda: handle.status().state is State.READY)
+        run("kubectl scale deployment coord-worker-shop --replicas=1")
+        handle.result(PATIENCE_S)
+
+
+def _inside(image: Path) -> None:
+    with contextlib.closing(ControlPlane()) as plane:
+        subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+        plane.start_store()
+        plane.start_kubernetes(300, with_scheduler=True)
+        kubelet = Kubelet(plane, image, NODES)
+        kubelet.start()
+        drills = Drills(plane, kubelet)
+        drills.prepare()
+        load = drills.install()
+        load.start()
+        click.echo("| drill | took | writes | jobs | errors | lost | longest pause |")
+        click.echo("|---|---|---|---|---|---|---|")
+        for what, drill in {
+            "rolling upgrade": drills.upgrade,
+            "broken release, and back": drills.broken_release,
+            "four nodes drained in turn": drills.drain,
+            "a lost volume": drills.lose_volume,
+            "a fourth member joins and leaves": drills.grow_and_shrink,
+            "all members killed, with new addresses": drills.new_addresses,
+            "a busy worker is stopped": lambda: drills.stop_worker(load.app),
+            "no worker for a while": lambda: drills.no_worker(load.app),
+        }.items():
+            with load.during(what):
+                drill()
+        load.is_over = kubelet.is_over = True
+        load.join()
+        kubelet.join()
+
+
+@click.command(help=__doc__)
+@click.argument("image", type=click.Path(exists=True, resolve_path=True, path_type=Path))
+@click.option("--inside", type=click.Path(path_type=Path), hidden=True)
+def main(image: Path, inside: Path | None) -> None:
+    """Run the drills."""
+    if inside is not None:
+        os.chdir(inside)
+        _inside(image)
+        return
+    if not can_run() or not all(map(shutil.which, NEEDED)):
+        packages = "kubernetes-server kubernetes-client kubernetes-helm"
+        raise click.ClickException(f"needs root, iproute2, and conda-forge's {packages} in PATH")
+    folder = tempfile.mkdtemp(prefix="coord-chart-")
+    click.echo(f"logs, kept if the run fails: {folder}")
+    # When this one ends, so does every process in its namespace.
+    isolated = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
+    own = [sys.executable, "-m", __spec__.name, str(image), "--inside", folder]
+    environment = {**os.environ, "HOME": folder, "PYTHONPATH": str(CHART.parents[2])}
+    if code := subprocess.run([*isolated, *own], env=environment, check=False).returncode:
+        sys.exit(code)
+    shutil.rmtree(folder)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,9 @@
+"""coord's side of the comparison: the application its workers load."""
+
+from benchmarks.job_systems import small_jobs
+from coord.workers.app.app import App
+
+app = App()
+
+noop = app.job(name="noop", result_ttl_ms=3_600_000)(small_jobs.noop)
+small_io = app.job(name="small_io", result_ttl_ms=3_600_000)(small_jobs.small_io)

@@ -1,9 +1,0 @@
-"""coord's side of the comparison: the application its workers load."""
-
-from coord.workers.app.app import App
-from tests.bench.job_systems import small_jobs
-
-app = App()
-
-noop = app.job(name="noop", result_ttl_ms=3_600_000)(small_jobs.noop)
-small_io = app.job(name="small_io", result_ttl_ms=3_600_000)(small_jobs.small_io)
