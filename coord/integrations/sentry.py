@@ -24,6 +24,7 @@ from coord.workers.jobs.encoded import described_args
 from coord.workers.jobs.headers import SCHEDULE_RULE, trace_id_of
 from coord.workers.jobs.job import Job, JobId, own_args
 from coord.workers.schedules.schedule import Cron, Every, ScheduleRule
+from coord.workers.schedules.times import debian_line
 
 __all__ = ["Sentry"]
 _FLUSH_S = 1.5  # within a stopping worker's time for hooks
@@ -140,15 +141,18 @@ def _capture(error: BaseException) -> None:
 
 
 def _config_of(job: Job) -> dict[str, Any] | None:
-    """Return the settings of a monitor; None for a rule that is not in whole minutes."""
+    """Return the settings of a monitor; None for a rule that Sentry cannot express."""
     try:
-        rule: object = msgspec.json.decode(job.headers[SCHEDULE_RULE], type=ScheduleRule)
+        rule: ScheduleRule = msgspec.json.decode(job.headers[SCHEDULE_RULE], type=ScheduleRule)
     except UNREADABLE:
+        return None
+    if rule.calendar is not None:  # Sentry would report each day off as missed
         return None
     limit_ms = job.total_limit_ms or job.hard_limit_ms * job.attempts_max
     config: dict[str, Any] = {"max_runtime": math.ceil(limit_ms / _MINUTE_MS)} if limit_ms else {}
     if isinstance(rule, Cron) and len(rule.line.split()) <= _CRON_FIELDS:
-        return config | {"schedule": {"type": "crontab", "value": rule.line}, "timezone": rule.zone}
+        line = debian_line(rule.line)
+        return config | {"schedule": {"type": "crontab", "value": line}, "timezone": rule.zone}
     if isinstance(rule, Every) and rule.interval_ms % _MINUTE_MS == 0:
         minutes = rule.interval_ms // _MINUTE_MS
         return config | {"schedule": {"type": "interval", "value": minutes, "unit": "minute"}}

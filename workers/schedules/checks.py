@@ -21,8 +21,9 @@ from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.run import encode_run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.starting import first_run
+from coord.workers.schedules.calendar import as_stored, check_calendar
 from coord.workers.schedules.schedule import Cron, Every, Once, Overlap, Rule, Schedule, decode
-from coord.workers.schedules.times import check_line, find_zone
+from coord.workers.schedules.times import CRON_FIELDS, anchor_of, check_line, debian_line, find_zone
 
 INTERVAL_MS_MIN = 100
 CATCH_UP_MS_MIN = 1_000  # every due time fires slightly late
@@ -33,14 +34,6 @@ REMEMBERED = 16_384
 _OF_THE_MACHINE = frozenset({"localtime", "posixrules"})
 _MACHINE_ZONE = Path("/etc/localtime")
 _STEP = re.compile(r"(?:\*|(\d+)(?:-(\d+))?)/(\d+)")
-_FIELDS = (
-    ("second", 0, 59),
-    ("minute", 0, 59),
-    ("hour", 0, 23),
-    ("day-of-month", 1, 31),
-    ("month", 1, 12),
-    ("day-of-week", 0, 6),
-)
 
 log = logging.getLogger("coord.workers")
 
@@ -79,15 +72,26 @@ def check_rule(rule: Rule) -> None:
     Raises:
         Misuse: it is invalid or never due.
     """
+    find_zone(rule.zone)
+    if rule.calendar is not None:
+        check_calendar(rule.calendar)
     match rule:
         case Cron():
             check_line(rule.line)
-            find_zone(rule.zone)
         case Every():
             _within("interval_ms", rule.interval_ms, INTERVAL_MS_MIN, 10 * YEAR_MS)
             _within("anchor_unix_ms", rule.anchor_unix_ms, 0, UNIX_MS_MAX)
         case Once():
             _within("at_unix_ms", rule.at_unix_ms, 1, UNIX_MS_MAX)
+
+
+def is_new_rule(rule: Rule) -> bool:
+    """Tell whether a steward without `Feature.CALENDARS` would find other due times."""
+    return (
+        rule.calendar is not None
+        or (isinstance(rule, Cron) and debian_line(rule.line) != rule.line)
+        or (isinstance(rule, Every) and anchor_of(rule) != rule.anchor_unix_ms)
+    )
 
 
 @lru_cache(maxsize=REMEMBERED)
@@ -150,7 +154,7 @@ def _within(field: str, number: int, lowest: int, highest: int) -> None:
 
 
 def as_meant(schedule: Schedule) -> Schedule:
-    """Return a schedule with a time zone that is the same on every machine.
+    """Return a schedule with a time zone and holidays that are the same on every machine.
 
     Steps longer than their field are logged.
 
@@ -158,21 +162,19 @@ def as_meant(schedule: Schedule) -> Schedule:
         Misuse: its zone is that of this machine, and has no known name.
     """
     rule = schedule.rule
-    if not isinstance(rule, Cron):
-        return schedule
-    for fault in long_steps(rule.line):
-        log.warning("schedule %s: cron line %r: %s", schedule.name, rule.line, fault)
-    zone = _named(rule.zone)
-    if zone == rule.zone:
-        return schedule
-    return msgspec.structs.replace(schedule, rule=Cron(rule.line, zone))
+    if isinstance(rule, Cron):
+        for fault in long_steps(rule.line):
+            log.warning("schedule %s: cron line %r: %s", schedule.name, rule.line, fault)
+    calendar = None if rule.calendar is None else as_stored(rule.calendar)
+    meant = msgspec.structs.replace(rule, zone=_named(rule.zone), calendar=calendar)
+    return schedule if meant == rule else msgspec.structs.replace(schedule, rule=meant)
 
 
 def long_steps(line: str) -> list[str]:
     """Return a message for each step that is longer than its range."""
     fields = line.split()
     found: list[str] = []
-    for field, (name, lowest, highest) in zip(fields, _FIELDS[-len(fields) :], strict=False):
+    for field, (name, lowest, highest) in zip(fields, CRON_FIELDS[-len(fields) :], strict=False):
         for part in field.split(","):
             if step := _STEP.fullmatch(part):
                 first = int(step[1] or lowest)

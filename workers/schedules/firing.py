@@ -37,6 +37,7 @@ from coord.workers.schedules.schedule import (
     State,
     decode,
     encode,
+    rule_header,
 )
 from coord.workers.schedules.times import iso
 
@@ -242,7 +243,7 @@ def job_of(known: Known, fire: Fire, now_unix_ms: int, *, overlap: bool) -> Job:
         unique="" if overlap else unique_of(schedule.name),
         limits=limits,
         needs_hooks=True,
-        headers=job.headers | {SCHEDULE_RULE: msgspec.json.encode(schedule.rule).decode()},
+        headers=job.headers | {SCHEDULE_RULE: rule_header(schedule.rule)},
     )
 
 

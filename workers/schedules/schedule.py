@@ -19,6 +19,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, is_json
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.schedules.calendar import Calendar
 
 CATCH_UP_MS = 3_600_000
 NO_JOB = Job("")  # of a schedule for a pipeline; older versions take it for invalid and ignore it
@@ -36,27 +37,34 @@ class Cron(msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):
         line: five fields (minute, hour, day of month, month, day of week), or six with seconds
             first, in the syntax of `cronsim`; or @hourly, @daily, @weekly, @monthly, @yearly.
         zone: a name in the IANA database, such as "Europe/Berlin".
+        calendar: the days on which it may be due; None for all.
     """
 
     line: str
     zone: str = "UTC"
+    calendar: Calendar | None = None
 
 
 class Every(msgspec.Struct, frozen=True, omit_defaults=True, tag="every"):
     """Due at `anchor_unix_ms` and every `interval_ms` after it, regardless of daylight saving time.
 
     The anchor is independent of when the schedule was created, so edits do not move the due times.
-    An anchor of 0 gives round times.
+    An anchor of 0 gives round times, counted from midnight in the standard time of `zone`. The
+    days of its calendar and of its runs are also those of `zone`.
     """
 
     interval_ms: int
     anchor_unix_ms: int = 0
+    zone: str = "UTC"
+    calendar: Calendar | None = None
 
 
-class Once(msgspec.Struct, frozen=True, tag="once"):
-    """Due at a single time."""
+class Once(msgspec.Struct, frozen=True, omit_defaults=True, tag="once"):
+    """Due at a single time, if `calendar` includes its day in `zone`."""
 
     at_unix_ms: int
+    zone: str = "UTC"
+    calendar: Calendar | None = None
 
 
 ScheduleRule = Cron | Every | Once
@@ -70,22 +78,26 @@ def rule_of(when: object, zone: str = "UTC") -> Rule:
 
     Args:
         when: see `When`.
-        zone: the time zone of a cron line.
+        zone: the time zone of the rule, unless that has its own.
 
     Raises:
-        Misuse: a time has no zone, or the value has another type.
+        Misuse: a time has no zone, the rule has another zone, or the value has another type.
     """
     match when:
         case str():
             return Cron(when, zone)
         case timedelta():
-            return Every(when // timedelta(milliseconds=1))
+            return Every(when // timedelta(milliseconds=1), zone=zone)
         case datetime(tzinfo=None):
             raise Misuse(f"at {when}: the time zone is missing", ErrorCode.INVALID_OPTION)
         case datetime():
-            return Once(round(when.timestamp() * 1000))
+            return Once(round(when.timestamp() * 1000), zone)
         case Cron() | Every() | Once():
-            return when
+            if zone in ("UTC", when.zone):
+                return when
+            if when.zone == "UTC":
+                return msgspec.structs.replace(when, zone=zone)
+            raise Misuse(f"zone {zone}: the rule has {when.zone}", ErrorCode.INVALID_OPTION)
     detail = f"when {when!r:.100}: a cron line, a timedelta, a datetime or a rule"
     raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
@@ -337,6 +349,12 @@ def encode(kept: Kept) -> bytes:
         detail = f"a schedule takes {len(value)} bytes; {VALUE_BYTES_MAX} are allowed"
         raise error_from(ErrorCode.VALUE_TOO_LARGE, detail)
     return value
+
+
+def rule_header(rule: Rule) -> str:
+    """Return a rule for the header of a job; a calendar may be large, and is only hinted at."""
+    short = rule if rule.calendar is None else msgspec.structs.replace(rule, calendar=Calendar())
+    return _json.encode(short).decode()
 
 
 def decode(value: bytes, kind: type[T]) -> T | None:

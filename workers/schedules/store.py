@@ -26,7 +26,7 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import order_limit
 from coord.workers.pipelines.starting import check_gates
 from coord.workers.schedules import editing
-from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
+from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule, is_new_rule
 from coord.workers.schedules.editing import Desk, Signed, Version, read_history, there
 from coord.workers.schedules.firing import read_schedule, standing_job, started_id
 from coord.workers.schedules.keys import SchedulePlaces
@@ -118,6 +118,9 @@ class ScheduleStore:
             features = Features(self.client, self.places.space)
             await features.require(Feature.ORDER, "a job with an order key")
         schedule = as_meant(schedule)
+        if is_new_rule(schedule.rule):
+            features = Features(self.client, self.places.space)
+            await features.require(Feature.CALENDARS, f"the rule of schedule {schedule.name!r}")
 
         def change(old: Schedule | None) -> Schedule:
             if old is None or old.rule != schedule.rule:

@@ -12,8 +12,9 @@ At changes to and from daylight saving time, cron lines behave as with Debian's 
 them to moments, which are Unix seconds.
 """
 
+import re
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, time, timedelta
 from functools import lru_cache
 from hashlib import blake2b
 from itertools import islice
@@ -43,6 +44,22 @@ _WANTED = (
 )
 _EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001  # a local time
 _STRIDE_S = 86_400  # no zone changes its clock twice within a day
+_DAYS_OFF_MAX = 3_000  # after so many in a row, rule and calendar have no day in common
+_RANGE = re.compile(r"(\w+)-(\w+)(?:/([1-9][0-9]*))?", re.ASCII)
+_MONTHS = ("JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC")
+_WEEKDAYS = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT")
+_NUMBERS = {
+    "month": {name: number for number, name in enumerate(_MONTHS, 1)},
+    "day-of-week": {name: number for number, name in enumerate(_WEEKDAYS)},
+}
+CRON_FIELDS = (
+    ("second", 0, 59),
+    ("minute", 0, 59),
+    ("hour", 0, 23),
+    ("day-of-month", 1, 31),
+    ("month", 1, 12),
+    ("day-of-week", 0, 6),
+)
 
 
 # --- due times ------------------------------------------------------------------------------------
@@ -55,12 +72,73 @@ def next_due(rule: Rule, after_unix_ms: int) -> int | None:
         rule: a checked rule.
         after_unix_ms: the due time is later than this.
     """
+    due = _next_on_any_day(rule, after_unix_ms)
+    if rule.calendar is None:
+        return due
+    zone, (first_day, last_day) = find_zone(rule.zone), rule.calendar.bounds
+    for _ in range(_DAYS_OFF_MAX):
+        if due is None:
+            break
+        try:
+            day = datetime.fromtimestamp(due // 1000, zone).date()
+            if rule.calendar.includes(day):
+                return due
+            midnight = first_shown(
+                zone, datetime.combine(max(first_day, day + timedelta(1)), time())
+            )
+        except (OverflowError, ValueError):  # beyond the year 9999
+            break
+        due = _next_on_any_day(rule, max(due, midnight * 1000 - 1)) if day < last_day else None
+    return None
+
+
+def previous_due(rule: Rule, before_unix_ms: int) -> int | None:
+    """Return the last due time before a given time; None if there is none since 1970.
+
+    It searches with `next_due`, so both agree on calendars and daylight saving time.
+    """
+
+    def first_after(unix_ms: int) -> int | None:
+        due = next_due(rule, unix_ms)
+        return due if due is not None and due < before_unix_ms else None
+
+    span_ms = 1_000
+    while (found := first_after(max(-1, before_unix_ms - span_ms))) is None:
+        if span_ms > before_unix_ms:
+            return None
+        span_ms *= 8
+    latest = before_unix_ms
+    while first_after(found) is not None:
+        middle = (found + latest) // 2
+        if (later := first_after(middle)) is None:
+            latest = middle
+        else:
+            found = later
+    return found
+
+
+def anchor_of(rule: Every) -> int:
+    """Return the first due time of an interval, whatever its calendar says."""
+    if rule.anchor_unix_ms or rule.zone == "UTC":
+        return rule.anchor_unix_ms
+    return -_standard_offset_s(rule.zone) * 1000 % rule.interval_ms
+
+
+@lru_cache(maxsize=1024)
+def _standard_offset_s(zone: str) -> int:
+    # In a fixed year, so that a later change of the law moves no due times.
+    seasons = (datetime(2025, month, 1, tzinfo=UTC) for month in (1, 7))
+    return min(offset_at(find_zone(zone), int(each.timestamp())) for each in seasons)
+
+
+def _next_on_any_day(rule: Rule, after_unix_ms: int) -> int | None:
     match rule:
         case Once():
             return rule.at_unix_ms if rule.at_unix_ms > after_unix_ms else None
         case Every():
-            steps = (after_unix_ms - rule.anchor_unix_ms) // rule.interval_ms + 1
-            return rule.anchor_unix_ms + max(0, steps) * rule.interval_ms
+            anchor_unix_ms = anchor_of(rule)
+            steps = (after_unix_ms - anchor_unix_ms) // rule.interval_ms + 1
+            return anchor_unix_ms + max(0, steps) * rule.interval_ms
         case Cron():
             due_s = _next_shown(rule.line, rule.zone, after_unix_ms // 1000)
             return None if due_s is None else due_s * 1000
@@ -79,9 +157,9 @@ def dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> Iterator[int]:
 def count_dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> int:
     """Return the number of due times after one time, up to and including another.
 
-    For a cron line, it is at most `COUNT_MAX`, which then means "at least so many".
+    For a cron line or a calendar, it is at most `COUNT_MAX`, which then means "at least so many".
     """
-    if isinstance(rule, Every):
+    if isinstance(rule, Every) and rule.calendar is None:
         first = next_due(rule, after_unix_ms)
         assert first is not None
         return max(0, (until_unix_ms - first) // rule.interval_ms + 1)
@@ -119,11 +197,42 @@ def check_line(line: str) -> None:
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
+def debian_line(line: str) -> str:
+    """Return a line without what Debian's cron lacks: `?`, and ranges that wrap, such as 22-2."""
+    fields = line.split()
+    if len(fields) not in (5, 6):
+        return line
+    plain = [
+        "*"
+        if field == "?" and kind[0].startswith("day")
+        else ",".join(_unwrapped(part, *kind) for part in field.split(","))
+        for field, kind in zip(fields, CRON_FIELDS[-len(fields) :], strict=True)
+    ]
+    return line if plain == fields else " ".join(plain)
+
+
+def line_in_words(line: str) -> str:
+    """Return a checked cron line in English: "At 07:00 on Monday through Friday"."""
+    return CronSim(debian_line(_NAMED.get(line, line)), wall_at(0, 0)).explain()
+
+
+def _unwrapped(part: str, field: str, lowest: int, highest: int) -> str:
+    found = _RANGE.fullmatch(part.upper())
+    if found is None:
+        return part
+    names = _NUMBERS.get(field, {})
+    first, last = (int(end) if end.isdigit() else names.get(end, -1) for end in found.group(1, 2))
+    if not lowest <= last < first <= highest + (field == "day-of-week"):  # Sunday is also 7
+        return part
+    values = [*range(first, highest + 1), *range(lowest, last + 1)]
+    return ",".join(map(str, values[:: int(found[3] or 1)]))
+
+
 def _wrong(line: str) -> str:
     if line.startswith("@"):
         return "" if line in _NAMED else "no such name"
     try:
-        CronSim(line, wall_at(0, 0))
+        CronSim(debian_line(line), wall_at(0, 0))
     except CronSimError as error:
         return str(error).lower()
     except (AssertionError, ValueError, TypeError):  # raised for unexpected input
@@ -134,7 +243,7 @@ def _wrong(line: str) -> str:
 @lru_cache(maxsize=REMEMBERED)
 def _next_shown(line: str, zone: str, after_s: int) -> int | None:
     """Return the first due second of a cron line after a given time."""
-    line = _NAMED.get(line, line)
+    line = debian_line(_NAMED.get(line, line))
     find = _next_step if _names_steps(line) else _next_time
     try:
         return find(line, find_zone(zone), after_s)

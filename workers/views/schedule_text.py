@@ -5,7 +5,7 @@ import zlib
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from coord.durations import seconds_text
+from coord.durations import seconds_text, span_text
 from coord.workers.app import json_form
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
@@ -13,7 +13,7 @@ from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.editing import Version
 from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
 from coord.workers.schedules.store import Fired, Listed
-from coord.workers.schedules.times import iso
+from coord.workers.schedules.times import iso, line_in_words
 
 NOTE_CHARS = 40
 
@@ -27,19 +27,40 @@ def who(by: str, user: str) -> str:
 
 def rule_text(rule: Rule) -> str:
     """Return a rule in one line."""
+    zone = "" if rule.zone == "UTC" else f" {rule.zone}"
+    days = f", {rule.calendar}" if rule.calendar else ""
     match rule:
         case Cron():
-            return f"cron {rule.line} {rule.zone}"
+            return f"cron {rule.line} {rule.zone}{days}"
         case Every():
             after = f" from {iso(rule.anchor_unix_ms)}" if rule.anchor_unix_ms else ""
-            return f"every {seconds_text(rule.interval_ms)}s{after}"
+            return f"every {seconds_text(rule.interval_ms)}s{after}{zone}{days}"
         case Once():
-            return f"once {iso(rule.at_unix_ms)}"
+            return f"once {iso(rule.at_unix_ms)}{days}"
+
+
+def rule_words(rule: Rule) -> str:
+    """Return a rule in English, with its zone and calendar."""
+    match rule:
+        case Cron():
+            words = line_in_words(rule.line)
+        case Every():
+            is_exact = rule.interval_ms % 60_000 == 0 and (
+                rule.interval_ms < 86_400_000 or rule.interval_ms % 3_600_000 == 0
+            )
+            span = (
+                span_text(rule.interval_ms) if is_exact else f"{seconds_text(rule.interval_ms)} s"
+            )
+            after = f" from {iso(rule.anchor_unix_ms, rule.zone)}" if rule.anchor_unix_ms else ""
+            words = f"Every {span}{after}"
+        case Once():
+            words = f"Once, at {iso(rule.at_unix_ms, rule.zone)}"
+    return f"{words}, {rule.zone}" + (f", {rule.calendar}" if rule.calendar else "")
 
 
 def zone_of(rule: Rule) -> str:
     """Return the time zone in which a rule's times are shown."""
-    return rule.zone if isinstance(rule, Cron) else "UTC"
+    return rule.zone
 
 
 def next_text(listed: Listed) -> str:

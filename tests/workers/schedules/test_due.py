@@ -125,7 +125,7 @@ def test_a_line_that_ends_with_the_calendar_is_never_due_after_that() -> None:
         ("60 * * * * *", "bad second"),
         ("-5 * * * *", "bad minute"),
         ("*/0 * * * *", "bad minute"),
-        ("5-1 * * * *", "bad minute"),
+        ("61-1 * * * *", "bad minute"),
         ("0 0 31 2 *", "bad day-of-month"),
         ("* * * *", "wrong number of fields"),
         ("", "wrong number of fields"),

@@ -57,7 +57,12 @@ def test_what_is_set_is_listed_and_shown(schedule: Schedules) -> None:
     assert schedule("list").stdout == result.stdout
     assert "Europe/Berlin" in schedule("list", "-w", "table").stdout
     (listed,) = schedule.json("list")
-    assert listed["rule"] == {"type": "cron", "line": "0 7 * * MON-FRI", "zone": "Europe/Berlin"}
+    assert listed["rule"] == {
+        "type": "cron",
+        "line": "0 7 * * MON-FRI",
+        "zone": "Europe/Berlin",
+        "calendar": None,
+    }
     assert (listed["job"]["name"], listed["job"]["args"]) == (
         "send",
         {"to": "ann", "pages": [1, 2]},
@@ -76,8 +81,15 @@ def test_a_later_set_changes_only_what_it_says(schedule: Schedules) -> None:
     assert after["job"]["args"] == {"to": "ann", "pages": [1, 2]}
     after = schedule.json("set", "report", "--jitter", "0", "--every", "1.5", "to=bob")
     assert (after["jitter_ms"], after["rule"]) == (
-        0, {"type": "every", "interval_ms": 1_500, "anchor_unix_ms": 0},
-    )  # fmt: skip
+        0,
+        {
+            "type": "every",
+            "interval_ms": 1_500,
+            "anchor_unix_ms": 0,
+            "zone": "UTC",
+            "calendar": None,
+        },
+    )
     assert after["job"]["args"] == {"to": "bob"}
     after = schedule.json("set", "report", "--json", '{"to": "eve"}', "--overlap", "queue")
     assert (after["job"]["args"], after["overlap"]) == ({"to": "eve"}, "queue")

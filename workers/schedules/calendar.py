@@ -1,0 +1,142 @@
+"""Calendars: the days on which a rule may be due.
+
+Public holidays come from the package `holidays`. They are looked up when a schedule is saved, and
+stored with it. All stewards therefore agree on them, and none needs that package.
+"""
+
+import base64
+import warnings
+import zlib
+from datetime import date, timedelta
+from functools import lru_cache
+
+import msgspec
+
+from coord.errors import ErrorCode, Misuse
+
+EXCLUDED_MAX = 1_000
+HOLIDAY_YEARS = range(2000, 2100)
+_FIRST_DAY = date(HOLIDAY_YEARS.start, 1, 1)
+_DAYS = (date(HOLIDAY_YEARS.stop, 1, 1) - _FIRST_DAY).days
+_SATURDAY = 5
+
+
+class Calendar(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """The days on which a rule may be due, in the rule's zone. Other days have no due times.
+
+    Attributes:
+        first_day, last_day: the first and the last such day; None for no bound.
+        exclude: single days to leave out, at most 1,000.
+        holidays: leave out the public holidays of a country ("US"), of a part of one ("DE-BY") or
+            of a market ("NYSE"). Saving needs the extra `holidays`; it covers 2000 to 2099.
+        working_days: leave out weekends: those of the region in `holidays`, else Saturday and
+            Sunday.
+        days_off: what was looked up for `holidays`, as a compressed bitmap; set when it is saved.
+    """
+
+    first_day: date | None = None
+    last_day: date | None = None
+    exclude: tuple[date, ...] = ()
+    holidays: str = ""
+    working_days: bool = False
+    days_off: str = ""
+
+    def includes(self, day: date) -> bool:
+        """Tell whether a rule may be due on a day."""
+        first, last = self.bounds
+        if not first <= day <= last or day in self.exclude:
+            return False
+        if self.holidays:
+            days_off = self.days_off or _look_up(self.holidays, self.working_days)
+            return not _bitmap(days_off) >> (day - _FIRST_DAY).days & 1
+        return not (self.working_days and day.weekday() >= _SATURDAY)
+
+    @property
+    def bounds(self) -> tuple[date, date]:
+        """The first and the last day that it can include."""
+        first, last = self.first_day or date.min, self.last_day or date.max
+        if self.holidays:
+            return max(first, _FIRST_DAY), min(last, _FIRST_DAY + timedelta(_DAYS - 1))
+        return first, last
+
+    def __str__(self) -> str:
+        excluded = ", ".join(map(str, self.exclude))
+        parts = (
+            self.first_day and f"from {self.first_day}",
+            self.last_day and f"until {self.last_day}",
+            self.working_days and "on working days",
+            self.holidays and f"not on holidays of {self.holidays}",
+            excluded and f"not on {excluded if len(self.exclude) < 4 else 'some excluded days'}",
+        )
+        return ", ".join(part for part in parts if part)
+
+
+def check_calendar(calendar: Calendar) -> None:
+    """Raise Misuse if a calendar is invalid."""
+    calendar = _with_dates(calendar)
+    if calendar.first_day and calendar.last_day and calendar.first_day > calendar.last_day:
+        raise _invalid(f"last_day {calendar.last_day} is before first_day {calendar.first_day}")
+    if len(calendar.exclude) > EXCLUDED_MAX:
+        raise _invalid(f"exclude has {len(calendar.exclude)} days; {EXCLUDED_MAX} are allowed")
+    if calendar.holidays:
+        _bitmap(calendar.days_off or _look_up(calendar.holidays, calendar.working_days))
+
+
+def as_stored(calendar: Calendar) -> Calendar | None:
+    """Return a calendar with sorted days and its holidays; None if it leaves out nothing.
+
+    Raises:
+        Misuse: the region is unknown, or the package `holidays` is missing.
+    """
+    calendar = _with_dates(calendar)
+    region, days_off = calendar.holidays.strip().upper(), calendar.days_off
+    if not days_off.startswith(_label(region, calendar.working_days)):
+        days_off = region and _look_up(region, calendar.working_days)
+    exclude = tuple(sorted(set(calendar.exclude)))
+    stored = msgspec.structs.replace(calendar, exclude=exclude, holidays=region, days_off=days_off)
+    return None if stored == Calendar() else stored
+
+
+def _with_dates(calendar: Calendar) -> Calendar:
+    """Return a calendar whose days are dates, also if a program gave them as text."""
+    return msgspec.convert(msgspec.to_builtins(calendar), Calendar)
+
+
+def _label(region: str, working_days: bool) -> str:
+    """Return the start of `days_off`, which tells what was looked up."""
+    return f"{region}{'+weekends' if working_days else ''}:"
+
+
+@lru_cache(maxsize=64)
+def _look_up(region: str, working_days: bool) -> str:
+    try:
+        import holidays
+    except ImportError:
+        raise _invalid(f"holidays {region!r} needs a package: pip install holidays") from None
+    country, _, part = region.strip().upper().partition("-")
+    days = (_FIRST_DAY + timedelta(number) for number in range(_DAYS))
+    # It warns of each distant year for which a country has not fixed all its holidays yet.
+    with warnings.catch_warnings(action="ignore"):
+        try:
+            known = holidays.country_holidays(country, years=())
+            spelt = next((each for each in known.subdivisions if each.upper() == part), part)
+            known = holidays.country_holidays(country, spelt or None, HOLIDAY_YEARS)
+        except (NotImplementedError, TypeError):
+            detail = "use the code of a country, a part of one or a market: US, DE-BY, NYSE"
+            raise _invalid(f"holidays {region!r}: unknown; {detail}") from None
+        is_off = [not known.is_working_day(day) if working_days else day in known for day in days]
+    bitmap = int("".join("01"[each] for each in reversed(is_off)), 2).to_bytes(_DAYS // 8 + 1)
+    return _label(region, working_days) + base64.b64encode(zlib.compress(bitmap)).decode()
+
+
+@lru_cache(maxsize=256)
+def _bitmap(days_off: str) -> int:
+    try:
+        packed = base64.b64decode(days_off.partition(":")[2])
+        return int.from_bytes(zlib.decompressobj().decompress(packed, _DAYS))
+    except (ValueError, zlib.error):
+        raise _invalid("days_off of a calendar is unreadable; leave it empty") from None
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)
