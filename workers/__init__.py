@@ -15,7 +15,7 @@ from coord.lazy_names import lazy_names
 __all__, __getattr__ = lazy_names(
     __name__,
     {
-        "coord.workers.app.app": "App",
+        "coord.workers.facade.app": "App",
         "coord.workers.app.batching": "BadOutcomes",
         "coord.workers.app.call": "Call Sending Unique",
         "coord.workers.app.context": "Context NoRetry Retry Snooze current_job",

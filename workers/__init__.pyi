@@ -1,6 +1,5 @@
 """For type checkers; written by `make api` from the list in `__init__.py`."""
 
-from coord.workers.app.app import App as App
 from coord.workers.app.batching import BadOutcomes as BadOutcomes
 from coord.workers.app.call import Call as Call
 from coord.workers.app.call import Sending as Sending
@@ -46,6 +45,7 @@ from coord.workers.errors import UnknownJob as UnknownJob
 from coord.workers.errors import UnknownPipeline as UnknownPipeline
 from coord.workers.errors import UnknownSchedule as UnknownSchedule
 from coord.workers.errors import WorkerStopping as WorkerStopping
+from coord.workers.facade.app import App as App
 from coord.workers.flows.async_flow import AsyncFlow as AsyncFlow
 from coord.workers.flows.errors import Cancelled as Cancelled
 from coord.workers.flows.errors import NotMendable as NotMendable

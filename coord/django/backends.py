@@ -3,7 +3,7 @@
 from django.conf import settings
 
 from coord.django.backend import backend_of
-from coord.workers.app.app import App
+from coord.workers.facade.app import App
 
 
 def __getattr__(alias: str) -> App:

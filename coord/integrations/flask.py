@@ -4,9 +4,9 @@ from contextlib import AbstractContextManager
 
 import flask
 
-from coord.workers.app.app import App
 from coord.workers.app.context import Context
 from coord.workers.app.hooks import Hooks
+from coord.workers.facade.app import App
 
 __all__ = ["init_app"]
 _SETTINGS = ("endpoints", "space", "user", "password", "cacert", "cert", "key")

@@ -11,10 +11,10 @@ from opentelemetry.instrumentation.instrumentor import BaseInstrumentor
 from opentelemetry.trace import Link, Span, SpanKind, StatusCode
 
 from coord.version import VERSION
-from coord.workers.app.app import App
 from coord.workers.app.call import Call, Sending
 from coord.workers.app.context import Context
 from coord.workers.app.hooks import Hooks, Loss
+from coord.workers.facade.app import App
 from coord.workers.jobs.job import Job, JobId
 
 __all__ = ["CoordInstrumentor", "OpenTelemetry"]

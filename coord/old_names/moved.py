@@ -206,15 +206,24 @@ MOVED = {
     "coord.transport.zmtp_door": "coord.transport.zmtp_listener Door=Listener",
     "coord.wal.port": "coord.wal.interfaces",
     "coord.wal.shelf": "coord.wal.snapshot_files SnapshotShelf=SnapshotFiles",
+    "coord.workers.app.app": (
+        "coord.workers.facade.app P=coord.workers.facade.registry:P "
+        "R=coord.workers.facade.registry:R"
+    ),
     "coord.workers.app.awaiting": "coord.workers.app.context",
     "coord.workers.app.building": "coord.workers.app.call",
     "coord.workers.app.collecting": "coord.workers.app.handle",
-    "coord.workers.app.connections": "coord.workers.app.app",
+    "coord.workers.app.connections": "coord.workers.facade.connections",
     "coord.workers.app.control": "coord.workers.app.context",
-    "coord.workers.app.declaring": "coord.workers.app.function",
+    "coord.workers.app.declaring": "coord.workers.facade.registry",
+    "coord.workers.app.django_setup": "coord.workers.facade.django_setup",
+    "coord.workers.app.empty": "coord.workers.facade.empty",
     "coord.workers.app.hints": "coord.workers.app.arguments",
-    "coord.workers.app.job_function": "coord.workers.app.function",
+    "coord.workers.app.job_function": (
+        "coord.workers.app.function Declaring=coord.workers.facade.registry:Declaring"
+    ),
     "coord.workers.app.job_type": "coord.workers.app.function",
+    "coord.workers.app.load": "coord.workers.facade.load",
     "coord.workers.app.options": "coord.workers.app.call",
     "coord.workers.app.parameters": "coord.workers.app.running",
     "coord.workers.app.plain": "coord.workers.app.arguments",
@@ -395,7 +404,7 @@ MOVED = {
     "coord.workers.running.exception_text": "coord.workers.child.exception_text",
     "coord.workers.running.forks": "coord.workers.child.process",
     "coord.workers.running.functions": (
-        "coord.workers.child.attempt load_functions=coord.workers.app.load:load_app"
+        "coord.workers.child.attempt load_functions=coord.workers.facade.load:load_app"
     ),
     "coord.workers.running.held_job": "coord.workers.worker.held_job",
     "coord.workers.running.host": "coord.workers.child.concurrent Host=ConcurrentRunner",

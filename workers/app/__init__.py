@@ -1,0 +1,9 @@
+"""What the code of an application works with. `App` itself is in `coord.workers.facade`.
+
+function, batching   a declared job function, and one that takes many jobs in a call
+arguments            checks and converts arguments, with `pydantic_types` and `json_form`
+call, stages         a call with its options, as a job or as part of a pipeline
+handle               the result of an enqueued job
+context, log_fields  what a running job can use
+hooks, running       code around jobs, and a function ready to run within it
+"""

@@ -1,4 +1,9 @@
-"""The arguments and results of job functions: checked, stored in plain form, and typed again."""
+"""The arguments and results of job functions: checked, stored in plain form, and typed again.
+
+Plain form contains only what JSON or msgpack can represent. These types can be restored: those that
+msgspec supports (dataclasses, attrs classes, structs, enums, dates, containers), types of Pydantic,
+paths, numbers of any library, and subclasses of str, int and float.
+"""
 
 import functools
 import inspect
@@ -16,17 +21,11 @@ from typing import Any
 
 import msgspec
 
-from coord import workers
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.context import Context, DurableContext
 from coord.workers.app.pydantic_types import is_of_pydantic, plain_form, validator_of
 from coord.workers.errors import BadArguments
 from coord.workers.jobs.job import JobId
-
-# Plain form contains only what JSON or msgpack can represent. These types can be restored: those
-# that msgspec supports (dataclasses, attrs classes, structs, enums, dates, containers), types of
-# Pydantic, paths, numbers of any library, and subclasses of str, int and float.
-
 
 _BYTES = (bytes, bytearray, memoryview)
 _DENOMINATOR_MAX = 10**6
@@ -125,27 +124,30 @@ def _simplest(number: float) -> Fraction:
     return near if near == number or float(near) == number else Fraction(number)
 
 
-# Arguments are sent by name and in plain form, which is what JSON or msgpack can represent. If
-# `plain.py` supports an annotation, the argument is checked and converted back to its type for the
-# function. Arguments with other annotations are not checked.
-
-
 log = logging.getLogger("coord.workers")
 _PLAIN = frozenset({bool, int, float, str, bytes})
 _Kind = inspect.Parameter
+FlowClass = Callable[[str], type[DurableContext]]
+"""Returns the class for the hint "Flow" or "AsyncFlow", if only type checkers import it."""
 if sys.version_info >= (3, 14):
     import annotationlib
 
 
 class Signature:
-    """The arguments of one job function, without a first parameter of type Context."""
+    """The arguments of one job function, without a first parameter of type Context.
 
-    def __init__(self, name: str, function: Callable[..., object]) -> None:
+    Arguments are sent by name and in plain form. If its annotated type can be restored, an argument
+    is checked, and converted back for the function. Other arguments are not checked.
+    """
+
+    def __init__(
+        self, name: str, function: Callable[..., object], flow_class: FlowClass | None = None
+    ) -> None:
         self._name = name
         found = signature_of(function)
         self._hints = Hints(name, function, found)
         parameters = list(found.parameters.values())
-        self.flow = self._hints.flow(parameters[0].name) if parameters else None
+        self.flow = self._hints.flow(parameters[0].name, flow_class) if parameters else None
         """The class of its first parameter, if that makes it a durable function."""
         self.takes_context = self.flow is not None or (
             bool(parameters) and self._hints.means(parameters[0].name, Context)
@@ -328,9 +330,6 @@ def _words(hint: Any) -> str:
     return hint.__name__ if isinstance(hint, type) else str(hint)
 
 
-# The type hints of a job function, each resolved separately on first use.
-#
-# By then, classes defined below the function, or in modules that import each other, exist.
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
     """Return the signature of a function; names in its hints need not exist yet.
 
@@ -343,7 +342,11 @@ def signature_of(function: Callable[..., object]) -> inspect.Signature:
 
 
 class Hints:
-    """The hints of one function by parameter; that of its result is called "return"."""
+    """The hints of one function by parameter; that of its result is called "return".
+
+    Each is resolved separately on first use. By then, classes defined below the function, or in
+    modules that import each other, exist.
+    """
 
     def __init__(self, job: str, function: Callable[..., object], signature: inspect.Signature):
         """Record the unresolved hints.
@@ -402,14 +405,16 @@ class Hints:
         around = typing.get_origin(hint) in (typing.Union, types.UnionType, typing.Annotated)
         return hint is kind or (around and kind in typing.get_args(hint))
 
-    def flow(self, name: str) -> type[DurableContext] | None:
+    def flow(self, name: str, flow_class: FlowClass | None = None) -> type[DurableContext] | None:
         """Return the kind of flow that a hint is; None if it is anything else."""
         try:
             hint = self._resolve(name)
         except Exception:  # noqa: BLE001 - as in `means`
             written = self._written[name]
             text = str(getattr(written, "__forward_arg__", written)).rpartition(".")[2]
-            hint = getattr(workers, text) if text in ("Flow", "AsyncFlow") else None
+            if text not in ("Flow", "AsyncFlow"):
+                return None
+            return flow_class(text) if flow_class else DurableContext
         is_class = isinstance(hint, type) and not isinstance(hint, types.GenericAlias)
         return hint if is_class and issubclass(hint, DurableContext) else None
 

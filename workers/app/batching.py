@@ -238,8 +238,8 @@ class _ItemSignature(Signature):
         return self._outcomes.find("return")
 
 
-# The types of `@app.batch(...)`, which only type checkers use.
 Taking = Callable[[list[T]], R] | Callable[[Context, list[T]], R]
+"""A batch function, with or without a context."""
 
 
 class DeclaringBatch(Protocol[P, T]):

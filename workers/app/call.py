@@ -207,9 +207,6 @@ _TIMES = (
 )  # fmt: skip
 
 
-# All functions are pure; the time is passed in.
-
-
 HASH_CHARS = 32
 _encoder = msgspec.json.Encoder(order="deterministic")
 

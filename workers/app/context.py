@@ -53,11 +53,6 @@ class Snooze(Exception):
         self.after_ms = after_ms
 
 
-# Code that the job calls, such as a handle of another job, finds the job it belongs to without
-# being given its context. A job that waits for another one says so in its progress, because if all
-# slots wait like this, no job ever ends; `coord doctor` reads that message.
-
-
 LOGGER = "job"
 WAITS_FOR = "waits for job "
 SAY_AFTER_S = 1.0
@@ -413,6 +408,7 @@ body_here: contextvars.ContextVar[DurableContext | None] = contextvars.ContextVa
 )
 """The durable function whose body runs here; None in its steps, and in all other code."""
 _job_here: contextvars.ContextVar[Context | None] = contextvars.ContextVar("job", default=None)
+"""Lets code that a job calls, such as a handle, find that job without being given its context."""
 
 
 def current_job() -> Context | None:
@@ -439,6 +435,8 @@ class part_of:
 @contextmanager
 def said_to_wait(job_id: str, timeout_s: float | None) -> Iterator[None]:
     """Let the job that waits in this block, if any, report so after a second, until it continues.
+
+    If all slots wait for other jobs, no job ever ends. `coord doctor` finds that by this report.
 
     Args:
         job_id: the job it waits for.

@@ -2,12 +2,11 @@
 
 import functools
 import inspect
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from types import CodeType
 from typing import (
     TYPE_CHECKING,
     Any,
-    Concatenate,
     Generic,
     Literal,
     ParamSpec,
@@ -15,16 +14,13 @@ from typing import (
     TypeVar,
     Unpack,
     get_args,
-    overload,
 )
 
 from attrs import frozen
 
-from coord import workers
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature, signature_of
 from coord.workers.app.call import Call, JobOptions, OptionChanges
-from coord.workers.app.context import Context
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.checks import check_whole
@@ -128,9 +124,6 @@ if TYPE_CHECKING:
         def __call__(self, *args: Q.args, **kwargs: Q.kwargs) -> S:
             """See JobType."""
 
-
-if TYPE_CHECKING:
-    from coord.workers.app.function import Declared
 
 _NAMELESS = "<lambda>"
 _BOUND = ("self", "cls")
@@ -256,33 +249,3 @@ def _fault(function: object) -> str:
             "the class, or a static method"
         )
     return ""
-
-
-# The types of `@app.job`, for functions with or without a context as first parameter.
-#
-# They are only used by type checkers; `App.job` is the implementation.
-class Declaring(Protocol):
-    """`@app.job(...)`: takes a function, sync or async, and returns the job."""
-
-    @overload
-    def __call__(
-        self, function: Callable[Concatenate[Context, P], Coroutine[Any, Any, R]]
-    ) -> "Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]": ...
-    @overload
-    def __call__(  # type: ignore[overload-overlap]  # the first that fits is meant
-        self, function: Callable[Concatenate[Context, P], R]
-    ) -> "Declared[P, R, Concatenate[Context, P], R]": ...
-    @overload
-    def __call__(
-        self, function: "Callable[Concatenate[workers.AsyncFlow, P], Coroutine[Any, Any, R]]"
-    ) -> "Declared[P, R, Concatenate[workers.AsyncFlow, P], Coroutine[Any, Any, R]]": ...
-    @overload
-    def __call__(
-        self, function: "Callable[Concatenate[workers.Flow, P], R]"
-    ) -> "Declared[P, R, Concatenate[workers.Flow, P], R]": ...
-    @overload
-    def __call__(
-        self, function: Callable[P, Coroutine[Any, Any, R]]
-    ) -> "Declared[P, R, P, Coroutine[Any, Any, R]]": ...
-    @overload
-    def __call__(self, function: Callable[P, R]) -> "Declared[P, R, P, R]": ...

@@ -20,9 +20,7 @@ from typing import NoReturn
 import msgspec
 
 from coord.process.parent_death import die_with_parent
-from coord.workers.app.app import App
 from coord.workers.app.hooks import enter_process
-from coord.workers.app.load import load_app
 from coord.workers.child.attempt import loaded
 from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.channel import Channel
@@ -38,6 +36,8 @@ from coord.workers.child.process import (
 )
 from coord.workers.child.sequential import KeptLoop, SequentialRunner
 from coord.workers.child_protocol import Begin, NotLoaded, sendable
+from coord.workers.facade.app import App
+from coord.workers.facade.load import load_app
 
 NOT_LOADED = 3
 """Exit code if the application could not be imported."""

@@ -20,7 +20,6 @@ from attrs import define, field
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
-from coord.workers.app.app import App
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.batching import BatchFunction
 from coord.workers.app.context import NoRetry, Retry, Snooze
@@ -57,6 +56,7 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.errors import BadArguments, SoftLimitExceeded, WorkerStopping
+from coord.workers.facade.app import App
 from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.headers import trace_id_of

@@ -11,8 +11,9 @@ import traceback
 from collections.abc import Callable
 from types import TracebackType
 
-from coord.workers.app import hooks, load
+from coord.workers.app import hooks
 from coord.workers.errors import AppNotFound
+from coord.workers.facade import load
 
 ANSWER_S = 2.0
 CHAIN_MAX = 50  # length of a chain of exceptions; earlier ones are left out
@@ -130,5 +131,5 @@ _IMPORTING = (
 _PACKAGE = os.path.dirname(os.path.dirname(hooks.__file__))
 _OURS = (
     os.path.dirname(__file__) + os.sep,
-    *(os.path.join(_PACKAGE, folder, "") for folder in ("app", "flows")),
+    *(os.path.join(_PACKAGE, folder, "") for folder in ("app", "facade", "flows")),
 )

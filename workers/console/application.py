@@ -4,7 +4,6 @@ from collections.abc import Iterable
 
 from starlette.applications import Starlette
 
-from coord.workers.app.app import App
 from coord.workers.console.api import (
     activity,
     calendar,
@@ -26,6 +25,7 @@ from coord.workers.console.api import (
 from coord.workers.console.request_guard import RequestGuard
 from coord.workers.console.sessions import Sessions
 from coord.workers.console.static_files import file_routes
+from coord.workers.facade.app import App
 
 API = (
     session, live, overview, jobs, queues, celery, schedules, calendar, gates, pipelines,

@@ -7,9 +7,9 @@ from typing import Any, Generic, TypeVar
 from attrs import field, frozen
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.app.app import App
 from coord.workers.app.call import Call, Sending
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
+from coord.workers.facade.app import App
 from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob

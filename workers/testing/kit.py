@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 from coord.recipes.face import Face
 from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient
-from coord.workers.app.app import App
 from coord.workers.app.hooks import enter_process
+from coord.workers.facade.app import App
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.keys import Places

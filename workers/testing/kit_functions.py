@@ -7,13 +7,13 @@ from collections.abc import Mapping
 import attrs
 
 from coord.recipes.parts.timer import Timer
-from coord.workers.app.app import App
 from coord.workers.app.batching import BatchFunction
 from coord.workers.app.hooks import Hooks
 from coord.workers.app.running import Runnable
 from coord.workers.child.attempt import CancelFlag, JobContext
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import WorkerStopping
+from coord.workers.facade.app import App
 from coord.workers.flows.base import Inspector, inspector_here
 from coord.workers.jobs.functions import Parameters
 

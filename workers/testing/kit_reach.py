@@ -6,7 +6,7 @@ from typing import Any, TypeVar
 
 from coord.client.portal import Portal
 from coord.errors import ErrorCode, Misuse
-from coord.workers.app.app import Connections
+from coord.workers.facade.connections import Connections
 from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import ReadOp, WriteOp
 from coord.testing.local import LocalClient, LocalCluster
-from coord.workers.app.app import App
+from coord.workers.facade.app import App
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore

@@ -9,7 +9,7 @@ import click
 
 from coord.client.ops import key_bytes
 from coord.client.settings import names_cluster
-from coord.workers.app.load import load_app
+from coord.workers.facade.load import load_app
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
 
 

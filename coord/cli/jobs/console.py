@@ -18,7 +18,7 @@ from coord.cli.own_store import tell_own_store
 from coord.cli.recipes.connection import until_told
 from coord.client.credentials import Access
 from coord.process.parent_death import die_with_parent
-from coord.workers.app.load import load_app
+from coord.workers.facade.load import load_app
 from coord.workers.jobs.store import JobStore
 
 

@@ -11,8 +11,8 @@ from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.client.ops import prefix_end
 from coord.recipes.parts.paging import read_page
-from coord.workers.app.load import load_app
 from coord.workers.codecs.chain import RESULT
+from coord.workers.facade.load import load_app
 from coord.workers.jobs.encoded import ENCODED, START, in_words, is_encoded
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import Ending, Job, plain_result

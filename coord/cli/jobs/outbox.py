@@ -15,7 +15,7 @@ from coord.cli.exits import ExitCode
 from coord.cli.jobs.application import app_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import CoordError
-from coord.workers.app.load import load_app
+from coord.workers.facade.load import load_app
 from coord.workers.outbox.outbox import Outbox
 from coord.workers.outbox.relay import Relay
 from coord.workers.outbox.rows import TABLE

@@ -300,7 +300,7 @@ def _settings(
     **options: Any,
 ) -> WorkerSettings:
     crew = CrewSettings(
-        app or "coord.workers.app.empty:app",
+        app or "coord.workers.facade.empty:app",
         1 if only_steward else slots,
         options["jobs_per_child_max"],
         options["child_memory_max"],

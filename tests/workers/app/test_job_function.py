@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from coord.errors import Misuse
-from coord.workers.app.app import App
+from coord.workers.facade.app import App
 
 
 class Mailer:

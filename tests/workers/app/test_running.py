@@ -10,12 +10,12 @@ from typing import Any
 import attrs
 import pytest
 
-from coord.workers.app.app import App
 from coord.workers.app.context import Context
 from coord.workers.app.hooks import Hooks
 from coord.workers.app.running import Runnable
 from coord.workers.child.attempt import CancelFlag
 from coord.workers.errors import BadArguments
+from coord.workers.facade.app import App
 from coord.workers.jobs.job import Job
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
 

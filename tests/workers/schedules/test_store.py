@@ -9,7 +9,6 @@ from coord.errors import Misuse
 from coord.process.user import this_person
 from coord.simulation.jobs.harness.schedule_world import START_UNIX_MS, ScheduleWorld, in_world
 from coord.testing.local import settle
-from coord.workers.app.app import App
 from coord.workers.errors import (
     NotEnded,
     NothingToUndo,
@@ -17,6 +16,7 @@ from coord.workers.errors import (
     StillFilling,
     UnknownSchedule,
 )
+from coord.workers.facade.app import App
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.schedule import (
     Cause,

@@ -10,9 +10,9 @@ import sys
 import threading
 from pathlib import Path
 
-from coord.workers.app.app import App
 from coord.workers.app.context import Context, Retry, Snooze
 from coord.workers.errors import SoftLimitExceeded
+from coord.workers.facade.app import App
 
 app = App("tcp://127.0.0.1:1")
 

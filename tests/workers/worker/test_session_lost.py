@@ -5,8 +5,8 @@ import asyncio
 from structlog.testing import capture_logs
 
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop
-from coord.workers.app.app import App
 from coord.workers.app.context import Context
+from coord.workers.facade.app import App
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore

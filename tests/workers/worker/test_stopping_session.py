@@ -7,8 +7,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
-from coord.workers.app.app import App
 from coord.workers.child_protocol import Recalled
+from coord.workers.facade.app import App
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore

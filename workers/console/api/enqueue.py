@@ -7,11 +7,11 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.errors import Refused
-from coord.workers.app.app import App
 from coord.workers.app.call import Call, JobOptions
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.redaction import redacted, restored
 from coord.workers.console.responses import post, read_body
+from coord.workers.facade.app import App
 from coord.workers.jobs.finding import Found, find_surely
 from coord.workers.jobs.job import NOT_KEPT, BadArguments, JobId, plain_value
 from coord.workers.jobs.order import split_order

@@ -13,8 +13,8 @@ import signal
 import time
 from pathlib import Path
 
-from coord.workers.app.app import App
 from coord.workers.app.context import Context
+from coord.workers.facade.app import App
 from coord.workers.flows.async_flow import AsyncFlow
 from coord.workers.flows.flow import Flow
 from coord.workers.jobs.job import Backoff

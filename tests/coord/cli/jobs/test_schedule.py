@@ -183,7 +183,7 @@ def test_a_dry_run_tells_due_times_and_changes_nothing(schedule: Schedules) -> N
 
 
 APP = """
-from coord.workers.app.app import App
+from coord.workers.facade.app import App
 
 app = App()
 

@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from types import ModuleType
 
 from coord.errors import ErrorCode
-from coord.workers.app.app import App
-from coord.workers.app.django_setup import DjangoConnections, set_up_django
 from coord.workers.errors import AppNotFound
+from coord.workers.facade.app import App
+from coord.workers.facade.django_setup import DjangoConnections, set_up_django
 
 NAMES_TOLD = 10
 

@@ -1,0 +1,20 @@
+"""The application object, put together from its parts."""
+
+from coord.workers.facade.registry import Registry
+from coord.workers.facade.schedules import Schedules
+
+
+class App(Registry, Schedules):
+    """The job functions of one application, and its connections to a cluster.
+
+        app = App()
+
+        @app.job(queue="mail", attempts_max=3)
+        def send(to: str, body: str = "") -> int: ...
+
+        handle = send.enqueue("ann@example.org")  # from anywhere
+        handle.result(timeout_s=30)  # once a worker has run it
+
+    Creating an App opens no connection. Methods ending in `_async` are for event loops; the others
+    block.
+    """

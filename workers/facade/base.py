@@ -1,0 +1,221 @@
+"""The settings, hooks and connections of an application, on which its other parts build."""
+
+import asyncio
+from collections.abc import (
+    AsyncIterator,
+    Coroutine,
+    Iterable,
+    Iterator,
+)
+from contextlib import (
+    AbstractAsyncContextManager,
+    asynccontextmanager,
+    contextmanager,
+)
+from types import TracebackType
+from typing import (
+    Any,
+    ClassVar,
+    Self,
+    TypeVar,
+    Unpack,
+)
+from weakref import WeakKeyDictionary
+
+from coord import aio
+from coord.client.credentials import Access
+from coord.client.ops import Text, key_bytes
+from coord.client.settings import ReadFrom, endpoints_from
+from coord.errors import ErrorCode, Misuse
+from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.app.function import (
+    JobType,
+    Origin,
+)
+from coord.workers.app.hooks import Hooks, checked_hooks
+from coord.workers.app.running import Runnable
+from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.codec import Codec
+from coord.workers.facade.connections import Connect, Connections
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.keys import SPACE_DEFAULT, Places
+from coord.workers.jobs.store import JobStore
+
+R = TypeVar("R")
+
+
+class AppBase:
+    """The state of `App`, and its life cycle."""
+
+    outer_hooks: ClassVar[tuple[Hooks, ...]] = ()
+    """Hooks of all applications of this process, outside their own; for instrumentation."""
+
+    def __init__(
+        self,
+        endpoints: str | Iterable[str] | None = None,
+        *,
+        space: Text = SPACE_DEFAULT,
+        hooks: Iterable[Hooks] = (),
+        timer: Timer | None = None,
+        connect: Connect | None = None,
+        read_from: ReadFrom = "leader",
+        include: Iterable[str] = (),
+        codecs: Iterable[Codec] = (),
+        **access: Unpack[Access],
+    ) -> None:
+        """Create an application without job functions.
+
+        Args:
+            endpoints: as for `coord.connect`. None: COORD_ENDPOINTS, else the embedded store of
+                this machine. Workers and commands use them unless they are given others.
+            space: the prefix of all its keys; applications and workers with the same space share
+                queues.
+            hooks: code to run around every job; the first hook is the outermost.
+            timer: another clock, for tests.
+            connect: another way to create clients, for tests; `endpoints` is then ignored.
+            read_from: as for `coord.connect`. The leader is the first to know that a job has ended;
+                "any" spreads many waiting programs over all nodes.
+            include: further modules with job functions, such as "shop.mail". For a package, all its
+                modules except tests and `__main__`. Workers import them, and so do commands that
+                load the application.
+            codecs: encode arguments and results, in this order: Compression, Encryption,
+                LargeValues.
+            access: `user`, `password`, `cacert` and so on, as for `coord.connect`. Workers use
+                their own options and environment instead.
+        """
+        self.places = Places(key_bytes(space))
+        self.timer = timer or WallTimer()
+        self._hooks = checked_hooks(hooks)
+        given = tuple(codecs)
+        self.codecs = Codecs(given) if given else None
+        self.include = _modules(include)
+        self._endpoints = tuple(endpoints) if isinstance(endpoints, Iterator) else endpoints
+        self._read_from = read_from
+        self._access = access
+        self._connections = Connections(connect or self._connect, self.places, self.timer)
+        self._own_connections = self._connections
+        self._stores: WeakKeyDictionary[JobStore, dict[object, object]] = WeakKeyDictionary()
+        self._jobs: dict[str, JobType[..., Any]] = {}
+        self._runnables: dict[str, Runnable] = {}
+        self._origins: dict[str, Origin] = {}
+
+    def configure(
+        self,
+        endpoints: str | Iterable[str] | None = None,
+        *,
+        space: Text | None = None,
+        **access: Unpack[Access],
+    ) -> None:
+        """Give the application its cluster later, as factories of web applications do.
+
+        What is not given stays; see the constructor. Handles from before may no longer work.
+
+        Raises:
+            Misuse: an address is invalid, or an event loop is still connected with other settings;
+                nothing is changed.
+        """
+        named = self.endpoints if endpoints is None else endpoints_from(endpoints or None, {})
+        places = self.places if space is None else Places(key_bytes(space))
+        merged: Access = {**self._access, **access}
+        if (named, places, merged) != (self.endpoints, self.places, self._access):
+            self._own_connections.move_to(places)
+            self._endpoints, self.places, self._access = named or None, places, merged
+
+    @property
+    def endpoints(self) -> tuple[str, ...]:
+        """The addresses it was given; none if it leaves them to the environment.
+
+        Raises:
+            Misuse: an address is invalid.
+        """
+        return endpoints_from(self._endpoints or None, {})
+
+    @property
+    def hooks(self) -> tuple[Hooks, ...]:
+        """All its hooks, outermost first."""
+        return self.outer_hooks + self._hooks
+
+    @hooks.setter
+    def hooks(self, hooks: Iterable[Hooks]) -> None:
+        self._hooks = checked_hooks(each for each in hooks if each not in self.outer_hooks)
+
+    def add_hooks(self, *hooks: Hooks) -> None:
+        """Add hooks inside those it has, also for job functions that are declared already."""
+        self._hooks += checked_hooks(hooks)
+
+    async def store(self) -> JobStore:
+        """Return the job store for the running event loop."""
+        return await self._connections.store()
+
+    def wait(self, work: Coroutine[Any, Any, R]) -> R:
+        """Run a coroutine on the application's own thread and wait for its result."""
+        return self._connections.wait(work)
+
+    @contextmanager
+    def borrowed(self, connections: Connections, timer: Timer) -> Iterator[Self]:
+        """Use another cluster and clock within a `with` block, for the test kit.
+
+        Args:
+            connections: replace its own connections; they are not closed.
+            timer: replaces its own timer.
+        """
+        own = self._connections, self.timer
+        self._connections, self.timer = connections, timer
+        try:
+            yield self
+        finally:
+            self._connections, self.timer = own
+
+    def close(self) -> None:
+        """Close the connections of the blocking methods, which can be used again afterwards."""
+        self._connections.close()
+
+    async def aclose(self) -> None:
+        """Close the connection of the running event loop."""
+        await self._connections.leave()
+
+    @asynccontextmanager
+    async def lifespan(self, web_app: object = None) -> AsyncIterator[None]:
+        """The lifespan for Starlette, FastAPI and Litestar: closes all connections at the end.
+
+        It opens none, so the web application also starts while the cluster is down.
+        """
+        try:
+            yield
+        finally:
+            await self.aclose()
+            await asyncio.to_thread(self.close)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        await self.store()
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        await self.aclose()
+
+    def _connect(self) -> AbstractAsyncContextManager[JobClient]:
+        return aio.connect(self._endpoints, read_from=self._read_from, **self._access)
+
+
+def _modules(given: Iterable[str]) -> tuple[str, ...]:
+    names: tuple[object, ...] = (given,) if isinstance(given, str) else tuple(given)
+    found = tuple(name for name in names if isinstance(name, str) and name)
+    if len(found) < len(names):
+        raise Misuse(f"include {given!r:.100}: names of modules", ErrorCode.INVALID_OPTION)
+    return found

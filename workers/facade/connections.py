@@ -1,0 +1,147 @@
+"""The connections of an application: one client for each event loop.
+
+Blocking programs get an event loop on a separate thread. Connections are opened on first use, and
+a forked process opens its own.
+"""
+
+import asyncio
+import atexit
+import os
+import threading
+from collections.abc import (
+    AsyncGenerator,
+    Callable,
+    Coroutine,
+)
+from contextlib import (
+    AbstractAsyncContextManager,
+    AsyncExitStack,
+)
+from typing import (
+    Any,
+    TypeVar,
+)
+
+from attrs import frozen
+
+from coord.client.outlasting import outlasting
+from coord.client.portal import Portal
+from coord.errors import ErrorCode, Misuse
+from coord.recipes.parts.timer import Timer
+from coord.workers.app.context import body_here
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.store import JobStore
+
+R = TypeVar("R")
+Connect = Callable[[], AbstractAsyncContextManager[JobClient]]
+
+
+@frozen
+class _Connected:
+    """A connected client, and the generator that closes it."""
+
+    store: JobStore
+    leaving: AsyncGenerator[JobClient, None]
+
+
+class Connections:
+    """The clients of one application in one process."""
+
+    def __init__(self, connect: Connect, places: Places, timer: Timer) -> None:
+        self._connect = connect
+        self._places = places
+        self._timer = timer
+        self._by_loop: dict[asyncio.AbstractEventLoop, asyncio.Task[_Connected]] = {}
+        self._pid = os.getpid()
+        self._portal: Portal | None = None
+        self._opening = threading.Lock()
+
+    async def store(self) -> JobStore:
+        """Return the job store of the running event loop; connects it on first use.
+
+        Raises:
+            CoordError: the connection failed; the next call tries again.
+        """
+        if self._pid != os.getpid():
+            # After a fork, the clients belong to the parent process, even those of the same loop.
+            self._pid = os.getpid()
+            self._by_loop.clear()
+        loop = asyncio.get_running_loop()
+        entering = self._by_loop.get(loop)
+        if entering is None:
+            self._forget_closed()
+            body = body_here.set(None)  # the tasks of the client outlive a durable function
+            entering = loop.create_task(self._enter(), name="connect the application")
+            body_here.reset(body)
+            self._by_loop[loop] = entering
+        try:
+            return (await outlasting(entering)).store
+        except BaseException:
+            if entering.done() and self._by_loop.get(loop) is entering:
+                del self._by_loop[loop]
+            raise
+
+    def wait(self, work: Coroutine[Any, Any, R]) -> R:
+        """Run a coroutine on the application's own thread and wait for its result."""
+        try:
+            portal = self.portal
+        except Misuse:
+            work.close()
+            raise
+        return portal.run(work)
+
+    @property
+    def portal(self) -> Portal:
+        """The application's own thread, started on first use."""
+        with self._opening:
+            if self._portal is None or not self._portal.alive:
+                self._portal = Portal()
+                atexit.register(self.close)
+            return self._portal
+
+    async def leave(self) -> None:
+        """Close the client of the running event loop, if there is one."""
+        entering = self._by_loop.pop(asyncio.get_running_loop(), None)
+        if entering is not None:
+            await (await entering).leaving.aclose()
+
+    def close(self) -> None:
+        """Close the client of the application's own thread, and end the thread; can be repeated."""
+        atexit.unregister(self.close)
+        with self._opening:
+            portal, self._portal = self._portal, None
+        if portal is not None and portal.alive:
+            portal.run(self.leave())
+            portal.stop()
+
+    def move_to(self, places: Places) -> None:
+        """Close the client of the application's own thread, so that the next one is a new one.
+
+        Raises:
+            Misuse: the client of an event loop is open.
+        """
+        self.close()
+        self._forget_closed()
+        if self._by_loop and self._pid == os.getpid():
+            detail = "an event loop is connected; configure first, or await app.aclose()"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        self._places = places
+
+    def _forget_closed(self) -> None:
+        """Forget clients whose event loop was closed without `leave`; they ended with the loop."""
+        for loop in [loop for loop in self._by_loop if loop.is_closed()]:
+            del self._by_loop[loop]
+
+    async def _enter(self) -> _Connected:
+        leaving = self._kept_open()
+        return _Connected(JobStore(await anext(leaving), self._places, self._timer), leaving)
+
+    async def _kept_open(self) -> AsyncGenerator[JobClient, None]:
+        """Yield a client. A loop closes its generators when it ends, and so also this client."""
+        pid, closing = os.getpid(), AsyncExitStack()
+        try:
+            yield await closing.enter_async_context(self._connect())
+        finally:
+            if os.getpid() == pid:  # a fork must not end what its parent uses
+                await closing.aclose()

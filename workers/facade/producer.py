@@ -1,0 +1,228 @@
+"""Enqueues the jobs of an application, and waits for their results."""
+
+import asyncio
+import functools
+import logging
+import sys
+from collections.abc import (
+    AsyncGenerator,
+    Iterable,
+    Iterator,
+    Sequence,
+)
+from contextlib import (
+    aclosing,
+)
+from typing import (
+    Any,
+    TypeVar,
+)
+
+from attrs import evolve
+
+from coord.client.event_loop import refuse_to_stop_loop
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.call import Call, Sending, hooked
+from coord.workers.app.context import DurableContext, body_here
+from coord.workers.app.handle import (
+    AsyncJobHandle,
+    JobHandle,
+    JobResult,
+    Reach,
+    collected,
+    results_of,
+)
+from coord.workers.codecs.chain import unblocking
+from coord.workers.facade.base import AppBase
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.jobs.store import JobStore
+
+R = TypeVar("R")
+
+
+class Producer(AppBase):
+    """The methods of `App` that enqueue jobs and return handles and results."""
+
+    _has_warned = False
+
+    async def enqueue_async(self, call: Call[R]) -> AsyncJobHandle[R]:
+        """Enqueue a call; see `JobType.enqueue_async`."""
+        if body_here.get() is not None:
+            return (await self.enqueue_many_async([call]))[0]
+        if not (hooks := self.hooks):
+            return await self._enqueue(call)
+        sending = Sending([call])
+        with sending.within(hooks) as (call,):
+            handle = await self._enqueue(call)
+            sending.ids = [handle.id]
+        return handle
+
+    def enqueue(self, call: Call[R]) -> JobHandle[R]:
+        """Enqueue a call, blocking."""
+        if body_here.get() is not None:
+            return self.enqueue_many([call])[0]
+        self._warn_in_a_loop("enqueue")
+        return self._blocking(self.wait(self.enqueue_async(call)))
+
+    async def enqueue_many_async(self, calls: Iterable[Call[Any]]) -> list[AsyncJobHandle[Any]]:
+        """Enqueue calls in order, about a thousand per transaction.
+
+        Each transaction is carried out completely or not at all. If one raises, the jobs of earlier
+        ones remain enqueued, and a note of the error (`__notes__`) has their number.
+
+        Raises:
+            DuplicateJob, NotDone, MaybeDone: as for `JobType.enqueue_async`.
+        """
+        if (body := self._body()) is not None:
+            seen = [hooked(call, self.hooks) for call in calls]
+            return self._children(await body.enqueue_recorded_async(self.new_jobs(seen)), seen)
+        sending = Sending(list(calls), is_batch=True)
+        with sending.within(self.hooks) as given:
+            store = await self.store()
+            sending.ids = await store.enqueue_many(await self.new_jobs_async(given))
+        return [self._handle(store, *pair) for pair in zip(sending.ids, given, strict=True)]
+
+    def enqueue_many(self, calls: Iterable[Call[Any]]) -> list[JobHandle[Any]]:
+        """Enqueue calls, blocking; see `enqueue_many_async`."""
+        if (body := self._body()) is not None:
+            seen = [hooked(call, self.hooks) for call in calls]
+            children = self._children(body.enqueue_recorded(self.new_jobs(seen)), seen)
+            return [self._blocking(handle) for handle in children]
+        self._warn_in_a_loop("enqueue_many")
+        return [self._blocking(handle) for handle in self.wait(self.enqueue_many_async(calls))]
+
+    async def results_async(
+        self,
+        handles: Iterable[AsyncJobHandle[R]],
+        *,
+        timeout_s: float | None = None,
+        as_ended: bool = False,
+        progress: bool = False,
+    ) -> AsyncGenerator[JobResult[R], None]:
+        """Wait for many jobs and yield their results; cheaper than waiting for each.
+
+        The result of a failed job is yielded like any other: only its own `result()` raises.
+
+        Args:
+            handles: the jobs.
+            timeout_s: the maximum time for all jobs together; after that, each job that has not
+                ended is yielded with a TimeoutError. None for no limit.
+            as_ended: yield each job as it ends, instead of in the order given.
+            progress: draw a progress bar on standard error, if that is a terminal.
+
+        Raises:
+            CoordError: during the iteration, if the cluster cannot be asked.
+        """
+        given = list(handles)
+        if (body := self._body()) is not None:
+            ids = [handle.id for handle in given]
+            async for told in body.endings_recorded_async(ids, timeout_s, as_ended=as_ended):
+                for each in results_of(given, told):
+                    yield each
+            return
+        store = await self.store()
+        found = collected(store, given, timeout_s=timeout_s, as_ended=as_ended, progress=progress)
+        async with aclosing(found):
+            async for some in found:
+                for each in some:
+                    yield each
+
+    def results(
+        self,
+        handles: Iterable[JobHandle[R]],
+        *,
+        timeout_s: float | None = None,
+        as_ended: bool = False,
+        progress: bool = False,
+    ) -> Iterator[JobResult[R]]:
+        """Wait for many jobs, blocking; see `results_async`.
+
+        Raises:
+            Misuse: an event loop runs in this thread, which this call would stop.
+        """
+        refuse_to_stop_loop("app.results()", "`async for each in app.results_async(handles)`")
+        given = list(handles)
+        if (body := self._body()) is not None:
+            ids = [handle.id for handle in given]
+            for told in body.endings_recorded(ids, timeout_s, as_ended=as_ended):
+                yield from results_of(given, told)
+            return
+        store = self.wait(self.store())
+        found = collected(store, given, timeout_s=timeout_s, as_ended=as_ended, progress=progress)
+
+        async def more() -> list[JobResult[R]]:
+            return await anext(found, [])
+
+        try:
+            while some := self.wait(more()):
+                yield from some
+        finally:
+            self.wait(found.aclose())
+
+    async def handle_async(self, job_id: JobId | str) -> AsyncJobHandle[Any]:
+        """Return a handle for any job id; whether the job exists is only checked on use.
+
+        Raises:
+            Misuse: the id is invalid.
+        """
+        parsed = job_id if isinstance(job_id, JobId) else JobId.parse(job_id)
+        store = self.store if body_here.get() else await self.store()
+        return AsyncJobHandle(store, parsed, codecs=self.codecs)
+
+    def handle(self, job_id: JobId | str) -> JobHandle[Any]:
+        """Return a blocking handle for any job id; see `handle_async`."""
+        return self._blocking(self.wait(self.handle_async(job_id)))
+
+    def new_jobs(self, calls: Iterable[Call[Any]]) -> list[NewJob]:
+        """Return the jobs for some calls, as of now and with encoded arguments; no hooks run."""
+        now_unix_ms, codecs = self.timer.now_unix_ms(), self.codecs
+        if codecs is not None:  # also for calls that were built by hand
+            calls = (call if call.codecs else evolve(call, codecs=codecs) for call in calls)
+        return [call.new_job(now_unix_ms) for call in calls]
+
+    async def new_jobs_async(self, calls: Sequence[Call[Any]]) -> list[NewJob]:
+        """Like `new_jobs`, without letting codecs block the event loop."""
+        if self._connections is not self._own_connections:
+            return self.new_jobs(calls)  # the test kit waits for no thread
+        return await unblocking(self.codecs, functools.partial(self.new_jobs, calls))
+
+    async def _enqueue(self, call: Call[R]) -> AsyncJobHandle[R]:
+        if call.codecs is None and self.codecs is None:
+            new = call.new_job(self.timer.now_unix_ms())
+        else:
+            (new,) = await self.new_jobs_async([call])
+        store = await self.store()
+        job_id = await store.enqueue(
+            new.queue, new.job, new.priority, new.when_taken, new.wait_max_ms
+        )
+        return self._handle(store, job_id, call)
+
+    def _warn_in_a_loop(self, method: str) -> None:
+        if not self._has_warned and asyncio._get_running_loop() and not hasattr(sys, "ps1"):
+            self._has_warned = True
+            logging.getLogger("coord.workers").warning(
+                "%s() stops the event loop while it waits; await %s_async()", method, method
+            )
+
+    def _body(self) -> DurableContext | None:
+        """Return the durable function whose body is calling, if there is one."""
+        body = body_here.get()
+        if body is not None and body.app is not self:
+            detail = f"{body.name} must use the jobs of another application in a step"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        return body
+
+    def _handle(self, store: JobStore | Reach, job_id: JobId, call: Call[R]) -> AsyncJobHandle[R]:
+        # With the policy "keep", it may be the handle of an earlier job with other options.
+        unique = call.options.unique
+        is_own = unique is None or unique.policy is not WhenTaken.KEEP
+        is_kept = call.options.result_ttl_ms != 0 or not is_own
+        return AsyncJobHandle(store, job_id, call.returns, is_kept=is_kept, codecs=self.codecs)
+
+    def _children(self, ids: list[JobId], calls: list[Call[Any]]) -> list[AsyncJobHandle[Any]]:
+        """Return handles that connect only when they are asked for more than the result."""
+        return [self._handle(self.store, *pair) for pair in zip(ids, calls, strict=True)]
+
+    def _blocking(self, handle: AsyncJobHandle[R]) -> JobHandle[R]:
+        return JobHandle(self.wait, handle)

@@ -1,0 +1,318 @@
+"""Declares the job functions of an application, and finds them by name."""
+
+import inspect
+from collections.abc import (
+    Callable,
+    Coroutine,
+    Iterable,
+)
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    ParamSpec,
+    Protocol,
+    TypeVar,
+    Unpack,
+    cast,
+    overload,
+)
+
+from attrs import evolve
+
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.arguments import Signature
+from coord.workers.app.batching import DeclaringBatch, batch_function, checked_batching
+from coord.workers.app.call import JobOptions, OptionChanges
+from coord.workers.app.context import Context, Declaration, DurableContext
+from coord.workers.app.function import (
+    JobType,
+    Origin,
+    RunIn,
+    check_function,
+    name_of,
+    place_of,
+    version_of,
+)
+from coord.workers.app.running import Runnable, conducted
+from coord.workers.errors import UnknownFunction
+from coord.workers.facade.producer import Producer
+
+if TYPE_CHECKING:
+    from coord.workers.app.function import Declared
+    from coord.workers.flows.async_flow import AsyncFlow
+    from coord.workers.flows.flow import Flow
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T")
+
+
+class Declaring(Protocol):
+    """`@app.job(...)`: takes a function, sync or async, and returns the job; only a type."""
+
+    @overload
+    def __call__(
+        self, function: Callable[Concatenate[Context, P], Coroutine[Any, Any, R]]
+    ) -> "Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]": ...
+    @overload
+    def __call__(  # type: ignore[overload-overlap]  # the first that fits is meant
+        self, function: Callable[Concatenate[Context, P], R]
+    ) -> "Declared[P, R, Concatenate[Context, P], R]": ...
+    @overload
+    def __call__(
+        self, function: "Callable[Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]]"
+    ) -> "Declared[P, R, Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]]": ...
+    @overload
+    def __call__(
+        self, function: "Callable[Concatenate[Flow, P], R]"
+    ) -> "Declared[P, R, Concatenate[Flow, P], R]": ...
+    @overload
+    def __call__(
+        self, function: Callable[P, Coroutine[Any, Any, R]]
+    ) -> "Declared[P, R, P, Coroutine[Any, Any, R]]": ...
+    @overload
+    def __call__(self, function: Callable[P, R]) -> "Declared[P, R, P, R]": ...
+
+
+class Registry(Producer):
+    """The methods of `App` that declare and find job functions."""
+
+    @overload
+    def job(
+        self, function: Callable[Concatenate[Context, P], Coroutine[Any, Any, R]], /
+    ) -> "Declared[P, R, Concatenate[Context, P], Coroutine[Any, Any, R]]": ...
+
+    @overload
+    def job(  # type: ignore[overload-overlap]  # the first that fits is meant
+        self, function: Callable[Concatenate[Context, P], R], /
+    ) -> "Declared[P, R, Concatenate[Context, P], R]": ...
+
+    @overload
+    def job(
+        self, function: "Callable[Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]]", /
+    ) -> "Declared[P, R, Concatenate[AsyncFlow, P], Coroutine[Any, Any, R]]": ...
+
+    @overload
+    def job(
+        self, function: "Callable[Concatenate[Flow, P], R]", /
+    ) -> "Declared[P, R, Concatenate[Flow, P], R]": ...
+
+    @overload
+    def job(
+        self, function: Callable[P, Coroutine[Any, Any, R]], /
+    ) -> "Declared[P, R, P, Coroutine[Any, Any, R]]": ...
+
+    @overload
+    def job(self, function: Callable[P, R], /) -> "Declared[P, R, P, R]": ...
+
+    @overload
+    def job(
+        self,
+        *,
+        name: str | None = None,
+        run_in: RunIn | None = None,
+        no_retry_for: Iterable[type[BaseException]] = (),
+        version: int | None = None,
+        plain_result: bool = False,
+        **options: Unpack[OptionChanges],
+    ) -> Declaring: ...
+
+    def job(  # type: ignore[misc]  # mypy does not see that **Any takes every Unpack
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str | None = None,
+        run_in: RunIn | None = None,
+        no_retry_for: Iterable[type[BaseException]] = (),
+        version: int | None = None,
+        plain_result: bool = False,
+        **options: Any,
+    ) -> Any:
+        """Declare a job function: `@app.job` or `@app.job(queue="mail")`.
+
+        A first parameter of type Flow or AsyncFlow makes it durable.
+
+        Args:
+            function: the function, if the decorator has no arguments.
+            name: the name by which workers know it; None for the function's own name.
+            run_in: "child" for a child process (the default), "thread", or "loop", which is the
+                default and the only choice for `async def`.
+            no_retry_for: exception types, including their subclasses, after which the job is not
+                retried, like after `NoRetry`.
+            version: the version of a durable function, from 1; see `Flow.version`.
+            plain_result: keep codecs from its result, so that pipelines can pass it on.
+            options: see JobOptions.
+
+        Raises:
+            Misuse: raised when the decorated module is imported. The name is taken or invalid, an
+                option is invalid, or the function cannot run as a job, because it is a method, a
+                generator, or has arguments without names. If the same code is run again, as in a
+                notebook, the new function replaces the old one.
+        """
+        given = JobOptions().changed(cast("OptionChanges", options))
+        hopeless = _error_types(no_retry_for)
+
+        def declare(function: Callable[..., Any]) -> JobType[..., Any]:
+            if isinstance(function, JobType):  # already a job function, under another name
+                function = function.function
+            job_name = self._free_name(function, name)
+            signature = Signature(job_name, function, _flow_class)
+            place = place_of(job_name, function, run_in)
+            is_async = inspect.iscoroutinefunction(function)
+            number = version_of(job_name, function, signature, version)
+            run = conducted(function, Declaration(self, number, hopeless)) if number else function
+            runnable = Runnable(
+                place, is_async, run, signature, self.hooks, self.timer, hopeless, given.limits,
+                number, self.codecs, plain_result, self.wait,
+            )  # fmt: skip
+            return self._add(JobType(self, job_name, function, signature, given), runnable)
+
+        return declare if function is None else declare(function)
+
+    @overload
+    def batch(
+        self,
+        item: Callable[Concatenate[Context, P], T],
+        /,
+        *,
+        size: int,
+        wait_ms: int,
+        name: str | None = None,
+        run_in: RunIn | None = None,
+        no_retry_for: Iterable[type[BaseException]] = (),
+        plain_result: bool = False,
+        **options: Unpack[OptionChanges],
+    ) -> DeclaringBatch[P, T]: ...
+
+    @overload
+    def batch(
+        self,
+        item: Callable[P, T],
+        /,
+        *,
+        size: int,
+        wait_ms: int,
+        name: str | None = None,
+        run_in: RunIn | None = None,
+        no_retry_for: Iterable[type[BaseException]] = (),
+        plain_result: bool = False,
+        **options: Unpack[OptionChanges],
+    ) -> DeclaringBatch[P, T]: ...
+
+    def batch(
+        self,
+        item: Callable[..., Any],
+        /,
+        *,
+        size: int,
+        wait_ms: int,
+        name: str | None = None,
+        run_in: RunIn | None = None,
+        no_retry_for: Iterable[type[BaseException]] = (),
+        plain_result: bool = False,
+        **options: Any,
+    ) -> Any:
+        """Declare a function that takes many jobs in one call: `@app.batch(Row, size=100, ...)`.
+
+        Its jobs are enqueued singly, with the arguments of `item`. The function gets a list of
+        items, after a Context of the whole call if it asks for one. It returns a list of the same
+        length and order, with each job's result or exception; if it is annotated with `-> None`, it
+        may return None for the success of all. An exception that it raises is that of each job, and
+        any other return value fails the attempt of each.
+
+        Args:
+            item: a class or function that makes an item from the arguments of one job. A first
+                parameter of type Context gets the context of that job.
+            size: the most jobs in one call, 1 to 10,000.
+            wait_ms: how long a job waits for others, from when it was enqueued or due; at most an
+                hour.
+            name: as for `job`.
+            run_in: as for `job`.
+            no_retry_for: as for `job`.
+            plain_result: as for `job`.
+            options: see JobOptions. The soft and hard limits apply to the whole call.
+
+        Raises:
+            Misuse: as for `job`; or the function is durable or does not take one list, or all
+                its jobs have the same order key.
+        """
+        given = JobOptions().changed(cast("OptionChanges", options))
+        hopeless, batching = (
+            _error_types(no_retry_for),
+            checked_batching(size, wait_ms, given.order),
+        )
+
+        def declare(function: Callable[..., Any]) -> JobType[..., Any]:
+            if isinstance(function, JobType):
+                function = function.function
+            job_name = self._free_name(function, name)
+            batch = batch_function(job_name, function, item, batching, self.timer)
+            runnable = Runnable(
+                place_of(job_name, function, run_in), batch.is_async,
+                batch.stand_in if batch.is_async else item, batch.signature, self.hooks, self.timer,
+                hopeless, given.limits, 0, self.codecs, plain_result, self.wait, batch=batch,
+            )  # fmt: skip
+            return self._add(JobType(self, job_name, function, batch.signature, given), runnable)
+
+        return declare
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of its job functions, sorted."""
+        return tuple(sorted(self._jobs))
+
+    @property
+    def queues(self) -> dict[str, str]:
+        """The default queue of each job function, by name."""
+        return {name: job.default_options.queue for name, job in self._jobs.items()}
+
+    def job_type(self, name: str) -> JobType[..., Any]:
+        """Return the job function with a name.
+
+        Raises:
+            UnknownFunction: there is none; the message lists the existing names.
+        """
+        found = self._jobs.get(name)
+        if found is None:
+            known = ", ".join(self.names) or "none"
+            raise UnknownFunction(
+                f"no job named {name!r}; there are: {known}", ErrorCode.INVALID_OPTION
+            )
+        return found
+
+    def find(self, name: str) -> Runnable | None:
+        """Return the function with a name, ready to run on a worker; None if there is none."""
+        found, hooks = self._runnables.get(name), self.hooks
+        if found is not None and found.hooks != hooks:
+            found = self._runnables[name] = evolve(found, hooks=hooks)
+        return found
+
+    def _free_name(self, function: Callable[..., Any], given: str | None) -> str:
+        """Return the name of a function that can be declared."""
+        name = name_of(function, given)
+        check_function(name, function)
+        if name in self._jobs and not Origin.of(function).replaces(self._origins[name]):
+            raise Misuse(f"there is a job {name!r} already", ErrorCode.INVALID_OPTION)
+        return name
+
+    def _add(self, job: JobType[..., Any], runnable: Runnable) -> JobType[..., Any]:
+        self._jobs[job.name], self._runnables[job.name] = job, runnable
+        self._origins[job.name] = Origin.of(job.function)
+        return job
+
+
+def _flow_class(name: str) -> type[DurableContext]:
+    """Return Flow or AsyncFlow; imported late, because most applications need neither."""
+    from coord.workers.flows.async_flow import AsyncFlow
+    from coord.workers.flows.flow import Flow
+
+    return AsyncFlow if name == "AsyncFlow" else Flow
+
+
+def _error_types(given: object) -> tuple[type[BaseException], ...]:
+    found = tuple(given) if isinstance(given, Iterable) else (given,)
+    if not all(isinstance(each, type) and issubclass(each, BaseException) for each in found):
+        raise Misuse(f"no_retry_for {given!r:.100}: exception types", ErrorCode.INVALID_OPTION)
+    return found

@@ -1,0 +1,111 @@
+"""The blocking stores of an application, such as `app.jobs`.
+
+Each is imported on first use, so that a program that only enqueues starts quickly.
+"""
+
+from collections.abc import (
+    Callable,
+    Sequence,
+)
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    cast,
+)
+
+from coord.client.event_loop import refuse_to_stop_loop
+from coord.recipes.face import Face
+from coord.workers.app.hooks import Hooks
+from coord.workers.app.stages import with_codecs, with_hooks
+from coord.workers.facade.base import AppBase
+from coord.workers.pipelines.spec import Pipeline
+
+if TYPE_CHECKING:
+    from coord.workers import blocking
+
+
+class Stores(AppBase):
+    """The properties of `App` that return stores."""
+
+    @property
+    def jobs(self) -> "blocking.JobStore":
+        """The job store, with blocking versions of all methods of JobStore."""
+        return cast("blocking.JobStore", self._face(self.wait(self.store())))
+
+    @property
+    def flows(self) -> "blocking.FlowStore":
+        """The journals of durable functions, with blocking versions of all methods of FlowStore."""
+        from coord.workers.flows.store import FlowStore
+
+        return cast("blocking.FlowStore", self._facing(FlowStore))
+
+    @property
+    def schedules(self) -> "blocking.ScheduleStore":
+        """The schedules, with blocking versions of all methods of ScheduleStore."""
+        from coord.workers.schedules.store import ScheduleStore
+
+        return cast("blocking.ScheduleStore", self._facing(ScheduleStore))
+
+    @property
+    def pipelines(self) -> "blocking.PipelineStore":
+        """The pipelines, with blocking versions of all methods of PipelineStore."""
+        from coord.workers.pipelines.store import PipelineStore
+
+        store = self._facing(PipelineStore, self.before_start, self.codecs)
+        return cast("blocking.PipelineStore", store)
+
+    @property
+    def gates(self) -> "blocking.GateStore":
+        """The gates, with blocking versions of all methods of GateStore."""
+        from coord.workers.gates.store import GateStore
+
+        return cast("blocking.GateStore", self._facing(GateStore))
+
+    @property
+    def limits(self) -> "blocking.LimitStore":
+        """The limits, with blocking versions of all methods of LimitStore."""
+        from coord.workers.limits.store import LimitStore
+
+        return cast("blocking.LimitStore", self._facing(LimitStore))
+
+    @property
+    def before_start(self) -> Callable[[Pipeline], Pipeline] | None:
+        """Applies hooks and codecs to a pipeline, for a `PipelineStore`; None without any."""
+        return self._prepared if self.hooks or self.codecs else None
+
+    def _prepared(self, pipeline: Pipeline, hooks: Sequence[Hooks] | None = None) -> Pipeline:
+        pipeline = with_hooks(pipeline, self.hooks if hooks is None else hooks)
+        plain = {name for name, each in self._runnables.items() if each.plain_result}
+        return pipeline if self.codecs is None else with_codecs(pipeline, self.codecs, plain)
+
+    def _facing(self, kind: Callable[..., object], *more: object) -> Face:
+        """Return a blocking store of the same space; each client has one of each kind."""
+
+        async def made() -> object:
+            jobs = await self.store()
+            stores = self._stores.setdefault(jobs, {})
+            if (kind, more) not in stores:
+                stores[kind, more] = kind(jobs.client, self.places, self.timer, *more)
+            return stores[kind, more]
+
+        return self._face(self.wait(made()))
+
+    def _face(self, store: object) -> Face:
+        return _StoreFace(self._connections.portal, store)
+
+
+class _StoreFace(Face):
+    """A blocking store, which does not wait for the work of others on a running event loop."""
+
+    def __getattr__(self, name: str) -> Any:
+        found = super().__getattr__(name)
+        if name not in ("wait", "endings"):
+            return found
+        kind = type(self._target).__name__
+
+        def wait(*args: Any, **kwargs: Any) -> Any:
+            twin = f"the awaitable `{kind}((await app.store()).client, app.places).{name}()`"
+            refuse_to_stop_loop(f"{name}() of a blocking {kind}", twin)
+            return found(*args, **kwargs)
+
+        return wait
