@@ -1,0 +1,272 @@
+"""The standard spellings of arguments: `timeout` for `timeout_ms`, and `max_attempts`.
+
+Inside coord and in stored data, a duration is a number whose name ends in its unit. Programs may
+use the name without the unit, and pass a `timedelta` or a number of seconds. `alias_of` is the rule
+for the names; the rest applies it:
+
+    to_ms, to_seconds        in a function that declares both arguments
+    Aliases                  to `**options`
+    AliasedMeta, aliased     to the fields of a msgspec struct or an attrs class
+    from_data                to the contents of a file or a request
+"""
+
+import functools
+import inspect
+import math
+from collections.abc import Callable, Iterable, Mapping
+from datetime import timedelta
+from typing import Any, TypeAlias, TypeVar
+
+import msgspec
+import msgspec.inspect
+
+from coord.errors import ErrorCode, Misuse
+
+Duration: TypeAlias = timedelta | float
+"""A `timedelta`, or a number of seconds."""
+
+ALIAS: Any = ...
+"""The default of a field that declares an alias to type checkers."""
+
+T = TypeVar("T")
+N = TypeVar("N", bound=float | None)
+
+_IRREGULAR = {
+    "attempts_max": "max_attempts",
+    "blocked_ms_max": "max_blocked",
+    "catch_up_ms": "catch_up_window",
+    "expires_ms": "expires_after",
+    "for_ms": "duration",
+    "wait_max_ms": "max_wait",
+}
+
+
+def alias_of(name: str) -> str | None:
+    """Return the standard spelling of an argument or field; None if it has no other."""
+    if name in _IRREGULAR:
+        return _IRREGULAR[name]
+    return name.rpartition("_")[0] if unit_of(name) else None
+
+
+def unit_of(name: str) -> str:
+    """Return "ms" or "s" for the name of a duration, and "" for any other."""
+    stem, _, unit = name.removesuffix("_max").rpartition("_")
+    return unit if stem and unit in ("ms", "s") and not stem.endswith("unix") else ""
+
+
+def seconds(name: str, duration: object) -> float:
+    """Return a Duration in seconds; its range is for the caller to check.
+
+    Raises:
+        Misuse: it is neither a `timedelta` nor a finite number; the message begins with `name`.
+    """
+    if isinstance(duration, timedelta):
+        return duration.total_seconds()
+    is_bool = isinstance(duration, bool)
+    if is_bool or not isinstance(duration, int | float) or not -math.inf < duration < math.inf:
+        detail = f"{name} {duration!r:.100}: a timedelta or a number of seconds"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return duration
+
+
+def milliseconds(name: str, duration: object) -> int:
+    """Return a Duration in the nearest whole milliseconds; see `seconds`.
+
+    Only zero gives 0, because that often means "no limit".
+    """
+    whole, fraction = divmod(number := seconds(name, duration), 1)
+    return int(whole) * 1000 + round(fraction * 1000) or (number > 0) - (number < 0)
+
+
+def to_ms(
+    name: str, duration: Duration | None, ms: N | timedelta, default: float | None = None
+) -> N | int:
+    """Return the milliseconds of two arguments, such as `timeout` and `timeout_ms`.
+
+    Args:
+        name: the name of the first.
+        duration: its value; None if it was not given.
+        ms: the value of the second, which is a `timedelta` if one was passed by position.
+        default: the default of the second.
+
+    Raises:
+        Misuse: both were given, or the first is not a Duration.
+    """
+    if duration is None:
+        return milliseconds(name, ms) if isinstance(ms, timedelta) else ms
+    if ms != default:
+        raise _given_twice(name)
+    return milliseconds(name, duration)
+
+
+def to_seconds(
+    name: str, duration: Duration | None, s: N | timedelta, default: float | None = None
+) -> N | float:
+    """Like `to_ms`, for arguments such as `timeout` and `timeout_s`."""
+    if duration is None:
+        return s.total_seconds() if isinstance(s, timedelta) else s
+    if s != default:
+        raise _given_twice(name)
+    return seconds(name, duration)
+
+
+def required(name: str, value: T | None) -> T:
+    """Return the result of `to_ms` or `to_seconds`, where one of the arguments must be given.
+
+    Raises:
+        TypeError: neither was, as for any missing argument.
+    """
+    if value is None:
+        raise TypeError(f"missing required argument: {name!r}")
+    return value
+
+
+def _given_twice(name: str) -> Misuse:
+    return Misuse(f"{name} is given twice, in two spellings", ErrorCode.INVALID_OPTION)
+
+
+class Aliases:
+    """The standard spellings of some fields.
+
+    Attributes:
+        fields: the name of the field for each alias.
+    """
+
+    def __init__(self, names: Iterable[str]) -> None:
+        self._names = tuple(names)
+        self.fields = {
+            alias: name
+            for name in self._names
+            if (alias := alias_of(name)) and alias not in self._names
+        }
+        self._converters: dict[str, Callable[[str, object], float]] = {
+            name: milliseconds if unit == "ms" else seconds
+            for name in self._names
+            if (unit := unit_of(name))
+        }
+        self._positions = [at for at, name in enumerate(self._names) if name in self._converters]
+
+    def resolve(self, given: Mapping[str, Any]) -> dict[str, Any]:
+        """Return keyword arguments in the names and units of the fields; others stay as they are.
+
+        Raises:
+            Misuse: a field is given in both spellings, or a duration is none.
+        """
+        resolved = {}
+        for key, value in given.items():
+            if key not in self.fields and not isinstance(value, timedelta):
+                resolved[key] = value
+                continue
+            name = self.fields.get(key, key)
+            if name != key and name in given:
+                raise _given_twice(key)
+            convert = self._converters.get(name)
+            resolved[name] = value if convert is None or value is None else convert(key, value)
+        return resolved
+
+    def resolve_positional(self, given: tuple[Any, ...]) -> tuple[Any, ...]:
+        """Return positional arguments with each `timedelta` in the unit of its field."""
+        for at in self._positions:
+            if at < len(given) and isinstance(given[at], timedelta):
+                name = self._names[at]
+                given = (*given[:at], self._converters[name](name, given[at]), *given[at + 1 :])
+        return given
+
+    def signature(self, plain: inspect.Signature) -> inspect.Signature:
+        """Return a constructor's signature with the aliases, for `help` and completion."""
+        added = (
+            inspect.Parameter(alias, inspect.Parameter.KEYWORD_ONLY, default=ALIAS)
+            for alias in self.fields
+        )
+        return plain.replace(parameters=[*plain.parameters.values(), *added])
+
+    def add_properties(self, cls: type) -> None:
+        """Make the fields of a class readable by their aliases, durations as `timedelta`."""
+        for alias, name in self.fields.items():
+            if not hasattr(cls, alias):
+                doc = f"`{name}` as a timedelta." if unit_of(name) else f"The same as `{name}`."
+                setattr(cls, alias, property(functools.partial(_read, name), doc=doc))
+
+
+def _read(name: str, instance: object) -> object:
+    value, unit = getattr(instance, name), unit_of(name)
+    if value is None or not unit:
+        return value
+    return timedelta(milliseconds=value) if unit == "ms" else timedelta(seconds=value)
+
+
+def aliased(cls: type[T]) -> type[T]:
+    """Let an attrs class or a dataclass take and show its fields by their aliases too.
+
+    For type checkers, the aliases are the fields of a base class that exists only for them.
+    """
+    plain = cls.__init__
+    signature = inspect.signature(plain)
+    aliases = Aliases(signature.parameters)
+
+    @functools.wraps(plain)
+    def init(*args: Any, **kwargs: Any) -> None:
+        plain(*aliases.resolve_positional(args), **aliases.resolve(kwargs))
+
+    vars(init)["__signature__"] = aliases.signature(signature)
+    cls.__init__ = init  # type: ignore[method-assign]
+    aliases.add_properties(cls)
+    return cls
+
+
+class AliasedMeta(msgspec.StructMeta):
+    """Does for a struct, which cannot have an `__init__`, what `aliased` does; the encoding stays.
+
+    For type checkers, the struct declares `delay: Duration = ALIAS` under `if TYPE_CHECKING`.
+    Decoding and `msgspec.structs.replace` know no aliases and cost nothing more, so code that runs
+    for every job uses them instead of the constructor.
+    """
+
+    def __init__(cls, *args: Any, **kwargs: Any) -> None:
+        cls._aliases = Aliases(cls.__struct_fields__)
+        cls._aliases.add_properties(cls)
+
+    def __call__(cls, /, *args: Any, **kwargs: Any) -> Any:
+        """Make an instance."""
+        aliases = cls._aliases
+        kwargs = kwargs and aliases.resolve(kwargs)
+        return super().__call__(*aliases.resolve_positional(args), **kwargs)
+
+    @property
+    def __signature__(cls) -> inspect.Signature:
+        return cls._aliases.signature(super().__signature__)
+
+
+def from_data(data: object, kind: type[T]) -> T:
+    """Like `msgspec.convert`, for what people write: structs at any depth may use aliases.
+
+    Raises:
+        msgspec.ValidationError: the data is not of this type; the message names the place.
+    """
+    return msgspec.convert(_resolved(data, _type_info(kind), "$"), kind)
+
+
+_type_info: Callable[[Any], msgspec.inspect.Type] = functools.cache(msgspec.inspect.type_info)
+_aliases_of = functools.cache(Aliases)
+
+
+def _resolved(data: object, kind: msgspec.inspect.Type | None, path: str) -> object:
+    """Follow the type through the data, so that the keys of users' own values stay untouched."""
+    match data, kind:
+        case dict() | list(), msgspec.inspect.UnionType(types=choices):
+            for choice in choices:
+                data = _resolved(data, choice, path)
+        case list() as items, msgspec.inspect.CollectionType(item_type=inner):
+            return [_resolved(item, inner, f"{path}[{at}]") for at, item in enumerate(items)]
+        case dict() as values, msgspec.inspect.DictType(value_type=inner):
+            return {key: _resolved(each, inner, f"{path}.{key}") for key, each in values.items()}
+        case dict() as values, msgspec.inspect.StructType(fields=fields, tag=tag) as struct:
+            if tag is not None and values.get(struct.tag_field, tag) != tag:
+                return data
+            types = {field.encode_name: field.type for field in fields}
+            try:
+                values = _aliases_of(tuple(types)).resolve(values)
+            except Misuse as error:
+                raise msgspec.ValidationError(f"{error} - at `{path}`") from None
+            return {key: _resolved(values[key], types.get(key), f"{path}.{key}") for key in values}
+    return data
