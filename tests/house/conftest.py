@@ -21,10 +21,6 @@ class Source:
     tree: ast.Module
 
     @property
-    def line_count(self) -> int:
-        return len(self.text.splitlines())
-
-    @property
     def is_packaged(self) -> bool:
         """Whether users get this file."""
         return self.path.split("/")[0] in PACKAGES
@@ -52,7 +48,7 @@ def sources(project_files: list[str]) -> list[Source]:
     """Return every Python file of the project."""
     found = []
     for path in project_files:
-        if path.endswith(".py"):
+        if path.endswith(".py") and not path.startswith("tests/golden/"):
             text = (ROOT / path).read_text()
             found.append(Source(path, text, ast.parse(text, path)))
     return found

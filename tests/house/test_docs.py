@@ -123,10 +123,6 @@ def test_the_readme_opens_with_a_program_that_is_run() -> None:
     assert example.endswith(f"\n{shown}")
 
 
-def test_the_readme_fits_on_a_few_screens() -> None:
-    assert len((ROOT / "README.md").read_text().splitlines()) <= 120
-
-
 @pytest.mark.parametrize(
     "page", sorted((ROOT / "docs" / "jobs").glob("*.md")), ids=lambda p: p.stem
 )

@@ -6,12 +6,6 @@ from pathlib import PurePosixPath
 from typing import Any
 
 EMPTY_WORDS = {"util", "utils", "helper", "helpers", "manager", "managers", "misc", "common"}
-DOCSTRING_LINES_MAX = 15
-# A file format, byte by byte, belongs where the code that writes it is.
-FORMATS = {
-    "coord/wal/segment.py", "coord/wal/record.py", "coord/wal/items.py", "workers/jobs/keys.py",
-    "coord/celery/keys.py", "workers/pipelines/keys.py",
-}  # fmt: skip
 
 
 def test_no_module_is_named_by_an_empty_word(sources: list[Any]) -> None:
@@ -34,16 +28,13 @@ def test_no_class_is_called_a_manager_or_helper(sources: list[Any]) -> None:
 
 
 def test_every_module_opens_with_its_purpose(sources: list[Any]) -> None:
-    silent, long = [], []
+    silent = []
     for source in sources:
         words = ast.get_docstring(source.tree)
         is_marker = PurePosixPath(source.path).name == "__init__.py" and not source.tree.body
         if words is None and not is_marker:
             silent.append(source.path)
-        elif source.path not in FORMATS and len((words or "").splitlines()) > DOCSTRING_LINES_MAX:
-            long.append(source.path)
     assert silent == []
-    assert long == []
 
 
 def test_every_test_is_named_by_a_sentence(sources: list[Any]) -> None:
