@@ -9,8 +9,12 @@ import pytest
 pytestmark = pytest.mark.integration
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
-# The same as written before `coord.workers` and `coord.recipes` were there; never changed.
-OLD_NAMES = Path(__file__).with_name("old_names")
+# The examples as released, unless they are still the same. 0.3.0 has those of 0.2.0 unchanged.
+RELEASED = [
+    path
+    for path in sorted(EXAMPLES.parent.glob("tests/golden/releases/*/examples/*.py"))
+    if path.read_bytes() != (EXAMPLES / path.name).read_bytes()
+]
 
 PRINTED = {
     "01_put_get.py": """\
@@ -192,12 +196,10 @@ def test_an_example_prints_what_it_should_however_often_it_is_run(
         assert (ran.stdout, ran.stderr, ran.returncode) == (PRINTED[name], "", 0)
 
 
-@pytest.mark.parametrize("name", sorted(path.name for path in OLD_NAMES.glob("[0-9]*.py")))
-def test_an_example_that_imports_by_the_old_names_prints_the_same(
-    name: str, environment: dict[str, str]
-) -> None:
-    ran = _run(OLD_NAMES / name, environment)
-    assert (ran.stdout, ran.stderr, ran.returncode) == (PRINTED[name], "", 0)
+@pytest.mark.parametrize("path", RELEASED, ids=lambda path: f"{path.parts[-3]}-{path.stem}")
+def test_an_example_of_a_release_prints_the_same(path: Path, environment: dict[str, str]) -> None:
+    ran = _run(path, environment)
+    assert (ran.stdout, ran.stderr, ran.returncode) == (PRINTED[path.name], "", 0)
 
 
 def _run(program: Path, environment: dict[str, str]) -> subprocess.CompletedProcess[str]:

@@ -13,7 +13,7 @@ import coord
 from coord.old_names.moved import MOVED
 from coord.workers.child.__main__ import NOT_LOADED
 
-GOLDEN = Path(__file__).parents[2] / "golden"
+GOLDEN = Path(__file__).parents[2] / "golden" / "releases"
 """Has a file of names for each release: a line for each module, with what it defined."""
 
 GONE = {
@@ -48,12 +48,12 @@ for line in Path(sys.argv[1]).read_text().splitlines():
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("release", "gone"), [("0.1", GONE), ("3822c5d", set())])
+@pytest.mark.parametrize(("release", "gone"), [("0.1.0", GONE), ("0.2.0", set())])
 def test_every_module_and_name_of_a_release_can_be_imported(
     release: str, gone: set[str], tmp_path: Path
 ) -> None:
     done = subprocess.run(
-        [sys.executable, "-W", "error", "-c", LOOK, str(GOLDEN / f"names-{release}.txt")],
+        [sys.executable, "-W", "error", "-c", LOOK, str(GOLDEN / release / "modules.txt")],
         cwd=tmp_path, capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr

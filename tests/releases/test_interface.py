@@ -1,0 +1,48 @@
+"""Every public name, method, parameter, command and option of a release still exists."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.releases import interface
+
+
+@pytest.mark.integration
+def test_nothing_public_of_any_release_is_lost(tmp_path):
+    files = sorted(interface.ROOT.glob("tests/golden/releases/*/interface.txt"))
+    assert len(files) >= 3
+    # In its own process, because importing an old path adds old names to the new modules.
+    command = [sys.executable, interface.__file__, "check", *map(str, files)]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    assert not done.stdout, done.stdout
+
+
+@pytest.mark.parametrize(
+    ("released", "now", "fits"),
+    [
+        ("a, b=", lambda a, b=0, c=0, *, d=0: 0, True),
+        ("a, /", lambda renamed: 0, True),
+        ("*, a", lambda **options: 0, True),
+        ("a", lambda renamed, **options: 0, False),
+        ("a, b=", lambda a, inserted=0, b=0: 0, False),
+        ("a, b=", lambda a, *, b=0: 0, False),
+        ("a, b=", lambda a, b: 0, False),
+        ("a", lambda a, /: 0, False),
+        ("", lambda *, required: 0, False),
+        ("*, a=", lambda: 0, False),
+        ("*rest", lambda: 0, False),
+        ("**options", lambda: 0, False),
+    ],
+)
+def test_a_changed_signature_must_take_every_released_call(released, now, fits):
+    assert (interface.broken_call(released, now) == "") is fits
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["coord.gone:Name", "coord:Client.gone(self)", "coord gone", "coord put --gone", "route GET /"],
+)
+def test_each_kind_of_loss_is_found(line):
+    assert interface.loss(line)
