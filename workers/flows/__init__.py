@@ -1,7 +1,7 @@
 """Durable functions: jobs that record their steps, and continue by replay on any worker.
 
     flow, async_flow   the API, and the shells that carry out the effects of a run
-    replay             what each call of the API does, as generators of effects        (no I/O)
+    replay/            what each call of the API does, as generators of effects        (no I/O)
     journal, records   the records of one job: in memory, and as stored                (no I/O)
     steps              options, names and values of steps
     tasks              the tasks of an async function: their names, and their order

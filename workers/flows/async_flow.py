@@ -13,17 +13,18 @@ from coord.workers.flows.base import PLAIN, FlowBase, in_step, inspector_here, u
 from coord.workers.flows.errors import Suspended
 from coord.workers.flows.flow import within_limit
 from coord.workers.flows.messages import Answer, Limit, Request, decode_answer
-from coord.workers.flows.replay import (
-    NO_DEFAULT,
+from coord.workers.flows.replay.effects import (
     Begin,
     Effect,
     Effects,
     Flush,
     Invoke,
     Linger,
+    Race,
     Turn,
     Wait,
 )
+from coord.workers.flows.replay.signals import NO_DEFAULT
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.flows.tasks import Scheduler
 from coord.workers.jobs.job import JobId
@@ -111,7 +112,7 @@ class AsyncFlow(FlowBase):
 
     async def save(self, position: R) -> R:
         """See `Flow.save`; only for the function's own task, while no other one uses the flow."""
-        kept: R = await self._drive(self._replay.save(self._strand(), position))
+        kept: R = await self._drive(self._replay.loops.save(self._strand(), position))
         return kept
 
     # --- for the application ---
@@ -125,14 +126,14 @@ class AsyncFlow(FlowBase):
         self._flushing: list[asyncio.Future[None]] = []
         self._flushed: list[asyncio.Future[None]] = []
         """Those who wait for the write that is under way, and for no later one."""
-        self.scheduler = Scheduler(self._replay, self._timer)
+        self.scheduler = Scheduler(self._replay.run, self._timer)
         try:
             await self._drive(self._replay.load())
             self._running.report_start()
             result, error = await self._run(body)
             await self._drive(self._replay.conclude(error))
         except BaseException as raised:  # noqa: BLE001 - raised again below
-            outcome = self._replay.halt or raised
+            outcome = self._replay.run.halt or raised
         else:
             await self._inspect(body, result)
             self._leave(None)
@@ -142,7 +143,7 @@ class AsyncFlow(FlowBase):
 
     async def enqueue_recorded_async(self, jobs: Sequence[NewJob]) -> list[JobId]:
         """See DurableContext."""
-        return await self._drive(self._replay.enqueue(self._strand(), jobs))
+        return await self._drive(self._replay.children.enqueue(self._strand(), jobs))
 
     async def endings_recorded_async(
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
@@ -150,7 +151,7 @@ class AsyncFlow(FlowBase):
         """See DurableContext."""
         left, due_unix_ms = dict(enumerate(jobs)), self._results_deadline(timeout_s)
         while left:
-            waiting = self._replay.endings(self._strand(), left, due_unix_ms, as_ended)
+            waiting = self._replay.children.endings(self._strand(), left, due_unix_ms, as_ended)
             told = await self._drive(waiting)
             for number, _ in told:
                 del left[number]
@@ -161,18 +162,18 @@ class AsyncFlow(FlowBase):
     async def _run(self, body: Callable[[], Any]) -> tuple[object, BaseException | None]:
         if inspector := inspector_here.get():
             self.scheduler.around = partial(inspector.watching, self.name)
-        replay, was_frozen = self._replay, self._replay.is_frozen
+        replay, was_frozen = self._replay, self._replay.run.is_frozen
         main = self.scheduler.start(body(), self)
         try:
             await self.scheduler.run(main)
         except asyncio.CancelledError as error:  # by the worker, as at the soft limit
             return None, error
         finally:
-            halt, replay.halt = replay.halt, replay.halt or Suspended()
+            halt, replay.run.halt = replay.run.halt, replay.run.halt or Suspended()
             await self.scheduler.close()
-            if isinstance(replay.halt, Suspended):
-                replay.halt = halt
-            replay.is_frozen &= was_frozen
+            if isinstance(replay.run.halt, Suspended):
+                replay.run.halt = halt
+            replay.run.is_frozen &= was_frozen
             raised = asyncio.CancelledError() if main.cancelled() else main.exception()
         return (None, raised) if raised else (main.result(), None)
 
@@ -180,10 +181,10 @@ class AsyncFlow(FlowBase):
         if inspector := inspector_here.get():
             first = self._replay
             self._replay = again = first.again()
-            self.scheduler = Scheduler(again, self._timer)
+            self.scheduler = Scheduler(again.run, self._timer)
             same, error = await self._run(body)
             self._replay = first
-            inspector.compare(self.name, first, again, (result, error or same))
+            inspector.compare(self.name, first.run, again.run, (result, error or same))
 
     async def _drive(self, effects: Effects[R]) -> R:
         """Carry out the effects of a call, and return its result."""
@@ -210,22 +211,29 @@ class AsyncFlow(FlowBase):
 
     async def _do(self, effect: Effect, *, is_scheduled: bool) -> object:
         scheduler, replay = self.scheduler, self._replay
-        if replay.journal.is_urgent and not self._writing:
+        if replay.run.journal.is_urgent and not self._writing:
             asyncio.get_running_loop().call_soon(self._post_urgent)
         if isinstance(effect, Turn | Begin):
             if not scheduler.is_alone:
                 await (scheduler.turn(effect.order) if type(effect) is Turn else scheduler.begin())
             return None
+        if isinstance(effect, Race):
+            if not scheduler.is_alone:
+                await scheduler.race(effect.unix_ms, effect.sequence)
+            return None
         if isinstance(effect, Wait):
             if is_scheduled:
                 return await scheduler.wait(effect)
-            replay.suspend([effect])  # an undo, after the end of all tasks
+            replay.run.suspend([effect])  # an undo, after the end of all tasks
             raise Suspended
+        is_read = not isinstance(effect, Flush | Invoke | Linger)
         scheduler.working += 1
+        scheduler.reading += is_read
         try:
             return await self._work(effect)
         finally:
             scheduler.working -= 1
+            scheduler.reading -= is_read
 
     async def _work(self, effect: Flush | Invoke | Linger | Request) -> object:
         match effect:
@@ -261,27 +269,27 @@ class AsyncFlow(FlowBase):
     # --- writes: one at a time, with all that has come up meanwhile ---
 
     async def _flush(self) -> None:
-        if self._replay.journal.has_unsent or self._writing:
+        if self._replay.run.journal.has_unsent or self._writing:
             done: asyncio.Future[None] = asyncio.Future()
-            (self._flushing if self._replay.journal.has_unsent else self._flushed).append(done)
+            (self._flushing if self._replay.run.journal.has_unsent else self._flushed).append(done)
             self._post()
             await done
 
     def _post_urgent(self) -> None:
-        if self._replay.journal.is_urgent or self._flushing:
+        if self._replay.run.journal.is_urgent or self._flushing:
             self._post()
 
     def _post(self) -> None:
         if self._writing or self._link.hear is None:
             return
-        journal = self._replay.journal
+        journal = self._replay.run.journal
         while write := journal.next_write():
             self._writing = self._send(write)
         self._flushed, self._flushing = self._flushed + self._flushing, []
 
     def _hear(self, body: bytes) -> None:
         answer = decode_answer(body)
-        self._replay.hear(answer)
+        self._replay.run.on_answer(answer)
         self.scheduler.stir()
         if (answered := self._asked.pop(answer.number, None)) and not answered.done():
             answered.set_result(answer)

@@ -10,11 +10,16 @@ from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from typing import Any, ParamSpec, Protocol, cast
 
-from coord.errors import ErrorCode, Misuse
 from coord.workers.app.context import Declaration, DurableContext, Linked, body_here
+from coord.workers.flows.errors import misuse
 from coord.workers.flows.messages import Question, Request, encode
 from coord.workers.flows.records import Kind
-from coord.workers.flows.replay import Effects, Replay, Strand
+from coord.workers.flows.replay.calls import Strand
+from coord.workers.flows.replay.effects import (
+    Effects,
+)
+from coord.workers.flows.replay.lifecycle import Replay
+from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import Step, StepOptions
 from coord.workers.jobs.checks import TIME_MS_MAX, UNIX_MS_MAX
 from coord.workers.jobs.durable import check_signal_name
@@ -34,7 +39,7 @@ class Inspector(Protocol):
         """Return a context in which code of the job function `name` runs."""
         ...
 
-    def compare(self, name: str, first: Replay, again: Replay, results: tuple[Any, Any]) -> None:
+    def compare(self, name: str, first: Run, again: Run, results: tuple[Any, Any]) -> None:
         """Compare a run that has returned with its replay, which may have raised instead."""
         ...
 
@@ -50,7 +55,7 @@ class FlowBase(DurableContext):
     @property
     def version(self) -> int:
         """The version that the function had when this job was first started."""
-        return self._replay.mark.version
+        return self._replay.run.mark.version
 
     @property
     def key(self) -> str:
@@ -71,12 +76,12 @@ class FlowBase(DurableContext):
         """Random numbers that are the same at each replay. They are not fit for secrets."""
         strand = self._strand()
         if strand.chance is None:
-            strand.chance = random.Random(self._replay.key(strand.prefix))
+            strand.chance = random.Random(self._replay.run.key(strand.prefix))
         return strand.chance
 
     def uuid(self) -> uuid.UUID:
         """Return a new UUID, the same at each replay. It is not fit for secrets."""
-        return uuid.UUID(self._replay.key(self._strand().name("@uuid")), version=4)
+        return uuid.UUID(self._replay.run.key(self._strand().name("@uuid")), version=4)
 
     def now(self) -> datetime:
         """Return the time at which the function first came here, in UTC."""
@@ -102,13 +107,13 @@ class FlowBase(DurableContext):
     def _send(self, request: Request) -> int:
         """Send a request to the worker, and return its number."""
         number = next(self._numbers)
-        self._link.send(encode(Question(number, self._replay.mark, request)))
+        self._link.send(encode(Question(number, self._replay.run.mark, request)))
         return number
 
     def _leave(self, outcome: BaseException | None) -> None:
         """Send what is left to send. The worker writes it before it acts on the outcome."""
         self._link.hear = None
-        while outcome is not None and (write := self._replay.journal.next_write()):
+        while outcome is not None and (write := self._replay.run.journal.next_write()):
             self._send(write)
         self._send(self._replay.leave(outcome))
 
@@ -116,30 +121,36 @@ class FlowBase(DurableContext):
         """Return the strand of the caller, which must be the body of the function."""
         if body_here.get() is not self:
             raise misuse("a flow serves the body of its function: not its steps, nor other threads")
-        self._replay.check()
+        self._replay.run.check()
         return strand_here.get()
 
     def _now_unix_ms(self) -> int:
-        return self._replay.now(self._replay.call(self._strand(), Kind.NOW, "@now"))
+        return self._replay.timers.now(self._replay.run.call(self._strand(), Kind.NOW, "@now"))
 
     def _undo(self, step: Step) -> None:
-        self._replay.plan_undo(self._replay.step_call(self._strand(), Kind.UNDO, step), step)
+        self._replay.compensation.plan(
+            self._replay.steps.call(self._strand(), Kind.UNDO, step), step
+        )
 
     def _step(self, step: Step) -> Effects[Any]:
-        return self._replay.step(self._replay.step_call(self._strand(), Kind.STEP, step), step)
+        return self._replay.steps.step(
+            self._replay.steps.call(self._strand(), Kind.STEP, step), step
+        )
 
     def _sleep(self, due_unix_ms: int) -> Effects[None]:
-        call = self._replay.call(self._strand(), Kind.SLEEP, "@sleep")
-        return self._replay.sleep(call, due_unix_ms)
+        call = self._replay.run.call(self._strand(), Kind.SLEEP, "@sleep")
+        return self._replay.timers.sleep(call, due_unix_ms)
 
     def _wait(self, name: str, kind: Any, due_unix_ms: int, default: object) -> Effects[Any]:
-        call = self._replay.call(self._strand(), Kind.SIGNAL, f"@wait.{check_signal_name(name)}")
-        return self._replay.signal(call, name, kind, due_unix_ms, default)
+        call = self._replay.run.call(
+            self._strand(), Kind.SIGNAL, f"@wait.{check_signal_name(name)}"
+        )
+        return self._replay.signals.receive(call, name, kind, due_unix_ms, default)
 
     def _saved(self, start: object, kind: Any) -> Any:
         if kind is None:
             kind = Any if isinstance(start, _UNTYPED) else type(start)
-        return self._replay.saved(self._strand(), start, kind)
+        return self._replay.loops.saved(self._strand(), start, kind)
 
     def _after(self, days: float, hours: float, minutes: float, seconds: float, ms: float) -> int:
         """Return the time after a duration, in Unix milliseconds."""
@@ -188,8 +199,3 @@ def in_step(key: str) -> Iterator[None]:
     finally:
         _key_here.reset(before)
         body_here.reset(body)
-
-
-def misuse(detail: str) -> Misuse:
-    """Return the error for a wrong call."""
-    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -1,6 +1,6 @@
 """The exceptions of durable functions."""
 
-from coord.errors import Refused
+from coord.errors import ErrorCode, Misuse, Refused
 from coord.workers.errors import Cancelled as Cancelled
 
 
@@ -26,3 +26,8 @@ class Suspended(BaseException):
 
 class NotMendable(Refused):
     """The journal of a job cannot be changed as requested; the message says why."""
+
+
+def misuse(detail: str) -> Misuse:
+    """Return the error for a wrong call."""
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

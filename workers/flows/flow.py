@@ -15,25 +15,25 @@ from coord.workers.flows.base import (
     FlowBase,
     in_step,
     inspector_here,
-    misuse,
     strand_here,
     unix_ms_of,
 )
-from coord.workers.flows.errors import Suspended
+from coord.workers.flows.errors import Suspended, misuse
 from coord.workers.flows.messages import Answer, Limit, decode_answer
-from coord.workers.flows.replay import (
-    NO_DEFAULT,
+from coord.workers.flows.replay.calls import Strand
+from coord.workers.flows.replay.effects import (
     Begin,
     Effect,
     Effects,
     Flush,
     Invoke,
     Linger,
-    Strand,
+    Race,
     Turn,
     Wait,
-    too_long,
 )
+from coord.workers.flows.replay.signals import NO_DEFAULT
+from coord.workers.flows.replay.steps import too_long
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob
@@ -154,7 +154,7 @@ class Flow(FlowBase):
         Raises:
             Misuse: it cannot be kept, `saved` was not called, or an undo was planned since.
         """
-        kept: R = self._drive(self._replay.save(self._strand(), position))
+        kept: R = self._drive(self._replay.loops.save(self._strand(), position))
         return kept
 
     # --- for the application ---
@@ -172,7 +172,7 @@ class Flow(FlowBase):
             result, error = self._run(body)
             self._drive(self._replay.conclude(error))
         except BaseException as raised:  # noqa: BLE001 - raised again below
-            outcome = self._replay.halt or raised
+            outcome = self._replay.run.halt or raised
         else:
             self._inspect(body, result)
             self._leave(None)
@@ -182,7 +182,7 @@ class Flow(FlowBase):
 
     def enqueue_recorded(self, jobs: Sequence[NewJob]) -> list[JobId]:
         """See DurableContext."""
-        return self._drive(self._replay.enqueue(self._strand(), jobs))
+        return self._drive(self._replay.children.enqueue(self._strand(), jobs))
 
     def endings_recorded(
         self, jobs: Sequence[JobId], timeout_s: float | None, *, as_ended: bool = False
@@ -190,7 +190,9 @@ class Flow(FlowBase):
         """See DurableContext."""
         left, due_unix_ms = dict(enumerate(jobs)), self._results_deadline(timeout_s)
         while left:
-            told = self._drive(self._replay.endings(self._strand(), left, due_unix_ms, as_ended))
+            told = self._drive(
+                self._replay.children.endings(self._strand(), left, due_unix_ms, as_ended)
+            )
             for number, _ in told:
                 del left[number]
             yield told
@@ -199,7 +201,7 @@ class Flow(FlowBase):
 
     def _run(self, body: Callable[[], object]) -> tuple[object, BaseException | None]:
         inspector = inspector_here.get()
-        strand_here.set(self._replay.main)
+        strand_here.set(self._replay.run.main)
         outside = body_here.set(self)
         try:
             with inspector.watching(self.name) if inspector else nullcontext():
@@ -215,7 +217,7 @@ class Flow(FlowBase):
             self._replay = again = first.again()
             same, error = self._run(body)
             self._replay = first
-            inspector.compare(self.name, first, again, (result, error or same))
+            inspector.compare(self.name, first.run, again.run, (result, error or same))
 
     def _strand(self) -> Strand:
         if threading.get_ident() != self._thread:
@@ -240,9 +242,9 @@ class Flow(FlowBase):
     def _do(self, effect: Effect) -> object:
         match effect:
             case Turn():
-                if self._replay.journal.is_urgent:
+                if self._replay.run.journal.is_urgent:
                     self._post()
-            case Begin() | Linger():
+            case Begin() | Race() | Linger():
                 pass  # these concern other tasks
             case Flush():
                 self._post()
@@ -252,16 +254,16 @@ class Flow(FlowBase):
             case Invoke():
                 return self._invoke(effect)
             case Wait():
-                if self._replay.must_cancel:
+                if self._replay.run.must_cancel:
                     return True
-                self._replay.suspend([effect])
+                self._replay.run.suspend([effect])
                 raise Suspended
             case _:
                 return self._answer(self._send(effect))
         return None
 
     def _post(self) -> None:
-        while write := self._replay.journal.next_write():
+        while write := self._replay.run.journal.next_write():
             self._answers.pop(self._last_write, None)  # the next answer has the same news
             self._last_write = self._send(write)
 
@@ -286,7 +288,7 @@ class Flow(FlowBase):
             self._answers[answer.number] = answer
             self._answered.set()
         else:
-            self._replay.hear(answer)
+            self._replay.run.on_answer(answer)
 
     def _answer(self, number: int) -> Answer:
         self._answered.clear()
@@ -294,7 +296,7 @@ class Flow(FlowBase):
             self._link.wait(self._answered)
             self._answered.clear()
         answer = self._answers.pop(number)
-        self._replay.hear(answer)
+        self._replay.run.on_answer(answer)
         if answer.refusal:
             raise Suspended
         return answer

@@ -16,6 +16,7 @@ RECORDS_MAX = 100_000  # per job; every member keeps them in memory
 JOURNAL_BYTES_MAX = 64 * 1024 * 1024
 FIRST_ROUND = "0/"
 UNDOING = "@undoing"  # the record that the function has failed or was cancelled, and is undone
+SUSPENDED = "@suspended"  # exists while the function waits for a fix
 POSITIONS = "@saved#"
 UNREADABLE_NOTE = "this release cannot read its value"
 ENDINGS = "@ending."
@@ -35,6 +36,11 @@ class Kind(IntEnum):
     POSITION = 7
     UNDO = 8
     UNDOING = 9
+    FIRST = 10  #: a wait for the first of several events
+    STATE = 11  #: a value that the function publishes
+    TIMEOUT = 12  #: a timer of asyncio that calls back, as that of `asyncio.timeout`
+    SUSPENSION = 13  #: why the function cannot continue with this release
+    RESOLUTION = 14  #: how a person has resolved an ambiguous call
 
 
 class Status(IntEnum):
@@ -46,6 +52,8 @@ class Status(IntEnum):
     WAITING = 3  #: for its time, a signal, other jobs, or its next attempt
     PLANNED = 4  #: an undo that has not been needed
     ABANDONED = 5  #: the function itself cancelled its task
+    RUNNING = 6  #: a step that has taken a while, and had not ended when this was written
+    CRASHED = 7  #: a step whose process has died; the next run counts the attempt
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
@@ -65,6 +73,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         by: the user who sent the signal, or gave the result.
         note: what people should know about it.
         is_fatal: whether its error ended the job; replaying the job then forgets it.
+        arguments: a summary of the arguments of a step, for people; b"" if there is none.
     """
 
     kind: Kind
@@ -82,6 +91,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     by: str = ""
     note: str = ""
     is_fatal: bool = False
+    arguments: bytes = b""
 
     @property
     def is_final(self) -> bool:

@@ -18,7 +18,11 @@ from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
 from coord.workers.app.context import body_here
 from coord.workers.flows.base import strand_here
-from coord.workers.flows.replay import Replay, Strand, Wait
+from coord.workers.flows.replay.calls import Strand
+from coord.workers.flows.replay.effects import (
+    Wait,
+)
+from coord.workers.flows.replay.run import Run
 
 QUIET_TURNS = 4  # of the event loop; a result passes one `gather` or callback per turn
 TURNS_MAX = 100  # for tasks that never rest
@@ -114,17 +118,20 @@ class Scheduler:
 
     Attributes:
         working: how many calls run a step, or wait for the worker.
+        reading: how many of these wait for an answer that may enter them in a race.
         around: returns a context for all code of the tasks.
     """
 
-    def __init__(self, replay: Replay, timer: Timer) -> None:
+    def __init__(self, run: Run, timer: Timer) -> None:
         self.working = 0
+        self.reading = 0
         self.around: Callable[[], AbstractContextManager[object]] = nullcontext
-        self._replay = replay
+        self._run = run
         self._timer = timer
         self._loop = asyncio.get_running_loop()
         self._tasks: dict[Watched[Any], None] = {}
         self._turns: list[tuple[int, int, asyncio.Future[None]]] = []
+        self._racing: list[tuple[tuple[int, int], int, asyncio.Future[None]]] = []
         self._numbers = itertools.count()
         self._beginning: list[asyncio.Future[None]] = []
         self._waits: dict[asyncio.Future[bool], Wait] = {}
@@ -138,7 +145,7 @@ class Scheduler:
 
     def start(self, work: Coroutine[Any, Any, R], body: object) -> asyncio.Task[R]:
         """Start the function's own task."""
-        watched = Watched(work, self, self._replay.main, body)
+        watched = Watched(work, self, self._run.main, body)
         watched.is_own, watched.parent = True, None
         self._tasks[watched] = None
         task = watched.task = self._loop.create_task(watched)
@@ -184,6 +191,12 @@ class Scheduler:
         await turn
         self._stirs += 1
 
+    async def race(self, unix_ms: int, sequence: int) -> None:
+        """Wait until no other call could complete with an earlier event."""
+        won = self._loop.create_future()
+        heapq.heappush(self._racing, ((unix_ms, sequence), next(self._numbers), won))
+        await won
+
     async def begin(self) -> None:
         """Wait until all records that the tasks ask for are replayed."""
         self._beginning.append(begun := self._loop.create_future())
@@ -205,13 +218,13 @@ class Scheduler:
 
         If it has failed, steps that still run are completed first, so that their undos are known.
         """
-        replay = self._replay
-        while replay.halt is None:
+        run = self._run
+        while run.halt is None:
             self._stirred.clear()
             if main.done():
                 if not main.cancelled() and main.exception() is None:
                     return
-                replay.is_frozen = True
+                run.is_frozen = True
             if not self.is_alone:
                 await self._quiet()
             if self._release() or self._cancel():
@@ -225,7 +238,7 @@ class Scheduler:
             elif main.done():
                 return
             elif not await self._give_time():
-                replay.suspend(self._waits.values())
+                run.suspend(self._waits.values())
 
     async def _quiet(self) -> None:
         quiet = 0
@@ -239,19 +252,22 @@ class Scheduler:
 
     def _release(self) -> bool:
         """Let the next calls go on; return whether there were any."""
-        while self._turns:
-            turn = heapq.heappop(self._turns)[2]
-            if not turn.done():
-                turn.set_result(None)
-                return True
+        if _release_first(self._turns):
+            return True
         beginning, self._beginning = self._beginning, []
         for begun in beginning:
             if not begun.done():
                 begun.set_result(None)
-        if beginning or not self._waits:
-            return bool(beginning)
+        if beginning or self._poll():
+            return True
+        return not self.reading and _release_first(self._racing)
+
+    def _poll(self) -> bool:
+        """End the waits that are due, or should check for their events; tell if there were any."""
         now_unix_ms = self._timer.now_unix_ms()
         looks = self.working > 0 and now_unix_ms >= self._looked_unix_ms + LOOK_MS
+        # An event that came before a timer was due must get the chance to win against it.
+        looks |= any(0 < wait.due_unix_ms <= now_unix_ms for wait in self._waits.values())
         if looks:
             self._looked_unix_ms = now_unix_ms
         return self._end_waits(
@@ -262,7 +278,7 @@ class Scheduler:
 
     def _cancel(self) -> bool:
         """Let all calls raise Cancelled once no step runs, so that each completed one is undone."""
-        is_due = self._replay.must_cancel and not self.working and not self._stirred.is_set()
+        is_due = self._run.must_cancel and not self.working and not self._stirred.is_set()
         return is_due and self._end_waits(lambda _: True, is_cancelled=True)
 
     def _end_waits(self, is_over: Callable[[Wait], bool], *, is_cancelled: bool = False) -> bool:
@@ -298,6 +314,15 @@ class Scheduler:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
         self._tasks.clear()
+
+
+def _release_first(heap: list[tuple[Any, int, asyncio.Future[None]]]) -> bool:
+    while heap:
+        first = heapq.heappop(heap)[2]
+        if not first.done():
+            first.set_result(None)
+            return True
+    return False
 
 
 class _Naming:

@@ -18,7 +18,7 @@ from typing import Any
 from coord import workers
 from coord.workers.app.context import body_here
 from coord.workers.flows.records import Kind, Status, short_name
-from coord.workers.flows.replay import Replay
+from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import digest_of
 
 _CLOCK, _CHANCE = ("the clock", "flow.now()"), ("chance", "flow.random, flow.uuid()")
@@ -71,7 +71,7 @@ class FlowInspector:
             line = f"{os.path.basename(path)}:{frame.f_lineno}"
             self._faults[f"{name} asks {source} at {line}; use {instead} or a step"] = None
 
-    def compare(self, name: str, first: Replay, again: Replay, results: tuple[Any, Any]) -> None:
+    def compare(self, name: str, first: Run, again: Run, results: tuple[Any, Any]) -> None:
         """Note the first difference between a run that has returned and its replay."""
         records, (result, other) = first.journal.records, results
         missed = [

@@ -16,7 +16,7 @@ from coord.simulation.jobs.__main__ import main
 from coord.simulation.jobs.campaign import parts_of, run_seed
 from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.workers.flows import recorder
-from coord.workers.flows.replay import Replay
+from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.waker import _Waker
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.job import JobId

@@ -1,0 +1,214 @@
+"""Child jobs: enqueuing them once, waiting for them, and stopping them."""
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from coord.errors import CoordError
+from coord.workers.errors import DuplicateJob, NotKept, UnknownJob
+from coord.workers.flows.errors import misuse
+from coord.workers.flows.messages import (
+    NOT_KEPT,
+    Answer,
+    CancelChildren,
+    Change,
+    Child,
+    Collect,
+    Edit,
+    Enqueue,
+)
+from coord.workers.flows.records import (
+    ENDINGS,
+    Kind,
+    Record,
+    Status,
+)
+from coord.workers.flows.replay.calls import Call, Strand
+from coord.workers.flows.replay.effects import (
+    FLUSH,
+    Effects,
+    Wait,
+)
+from coord.workers.flows.replay.run import Run
+from coord.workers.flows.steps import (
+    decode_value,
+    digest_of,
+    encode_value,
+)
+from coord.workers.jobs.durable import (
+    NOTES,
+)
+from coord.workers.jobs.encoded import described_args
+from coord.workers.jobs.job import (
+    Ending,
+    JobId,
+    decode_ending,
+    encode_job,
+    is_done,
+)
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.order import order_limit
+
+CHILDREN_AT_ONCE = 1_000  # per record of their ids, and per request for their endings
+CHILDREN_BYTES_MAX = 32 * 1024 * 1024  # in one message
+
+
+class Children:
+    """The children of one run, and other jobs that it waits for."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._families: dict[str, str] = {}
+        """For each child, the family that keeps its ending."""
+        self._behind: set[JobId] = set()
+        """The children with the order key of this job, which it must not wait for."""
+        self._endings: dict[str, str] = {}
+        """For each job that has ended, the name of its record."""
+
+    def restore(self) -> None:
+        """Index the endings in the journal, once that is loaded."""
+        for name, record in self._run.journal.records.items():
+            if record.kind is Kind.ENDING:
+                self._endings[name.rpartition(ENDINGS)[2]] = name
+
+    def forget(self, prefix: str) -> list[Change]:
+        """Forget the children of a finished round of a loop; return the changes for the store."""
+        beside = [Change(Edit.DELETE_PREFIX, NOTES + prefix)]
+        if self._families:
+            family = self._family(prefix)
+            beside.append(Change(Edit.FORGET_CHILDREN, family))
+            self._families = {job: its for job, its in self._families.items() if its != family}
+        if self._endings:
+            self._endings = {
+                j: its for j, its in self._endings.items() if not its.startswith(prefix)
+            }
+        return beside
+
+    def stop(self, undoing: Record) -> Effects[None]:
+        """Cancel the children of a function that is about to be undone."""
+        if undoing.status is Status.CANCELLED:
+            yield FLUSH
+            yield CancelChildren(f"its parent {self._run.link.id} was cancelled")
+
+    @staticmethod
+    def _family(name: str) -> str:
+        """Return which children are forgotten together: those of one loop."""
+        return name.partition("/")[0].partition(".")[0]
+
+    def enqueue(self, strand: Strand, jobs: Sequence[NewJob]) -> Effects[list[JobId]]:
+        """Enqueue jobs, unless an earlier run has, and return their ids."""
+        ids: list[JobId] = []
+        for first in range(0, len(jobs), CHILDREN_AT_ONCE):
+            some = jobs[first : first + CHILDREN_AT_ONCE]
+            arguments = [(new.job.name, described_args(new.job.args)) for new in some]
+            call = self._run.call(strand, Kind.ENQUEUE, f"@enqueue.{some[0].job.name}", arguments)
+            ids += yield from self._enqueue(call, some)
+        if own := order_limit(self._run.link.job):
+            made = zip(ids, jobs, strict=True)
+            self._behind.update(job_id for job_id, new in made if order_limit(new.job) == own)
+        return ids
+
+    def _enqueue(self, call: Call, jobs: Sequence[NewJob]) -> Effects[list[JobId]]:
+        family = self._family(call.name)
+
+        def work(record: Record) -> Effects[Record]:
+            children = tuple(map(_child, jobs))
+            if sum(len(child.value) for child in children) > CHILDREN_BYTES_MAX:
+                most = f"{CHILDREN_BYTES_MAX >> 20} MiB"
+                raise misuse(f"{call}: these jobs take more than {most}; enqueue fewer at once")
+            yield from self._run.begin(call)
+            answer: Answer = yield Enqueue(call.name, family, children)
+            noted = Change(Edit.DELETE_PREFIX, f"{NOTES}{call.name}/")
+            if answer.taken_by:
+                error = str(DuplicateJob(JobId.parse(answer.taken_by)))
+                taken_by = encode_value(answer.taken_by)
+                return self._run.finish(
+                    call, record, Status.FAILED, noted, error=error, value=taken_by
+                )
+            ids = encode_value([job for job, _ in answer.found])
+            return self._run.finish(call, record, Status.DONE, noted, value=ids, is_lazy=True)
+
+        record = yield from self._run.perform(call, work)
+        found = decode_value(record.value)
+        if record.status is Status.FAILED:
+            raise self._run.recorded(DuplicateJob(JobId.parse(found)), call.name)
+        if len(found) != len(jobs):
+            call.is_strict = True
+            self._run.differs(call, record)
+        self._families.update(dict.fromkeys(found, family))
+        return [JobId(*job.split(":")) for job in found]
+
+    def endings(
+        self, strand: Strand, jobs: dict[int, JobId], due_unix_ms: int, is_any: bool
+    ) -> Effects[list[tuple[int, Ending | CoordError | TimeoutError]]]:
+        """Wait for all jobs, or for any of them, and return what has become of these.
+
+        Args:
+            strand: the calling task.
+            jobs: the jobs, by their number in the result.
+            due_unix_ms: when all jobs that have not ended get a TimeoutError; 0 for never.
+            is_any: whether to return once at least one job has ended.
+        """
+        if behind := sorted(self._behind.intersection(jobs.values())):
+            raise misuse(f"job {behind[0]} has the order key of this one, and runs only after it")
+        label = f"@result.{digest_of(list(map(str, jobs.values()))).hex()[:8]}"
+        call = self._run.call(strand, Kind.RESULT, label)
+
+        def work(record: Record) -> Effects[Record]:
+            while True:
+                yield from self._run.begin(call, is_lazy=True)
+                record = self._run.pending(call, record, due_unix_ms)
+                is_due = self._run.is_due(record)
+                yield from self._collect(strand, jobs.values())
+                ended = [number for number, job in jobs.items() if job in self._endings]
+                if len(ended) == len(jobs) or (is_any and ended):
+                    return self._run.finish(
+                        call, record, Status.DONE, value=encode_value(ended), note=""
+                    )
+                if is_due:
+                    return self._run.finish(call, record, Status.FAILED, value=encode_value(ended))
+                left = tuple(str(job) for job in jobs.values() if job not in self._endings)
+                note = f"for job {left[0]}" + (f" and {len(left) - 1} more" if left[1:] else "")
+                if record.note != note:
+                    record = replace(record, note=note)
+                    self._run.journal.amend(call.name, record)
+                lists = tuple((job,) for job in left) if is_any else (left,)
+                yield from self._run.wait(Wait(record.due_unix_ms, jobs=lists))
+
+        record = yield from self._run.perform(call, work)
+        told: dict[int, Ending | CoordError | TimeoutError] = {}
+        for number in decode_value(record.value):
+            told[number] = self._ending(call, jobs[number])
+        if record.status is Status.FAILED:
+            for number in jobs.keys() - told.keys():
+                told[number] = late = TimeoutError(f"job {jobs[number]} has not ended in time")
+                self._run.recorded(late, call.name)
+        return sorted(told.items())
+
+    def _collect(self, strand: Strand, jobs: Iterable[JobId]) -> Effects[None]:
+        """Record the endings of those jobs that have ended."""
+        unknown = [str(job) for job in dict.fromkeys(jobs) if job not in self._endings]
+        for first in range(0, len(unknown), CHILDREN_AT_ONCE):
+            some, more = unknown[first : first + CHILDREN_AT_ONCE], True
+            while more and (some := [job for job in some if job not in self._endings]):
+                answer: Answer = yield Collect(tuple((j, self._families.get(j, "")) for j in some))
+                more = answer.more
+                for job, ending in answer.found:
+                    if job not in self._endings:
+                        name = f"{strand.prefix.partition('/')[0]}/{ENDINGS}{job}"
+                        self._endings[job] = name
+                        record = Record(Kind.ENDING, Status.DONE, value=ending)
+                        self._run.journal.keep(name, record, is_lazy=True)
+
+    def _ending(self, call: Call, job: JobId) -> Ending | CoordError:
+        name = self._endings[job]
+        self._run.called.add(name)
+        stored = self._run.journal.records[name].value
+        if not is_done(stored):
+            self._run.errors[job] = job, (*self._run.errors.get(job, (job, (name,)))[1], call.name)
+        return decode_ending(stored) or (NotKept.of(job) if stored == NOT_KEPT else UnknownJob(job))
+
+
+def _child(new: NewJob) -> Child:
+    value = encode_job(new.job)
+    return Child(new.queue, value, new.priority, new.when_taken.value, new.wait_max_ms)

@@ -1,0 +1,44 @@
+"""Timers: the recorded clock, and sleeps."""
+
+from coord.workers.flows.records import (
+    Kind,
+    Record,
+    Status,
+)
+from coord.workers.flows.replay.calls import Call
+from coord.workers.flows.replay.effects import (
+    Effects,
+    Race,
+    Wait,
+)
+from coord.workers.flows.replay.run import Run
+
+
+class Timers:
+    """The timers of one run."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+
+    def now(self, call: Call) -> int:
+        """Return the time of the first execution of a call, in Unix milliseconds."""
+        self._run.called.add(call.name)
+        record = self._run.journal.records.get(call.name)
+        if record is None:
+            record = Record(Kind.NOW, Status.DONE, 0, self._run.now_unix_ms(), 0, call.line)
+            self._run.journal.keep(call.name, record, is_lazy=True)
+        return record.started_unix_ms
+
+    def sleep(self, call: Call, due_unix_ms: int) -> Effects[None]:
+        """Return when the time has come that the first execution of the call has asked for."""
+
+        def work(record: Record) -> Effects[Record]:
+            while True:
+                yield from self._run.begin(call, is_lazy=True)
+                record = self._run.pending(call, record, max(due_unix_ms, 1))
+                if self._run.is_due(record):
+                    yield Race(record.due_unix_ms)
+                    return self._run.finish(call, record, Status.DONE)
+                yield from self._run.wait(Wait(record.due_unix_ms))
+
+        yield from self._run.perform(call, work)

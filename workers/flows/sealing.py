@@ -1,0 +1,51 @@
+"""Applies the codecs of an application to the values that its durable functions store.
+
+A sealed value is a msgpack extension around the text that codecs make of any value. No plain value
+has that form, so sealed and plain values can be mixed in one journal.
+"""
+
+import msgspec
+
+from coord.workers.codecs.chain import Codecs
+from coord.workers.jobs.encoded import described
+
+_EXTENSION = 1
+_EXTENSION_HEADS = frozenset(b"\xc7\xc8\xc9\xd4\xd5\xd6\xd7\xd8")
+_PLACE = ("a durable function", "a value")  # the sender of a signal knows no name of a function
+_NO_CODECS = Codecs(())
+
+
+def seal(codecs: Codecs | None, packed: bytes) -> bytes:
+    """Return msgpack as it is stored, which is msgpack again.
+
+    Raises:
+        Misuse, StorageUnavailable: see Codec.
+    """
+    text = codecs and codecs.encode(*_PLACE, packed)
+    if not isinstance(text, str):
+        return packed
+    return msgspec.msgpack.encode(msgspec.msgpack.Ext(_EXTENSION, text.encode()))
+
+
+def unseal(codecs: Codecs | None, stored: bytes) -> bytes:
+    """Return what `seal` was given; a value that is not sealed stays as it is.
+
+    Raises:
+        Undecodable, StorageUnavailable: see Codec.
+    """
+    text = _text_of(stored)
+    packed = text and (codecs or _NO_CODECS).decode(*_PLACE, text)
+    return packed if isinstance(packed, bytes) else stored
+
+
+def describe_sealed(stored: bytes) -> str:
+    """Return what codecs have done to a value, such as "encrypted (key 3)"; "" if nothing."""
+    return described(_text_of(stored))
+
+
+def _text_of(stored: bytes) -> str:
+    if not stored or stored[0] not in _EXTENSION_HEADS:
+        return ""
+    found = msgspec.msgpack.decode(stored)
+    is_sealed = isinstance(found, msgspec.msgpack.Ext) and found.code == _EXTENSION
+    return bytes(found.data).decode(errors="replace") if is_sealed else ""
