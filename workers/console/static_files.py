@@ -19,7 +19,7 @@ from coord.workers.console.responses import error_response
 FOLDER = Path(__file__).with_name("pages")
 TYPES = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
 CACHE_FOREVER = "max-age=31536000, immutable"
-_IMPORT = re.compile(rb'^import .* from "\./(\w+\.js)";$', re.MULTILINE)
+_IMPORT = re.compile(rb'^import [^;]* from "\./(\w+\.js)";$', re.MULTILINE)
 
 
 def file_routes() -> list[Route]:

@@ -1,7 +1,7 @@
 // Who has changed what.
 
 import { get } from "./api.js";
-import { h } from "./dom.js";
+import { formValues, h } from "./dom.js";
 import { absoluteTime, actionButton, emptyText, link, pageHeader, table } from "./components.js";
 import { formatNumber } from "./format.js";
 
@@ -14,26 +14,52 @@ export const load = ({ query }) => get(`/api/activity${query.size ? `?${query}` 
 export function view({ records, after }, { query }, { go, refresh }) {
   const filter = (event) => {
     event.preventDefault();
-    go(`/activity?${new URLSearchParams(new FormData(event.currentTarget))}`);
+    go(`/activity?${new URLSearchParams(formValues(event.currentTarget))}`);
   };
   return [
     pageHeader("Activity"),
-    h("form", { class: "filters", role: "search", onsubmit: filter },
-      h("label", { class: "wide" }, "Filter", h("input", { type: "search", name: "text", value: query.get("text") ?? "", placeholder: "person, action, name, reason" })),
-      h("button", null, "Filter")),
+    h(
+      "form",
+      { class: "filters", role: "search", onsubmit: filter },
+      h(
+        "label",
+        { class: "wide" },
+        "Filter",
+        h("input", {
+          type: "search",
+          name: "text",
+          value: query.get("text") ?? "",
+          placeholder: "person, action, name, reason",
+        }),
+      ),
+      h("button", null, "Filter"),
+    ),
     records.length ? activityTable(records, refresh) : emptyText("No such change was made in the last 30 days."),
-    after ? h("p", null, link(`/activity?${new URLSearchParams({ ...Object.fromEntries(query), after })}`, "Older →")) : null,
+    after
+      ? h("p", null, link(`/activity?${new URLSearchParams({ ...Object.fromEntries(query), after })}`, "Older →"))
+      : null,
   ];
 }
 
 export function activityTable(records, refresh) {
   const subject = ({ kind, names: [name], count }) => [
-    link(WITHOUT_PAGES[kind] ?? `/${kind}s/${encodeURIComponent(name)}`, `${kind} ${name}`), count > 1 ? ` and ${formatNumber(count - 1)} more` : ""];
-  return table("Newest first", [
-    ["change", (each) => [each.action, " ", subject(each), each.detail ? h("small", null, each.detail) : null], "long"],
-    ["by", (each) => [each.by, each.user && each.user !== each.by ? h("small", null, `as user ${each.user}`) : null]],
-    ["from", (each) => each.source],
-    ["when", (each) => absoluteTime(each.unix_ms)],
-    ["", ({ undo }) => undo && actionButton(undo.label, undo.path, undo.body, { then: refresh }), "acts"],
-  ], records, (each) => each.id);
+    link(WITHOUT_PAGES[kind] ?? `/${kind}s/${encodeURIComponent(name)}`, `${kind} ${name}`),
+    count > 1 ? ` and ${formatNumber(count - 1)} more` : "",
+  ];
+  return table(
+    "Newest first",
+    [
+      [
+        "change",
+        (each) => [each.action, " ", subject(each), each.detail ? h("small", null, each.detail) : null],
+        "long",
+      ],
+      ["by", (each) => [each.by, each.user && each.user !== each.by ? h("small", null, `as user ${each.user}`) : null]],
+      ["from", (each) => each.source],
+      ["when", (each) => absoluteTime(each.unix_ms)],
+      ["", ({ undo }) => undo && actionButton(undo.label, undo.path, undo.body, { onDone: refresh }), "acts"],
+    ],
+    records,
+    (each) => each.id,
+  );
 }

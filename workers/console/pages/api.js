@@ -32,7 +32,8 @@ export function clearSession() {
 /** Read what the user may do, unless that was done recently. While it is unknown, everything is offered. */
 export async function loadRights() {
   if (Date.now() - rights.readAt < RIGHTS_MS) return;
-  const before = rights, readAt = Date.now();
+  const before = rights,
+    readAt = Date.now();
   const allowed = await readRights().catch(() => null);
   if (allowed && rights === before) rights = { readAt, allowed }; // otherwise the user has changed
 }

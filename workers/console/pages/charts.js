@@ -3,56 +3,104 @@
 import { h } from "./dom.js";
 import { formatClock, formatShortDuration, formatTime, zone } from "./format.js";
 
-const WIDTH = 240, HEIGHT = 60;
+const WIDTH = 240,
+  HEIGHT = 60;
 const MARKS = { act: "▲", release: "◆" };
 
-const rounded = (value) => (value >= 10 || Number.isInteger(value) ? Math.round(value).toLocaleString("en") : value.toFixed(value < 0.1 ? 2 : 1));
+const rounded = (value) =>
+  value >= 10 || Number.isInteger(value) ? Math.round(value).toLocaleString("en") : value.toFixed(value < 0.1 ? 2 : 1);
 
 /** Values over time, to scale. `lines` are [name, point => value or null]; a second one is dashed.
  *
  * Options: `format` of the values, `marks` with unix_ms, kind and text, and the `summary` beside the title. */
-export function timeChart(title, points, lines, { format = rounded, marks = [], summary } = {}) {
+export function timeChart(title, points, lines, { format = rounded, marks = [], summary = undefined } = {}) {
   const first = points[0]?.unix_ms ?? Date.now();
   const last = Math.max(points.at(-1)?.unix_ms ?? first, ...marks.map((mark) => mark.unix_ms));
   const x = (unixMs) => (last > first ? ((unixMs - first) / (last - first)) * WIDTH : WIDTH);
-  const most = ceiling(points.flatMap((point) => lines.map(([, valueOf]) => valueOf(point) ?? 0)));
+  const most = ceiling(points.flatMap((point) => lines.map(([, valueAt]) => valueAt(point) ?? 0)));
   const text = (value) => (value == null ? "–" : format(value));
   const shown = marks.filter((mark) => mark.unix_ms >= first);
   const clock = (unixMs) => (last - first < 1_800_000 ? formatTime(unixMs) : formatClock(unixMs, zone));
   const stops = [
-    ...points.map((point) => ({ x: x(point.unix_ms), text: () => `${clock(point.unix_ms)}: ${lines.map(([name, valueOf]) => `${text(valueOf(point))} ${name}`.trim()).join(", ")}` })),
-    ...shown.map((mark) => ({ x: x(mark.unix_ms), text: () => `${MARKS[mark.kind]} ${formatTime(mark.unix_ms)} ${mark.text}` })),
+    ...points.map((point) => ({
+      x: x(point.unix_ms),
+      text: () =>
+        `${clock(point.unix_ms)}: ${lines.map(([name, valueAt]) => `${text(valueAt(point))} ${name}`.trim()).join(", ")}`,
+    })),
+    ...shown.map((mark) => ({
+      x: x(mark.unix_ms),
+      text: () => `${MARKS[mark.kind]} ${formatTime(mark.unix_ms)} ${mark.text}`,
+    })),
   ].sort((a, b) => a.x - b.x);
   const drawn = [
     shown.map((mark) => h("path", { class: `marker ${mark.kind}`, d: `M${x(mark.unix_ms)},0V${HEIGHT}` })),
-    lines.map(([, valueOf], index) => h("path", { class: index ? "line dashed" : "line", d: path(points.map((point) => [x(point.unix_ms), valueOf(point)]), most) })),
+    lines.map(([, valueAt], index) =>
+      h("path", {
+        class: index ? "line dashed" : "line",
+        d: path(
+          points.map((point) => [x(point.unix_ms), valueAt(point)]),
+          most,
+        ),
+      }),
+    ),
   ];
   const legend = [
     ...(lines.length > 1 ? lines.map(([name], index) => `${index ? "╌╌" : "──"} ${name}`) : []),
-    ...Object.entries({ act: "change", release: "release" }).filter(([kind]) => shown.some((mark) => mark.kind === kind)).map(([kind, name]) => `${MARKS[kind]} ${name}`),
+    ...Object.entries({ act: "change", release: "release" })
+      .filter(([kind]) => shown.some((mark) => mark.kind === kind))
+      .map(([kind, name]) => `${MARKS[kind]} ${name}`),
   ];
   const signs = shown.map((mark) => h("text", { x: `${(100 * x(mark.unix_ms)) / WIDTH}%`, y: 9 }, MARKS[mark.kind]));
-  return frame(title, summary ?? text(points.length ? lines[0][1](points.at(-1)) : 0), format(most), [clock(first), clock(last)], drawn, stops, legend.join("  "), signs);
+  return frame(
+    title,
+    summary ?? text(points.length ? lines[0][1](points.at(-1)) : 0),
+    format(most),
+    [clock(first), clock(last)],
+    drawn,
+    stops,
+    legend.join("  "),
+    signs,
+  );
 }
 
 /** How often each duration has occurred; `buckets` have ms and count, each a fifth longer than the one before. */
 export function distribution(title, buckets, summary) {
-  const most = ceiling(buckets.map((each) => each.count)), step = WIDTH / Math.max(buckets.length, 1);
-  const stops = buckets.map((each, at) => ({ x: (at + 0.5) * step, text: () => `${rounded(each.count)} of about ${formatShortDuration(each.ms)}` }));
-  const ends = buckets.length ? [buckets[0], buckets.at(-1)].map((each) => formatShortDuration(each.ms)) : ["", ""];
-  return frame(title, summary, rounded(most), ends, bars(buckets.map((each) => each.count), most), stops, "logarithmic scale");
+  const most = ceiling(buckets.map((each) => each.count)),
+    step = WIDTH / Math.max(buckets.length, 1);
+  const stops = buckets.map((each, at) => ({
+    x: (at + 0.5) * step,
+    text: () => `${rounded(each.count)} of about ${formatShortDuration(each.ms)}`,
+  }));
+  const [first, last] = [buckets[0], buckets.at(-1)].map((each) => (each ? formatShortDuration(each.ms) : ""));
+  return frame(
+    title,
+    summary,
+    rounded(most),
+    [first, last],
+    bars(
+      buckets.map((each) => each.count),
+      most,
+    ),
+    stops,
+    "logarithmic scale",
+  );
 }
 
 /** How many jobs have failed between each two times. */
 export function countChart(title, times, counts) {
-  const most = ceiling(counts), step = WIDTH / counts.length;
+  const most = ceiling(counts),
+    step = WIDTH / counts.length;
   const clock = (unixMs) => formatTime(unixMs).slice(0, -3);
-  const stops = counts.map((count, at) => ({ x: (at + 0.5) * step, text: () => `from ${clock(times[at])}: ${rounded(count)}` }));
+  const stops = counts.map((count, at) => ({
+    x: (at + 0.5) * step,
+    text: () => `from ${clock(times[at])}: ${rounded(count)}`,
+  }));
   return frame(title, "", rounded(most), [clock(times[0]), clock(times.at(-1))], bars(counts, most), stops, "");
 }
 
 function bars(counts, most) {
-  const step = WIDTH / counts.length, width = Math.min(step * 0.8, 24);
+  const step = WIDTH / counts.length,
+    width = Math.min(step * 0.8, 24);
   return counts.map((count, at) => {
     const height = count ? Math.max(1, (count / most) * HEIGHT) : 0;
     return h("rect", { x: (at + 0.5) * step - width / 2, y: HEIGHT - height, width, height });
@@ -61,47 +109,75 @@ function bars(counts, most) {
 
 /** A line through the values, interrupted where there is none; a lone value is a dot. */
 function path(values, most) {
-  return values.map(([x, value], at) => {
-    if (value == null) return "";
-    const point = `${x.toFixed(2)},${(HEIGHT - (value / most) * HEIGHT).toFixed(1)}`;
-    return values[at - 1]?.[1] != null ? `L${point}` : values[at + 1]?.[1] == null ? `M${point}h-2` : `M${point}`;
-  }).join("");
+  return values
+    .map(([x, value], at) => {
+      if (value == null) return "";
+      const point = `${x.toFixed(2)},${(HEIGHT - (value / most) * HEIGHT).toFixed(1)}`;
+      return values[at - 1]?.[1] != null ? `L${point}` : values[at + 1]?.[1] == null ? `M${point}h-2` : `M${point}`;
+    })
+    .join("");
 }
 
 /** The top of the axis: 1, 2 or 5 times a power of ten. */
 function ceiling(values) {
-  const most = Math.max(0, ...values) || 1, power = 10 ** Math.floor(Math.log10(most));
+  const most = Math.max(0, ...values) || 1,
+    power = 10 ** Math.floor(Math.log10(most));
   return [1, 2, 5, 10].map((each) => each * power).find((each) => each >= most);
 }
 
 function frame(title, summary, top, [left, right], drawn, stops, legend, signs = []) {
   // While a value is shown, the figure is `busy`, so that updates leave it as it is.
   const show = (plot, at) => {
-    const figure = plot.closest("figure"), stop = stops[at];
+    const figure = plot.closest("figure"),
+      stop = stops[at];
     figure.busy = Boolean(stop);
     plot.at = at;
     plot.querySelector(".cursor").setAttribute("d", stop ? `M${stop.x},0V${HEIGHT}` : "");
     figure.querySelector(".readout").textContent = stop ? stop.text() : legend;
   };
   const point = ({ currentTarget: plot, clientX }) => {
-    const box = plot.getBoundingClientRect(), x = ((clientX - box.left) / box.width) * WIDTH;
-    show(plot, stops.reduce((best, each, at) => (Math.abs(each.x - x) <= Math.abs(stops[best].x - x) ? at : best), 0));
+    const box = plot.getBoundingClientRect(),
+      x = ((clientX - box.left) / box.width) * WIDTH;
+    show(
+      plot,
+      stops.reduce((best, each, at) => (Math.abs(each.x - x) <= Math.abs(stops[best].x - x) ? at : best), 0),
+    );
   };
   const step = (event) => {
-    const by = { ArrowLeft: -1, ArrowRight: 1 }[event.key], plot = event.currentTarget;
+    const by = { ArrowLeft: -1, ArrowRight: 1 }[event.key],
+      plot = event.currentTarget;
     if (!by) return;
     event.preventDefault();
     show(plot, Math.max(0, Math.min(stops.length - 1, plot.at == null ? stops.length - 1 : plot.at + by)));
   };
   const leave = (event) => show(event.currentTarget, null);
-  return h("figure", { class: "chart" },
+  return h(
+    "figure",
+    { class: "chart" },
     h("figcaption", null, title, h("strong", null, summary)),
     h("div", { class: "axis", "aria-hidden": "true" }, h("span", null, top), h("span", null, "0")),
-    h("div", { class: "plot", tabindex: 0, role: "img", "aria-label": `${title}, from ${left} to ${right}; the arrow keys read its values`,
-      onpointermove: point, onpointerleave: leave, onkeydown: step, onblur: leave },
-      h("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" },
-        h("path", { class: "grid", d: [0, HEIGHT / 2, HEIGHT].map((y) => `M0,${y}H${WIDTH}`).join("") }), drawn, h("path", { class: "cursor", d: "" })),
-      h("svg", { class: "signs" }, signs)),
+    h(
+      "div",
+      {
+        class: "plot",
+        tabindex: 0,
+        role: "img",
+        "aria-label": `${title}, from ${left} to ${right}; the arrow keys read its values`,
+        onpointermove: point,
+        onpointerleave: leave,
+        onkeydown: step,
+        onblur: leave,
+      },
+      h(
+        "svg",
+        { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" },
+        h("path", { class: "grid", d: [0, HEIGHT / 2, HEIGHT].map((y) => `M0,${y}H${WIDTH}`).join("") }),
+        drawn,
+        h("path", { class: "cursor", d: "" }),
+      ),
+      h("svg", { class: "signs" }, signs),
+    ),
     h("p", { class: "ends", "aria-hidden": "true" }, h("span", null, left), h("span", null, right)),
-    h("p", { class: "readout" }, legend));
+    h("p", { class: "readout" }, legend),
+  );
 }

@@ -36,25 +36,61 @@ export function elapsedTime(unixMs) {
 /** A table. Columns are [title, row => cell, class]. On a phone, each row is shown as a card. */
 export function table(caption, columns, rows, key = (row) => row.name) {
   // With the roles, screen readers still recognise a table that is shown as cards.
-  return h("div", { class: "table" },
-    h("table", { role: "table" },
+  return h(
+    "div",
+    { class: "table" },
+    h(
+      "table",
+      { role: "table" },
       h("caption", null, caption),
-      h("thead", { role: "rowgroup" }, h("tr", { role: "row" },
-        columns.map(([title, , style]) => h("th", { scope: "col", role: "columnheader", class: style }, title || h("span", { class: "hidden" }, "more"))))),
-      h("tbody", { role: "rowgroup" }, rows.map((row) => h("tr", { role: "row", "data-key": key(row) },
-        columns.map(([title, cell, style]) => {
-          const shown = cell(row);
-          const isZero = style === "number" && shown === "0"; // hidden on a phone
-          return h("td", { role: "cell", class: style, "data-label": typeof title === "string" ? title : "", "data-zero": isZero }, shown);
-        }))))));
+      h(
+        "thead",
+        { role: "rowgroup" },
+        h(
+          "tr",
+          { role: "row" },
+          columns.map(([title, , style]) =>
+            h(
+              "th",
+              { scope: "col", role: "columnheader", class: style },
+              title || h("span", { class: "hidden" }, "more"),
+            ),
+          ),
+        ),
+      ),
+      h(
+        "tbody",
+        { role: "rowgroup" },
+        rows.map((row) =>
+          h(
+            "tr",
+            { role: "row", "data-key": key(row) },
+            columns.map(([title, cell, style]) => {
+              const shown = cell(row);
+              const isZero = style === "number" && shown === "0"; // hidden on a phone
+              return h(
+                "td",
+                {
+                  role: "cell",
+                  class: style,
+                  "data-label": typeof title === "string" ? title : "",
+                  "data-zero": isZero,
+                },
+                shown,
+              );
+            }),
+          ),
+        ),
+      ),
+    ),
+  );
 }
 
 /** The heading of a page, with buttons beside it. */
 export const pageHeader = (title, ...buttons) =>
   h("div", { class: "head" }, h("h1", null, title), h("div", { class: "acts" }, ...buttons));
 
-export const section = (title, ...children) =>
-  h("section", null, h("h2", null, title), ...children);
+export const section = (title, ...children) => h("section", null, h("h2", null, title), ...children);
 
 /** A text in place of an empty list. */
 export const emptyText = (...text) => h("p", { class: "quiet" }, ...text);
@@ -64,41 +100,68 @@ export const jsonText = (value) => h("pre", null, JSON.stringify(value, null, 2)
 
 /** A button that sends a change and shows the result at the bottom of the page; null if the user may not.
  *
- * Options: `question` to ask first, `done` to show on success, `style`, `then` to call with the response,
- * the `queue` of a job, on which the user's rights can depend, and a path that needs the same `rights`. */
-export function actionButton(label, path, body = {}, { question, done, style = "", then, queue, rights = path } = {}) {
+ * @param {string} label
+ * @param {string} path
+ * @param {object | (() => object)} [body]
+ * @param {object} [options]
+ * @param {string} [options.question] to ask first
+ * @param {string} [options.done] to show on success
+ * @param {string} [options.style]
+ * @param {(response: any) => unknown} [options.onDone]
+ * @param {string} [options.queue] of a job, on which the user's rights can depend
+ * @param {string} [options.rights] a path that needs the same rights */
+export function actionButton(
+  label,
+  path,
+  body = {},
+  { question, done, style = "", onDone, queue, rights = path } = {},
+) {
   if (!isAllowed(rights, queue)) return null;
-  return h("button", { type: "button", class: style, onclick: async (event) => {
-    const pressed = event.currentTarget;
-    if (question && !(await askToConfirm(question, label))) return;
-    pressed.busy = pressed.disabled = true;
-    try {
-      const content = typeof body === "function" ? body() : body;
-      let response = await post(path, content);
-      const refused = [...(response.refused ?? [])];
-      let count = response.done ?? 0;
-      while (response.after) { // the next jobs that match
-        notify(`${label}: ${plural(count, "job")} so far`);
-        response = await post(path, { ...content, after: response.after });
-        refused.push(...response.refused);
-        count += response.done;
-      }
-      if (refused.length) notify(`${count ? `${plural(count, "job")} done, ${refused.length} not` : "Not done"}: ${refused[0].error}`, "bad");
-      else notify(done ?? `${label}: done`);
-      pressed.busy = pressed.disabled = false; // the next update may change this button into another one
-      await then?.(response);
-    } catch (error) {
-      notify(errorText(error), "bad");
-    } finally {
-      pressed.busy = pressed.disabled = false;
-      keepFocus(pressed);
-    }
-  } }, label);
+  return h(
+    "button",
+    {
+      type: "button",
+      class: style,
+      onclick: async (event) => {
+        const pressed = event.currentTarget;
+        if (question && !(await askToConfirm(question, label))) return;
+        pressed.busy = pressed.disabled = true;
+        try {
+          const content = typeof body === "function" ? body() : body;
+          let response = await post(path, content);
+          const refused = [...(response.refused ?? [])];
+          let count = response.done ?? 0;
+          while (response.after) {
+            // the next jobs that match
+            notify(`${label}: ${plural(count, "job")} so far`);
+            response = await post(path, { ...content, after: response.after });
+            refused.push(...response.refused);
+            count += response.done;
+          }
+          if (refused.length)
+            notify(
+              `${count ? `${plural(count, "job")} done, ${refused.length} not` : "Not done"}: ${refused[0].error}`,
+              "bad",
+            );
+          else notify(done ?? `${label}: done`);
+          pressed.busy = pressed.disabled = false; // the next update may change this button into another one
+          await onDone?.(response);
+        } catch (error) {
+          notify(errorText(error), "bad");
+        } finally {
+          pressed.busy = pressed.disabled = false;
+          keepFocus(pressed);
+        }
+      },
+    },
+    label,
+  );
 }
 
 /** A button loses the focus while it is disabled, or when it goes; give it back, or to the page. */
 export function keepFocus(pressed) {
-  if (document.activeElement === document.body) (pressed.isConnected ? pressed : document.getElementById("main")).focus({ preventScroll: true });
+  if (document.activeElement === document.body)
+    (pressed.isConnected ? pressed : document.getElementById("main")).focus({ preventScroll: true });
 }
 
 /** Why a request failed, and whether it may have had an effect. */
@@ -109,12 +172,22 @@ export function errorText(error) {
 /** Ask a question; return whether the user agreed. */
 export function askToConfirm(question, label) {
   return new Promise((resolve) => {
-    const end = (answer) => () => { box.close(); box.remove(); resolve(answer); };
-    const box = h("dialog", { "aria-label": question },
+    const end = (answer) => () => {
+      box.close();
+      box.remove();
+      resolve(answer);
+    };
+    const box = h(
+      "dialog",
+      { "aria-label": question },
       h("p", null, question),
-      h("div", { class: "acts" },
+      h(
+        "div",
+        { class: "acts" },
         h("button", { type: "button", onclick: end(false), autofocus: true }, "No, leave it"),
-        h("button", { type: "button", class: "strong", onclick: end(true) }, label)));
+        h("button", { type: "button", class: "strong", onclick: end(true) }, label),
+      ),
+    );
     box.oncancel = end(false);
     document.body.append(box);
     box.showModal();
@@ -124,8 +197,12 @@ export function askToConfirm(question, label) {
 /** Show a message at the bottom of the page. Errors stay until they are closed. */
 export function notify(text, style = "good") {
   const close = () => message.remove();
-  const message = h("p", { class: style }, text,
-    h("button", { type: "button", class: "plain", "aria-label": "Close", onclick: close }, "×"));
+  const message = h(
+    "p",
+    { class: style },
+    text,
+    h("button", { type: "button", class: "plain", "aria-label": "Close", onclick: close }, "×"),
+  );
   document.getElementById("message").replaceChildren(message);
   if (style === "good") setTimeout(close, 6000);
 }

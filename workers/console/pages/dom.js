@@ -3,7 +3,17 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 const SVG_NAMES = new Set(["svg", "g", "path", "rect", "text", "line", "circle", "title:svg"]);
-const HANDLERS = ["onclick", "onchange", "oninput", "onsubmit", "onkeydown", "ontoggle", "onblur", "onpointermove", "onpointerleave"];
+const HANDLERS = [
+  "onclick",
+  "onchange",
+  "oninput",
+  "onsubmit",
+  "onkeydown",
+  "ontoggle",
+  "onblur",
+  "onpointermove",
+  "onpointerleave",
+];
 
 /** Create an element. Properties that start with "on" are event handlers; null and false are ignored. */
 export function h(name, properties, ...children) {
@@ -18,6 +28,12 @@ export function h(name, properties, ...children) {
   const shown = children.flat(9).filter((each) => each != null && each !== false && each !== "");
   element.append(...shown.map((each) => (each instanceof Node ? each : String(each))));
   return element;
+}
+
+/** The values of a form by the names of its fields.
+ * @returns {Record<string, string>} */
+export function formValues(form) {
+  return Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value)]));
 }
 
 /** Change the children of `old` to those of `fresh`, and keep existing elements where possible.

@@ -18,18 +18,36 @@ export function view({ groups, times }, { query }, tools) {
   const only = [...query.values()].join(", ");
   return [
     pageHeader(only ? `Errors of ${only}` : "Errors", only ? link("/errors", "Show all") : null),
-    emptyText(groups.length
-      ? `${plural(sum("dead"), "dead job")} and ${formatNumber(sum("retrying"))} retrying, with ${plural(groups.length, "kind")} of error. A # stands for a number or an id.`
-      : "No job is dead or waits for a retry."),
-    h("ul", { class: "needs" }, groups.map((group) => card(group, times, tools))),
+    emptyText(
+      groups.length
+        ? `${plural(sum("dead"), "dead job")} and ${formatNumber(sum("retrying"))} retrying, with ${plural(groups.length, "kind")} of error. A # stands for a number or an id.`
+        : "No job is dead or waits for a retry.",
+    ),
+    h(
+      "ul",
+      { class: "needs" },
+      groups.map((group) => card(group, times, tools)),
+    ),
   ];
 }
 
 function card(group, times, { refresh, draw }) {
-  const jobs = (state, text) => link(`/jobs?${new URLSearchParams({ queue: group.queue, state, error: group.id })}`, text);
+  const jobs = (state, text) =>
+    link(`/jobs?${new URLSearchParams({ queue: group.queue, state, error: group.id })}`, text);
   const these = group.dead === 1 ? "this one" : `these ${formatNumber(group.dead)}`;
-  const act = (verb, style, rights) => actionButton(`${verb} ${these}`, `/api/errors/${group.id}/${verb.toLowerCase()}`, { until_unix_ms: group.last_unix_ms },
-    { question: `${verb} ${plural(group.dead, "dead job")} of ${group.name}?`, style, then: refresh, queue: group.queue, rights });
+  const act = (verb, style, rights) =>
+    actionButton(
+      `${verb} ${these}`,
+      `/api/errors/${group.id}/${verb.toLowerCase()}`,
+      { until_unix_ms: group.last_unix_ms },
+      {
+        question: `${verb} ${plural(group.dead, "dead job")} of ${group.name}?`,
+        style,
+        onDone: refresh,
+        queue: group.queue,
+        rights,
+      },
+    );
   const open = async (event) => {
     if (!event.currentTarget.open) return;
     const found = await get(`/api/jobs/${group.sample}/cause`).catch((error) => ({ cause: error.message }));
@@ -37,25 +55,68 @@ function card(group, times, { refresh, draw }) {
     draw();
   };
   const sample = causes.get(group.id);
-  return h("li", { class: "need error", "data-severity": group.dead ? "error" : "warning", "data-key": group.id },
-    h("div", null,
+  return h(
+    "li",
+    { class: "need error", "data-severity": group.dead ? "error" : "warning", "data-key": group.id },
+    h(
+      "div",
+      null,
       h("h2", null, group.text || "(no cause)"),
-      h("p", null, [group.dead ? jobs("dead", `${formatNumber(group.dead)} dead`) : null, group.dead && group.retrying ? " and " : "", group.retrying ? jobs("later", `${formatNumber(group.retrying)} retrying`) : null],
-        " of ", link(`/functions/${encodeURIComponent(group.name)}`, group.name), " in ", link(`/queues/${group.queue}`, group.queue)),
-      group.last_unix_ms ? h("p", { class: "quiet" }, "first ", relativeTime(group.first_unix_ms), ", last ", relativeTime(group.last_unix_ms)) : null,
-      group.dead ? h("div", { class: "acts" }, act("Retry", "strong", "/api/jobs/retry"), act("Discard", "", "/api/jobs/delete")) : null,
-      h("details", { ontoggle: open }, h("summary", null, "Traceback of the last"),
-        sample ? [h("pre", { tabindex: 0 }, sample.cause), link(`/jobs/${sample.job}`, "Show this job")] : emptyText("Loading…"))),
-    countChart("Failures", times, group.counts));
+      h(
+        "p",
+        null,
+        [
+          group.dead ? jobs("dead", `${formatNumber(group.dead)} dead`) : null,
+          group.dead && group.retrying ? " and " : "",
+          group.retrying ? jobs("later", `${formatNumber(group.retrying)} retrying`) : null,
+        ],
+        " of ",
+        link(`/functions/${encodeURIComponent(group.name)}`, group.name),
+        " in ",
+        link(`/queues/${group.queue}`, group.queue),
+      ),
+      group.last_unix_ms
+        ? h(
+            "p",
+            { class: "quiet" },
+            "first ",
+            relativeTime(group.first_unix_ms),
+            ", last ",
+            relativeTime(group.last_unix_ms),
+          )
+        : null,
+      group.dead
+        ? h("div", { class: "acts" }, act("Retry", "strong", "/api/jobs/retry"), act("Discard", "", "/api/jobs/delete"))
+        : null,
+      h(
+        "details",
+        { ontoggle: open },
+        h("summary", null, "Traceback of the last"),
+        sample
+          ? [h("pre", { tabindex: 0 }, sample.cause), link(`/jobs/${sample.job}`, "Show this job")]
+          : emptyText("Loading…"),
+      ),
+    ),
+    countChart("Failures", times, group.counts),
+  );
 }
 
 /** The groups in short, for the page of a function or a queue. */
 export function errorTable(groups) {
-  return table("Dead and retrying jobs by their error", [
-    ["error", (group) => link(`/errors?${new URLSearchParams({ queue: group.queue, name: group.name })}`, group.text || "(no cause)")],
-    ["function", (group) => group.name],
-    ["dead", (group) => formatNumber(group.dead), "number"],
-    ["retrying", (group) => formatNumber(group.retrying), "number"],
-    ["last", (group) => link(`/jobs/${group.sample}`, relativeTime(group.last_unix_ms) || "job")],
-  ], groups, (group) => group.id);
+  return table(
+    "Dead and retrying jobs by their error",
+    [
+      [
+        "error",
+        (group) =>
+          link(`/errors?${new URLSearchParams({ queue: group.queue, name: group.name })}`, group.text || "(no cause)"),
+      ],
+      ["function", (group) => group.name],
+      ["dead", (group) => formatNumber(group.dead), "number"],
+      ["retrying", (group) => formatNumber(group.retrying), "number"],
+      ["last", (group) => link(`/jobs/${group.sample}`, relativeTime(group.last_unix_ms) || "job")],
+    ],
+    groups,
+    (group) => group.id,
+  );
 }

@@ -15,7 +15,9 @@ export function formatTime(unixMs, where = zone) {
   if (!unixMs) return "";
   const at = new Date(unixMs);
   const sameDay = day(at, where) === day(new Date(), where);
+  /** @type {Intl.DateTimeFormatOptions} */
   const clock = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
+  /** @type {Intl.DateTimeFormatOptions} */
   const date = { year: "numeric", month: "2-digit", day: "2-digit" };
   const shown = { timeZone: where, ...clock, ...(sameDay ? {} : date) };
   return new Intl.DateTimeFormat("sv-SE", shown).format(at);
@@ -37,7 +39,7 @@ function day(at, where) {
 export function formatDuration(ms, units = 2) {
   let seconds = Math.max(0, Math.floor(ms / 1000));
   const parts = [];
-  for (const [unit, size] of [["d", 86400], ["h", 3600], ["min", 60], ["s", 1]]) {
+  for (const [unit, size] of Object.entries({ d: 86400, h: 3600, min: 60, s: 1 })) {
     const count = Math.floor(seconds / size);
     seconds -= count * size;
     if (count || (unit === "s" && !parts.length)) parts.push(`${count} ${unit}`);
@@ -46,7 +48,8 @@ export function formatDuration(ms, units = 2) {
 }
 
 /** A duration in its largest unit, or in milliseconds. */
-export const formatShortDuration = (ms) => (ms >= 10_000 ? formatDuration(ms, 1) : ms >= 1000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms)} ms`);
+export const formatShortDuration = (ms) =>
+  ms >= 10_000 ? formatDuration(ms, 1) : ms >= 1000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms)} ms`;
 
 /** A time as the value of a datetime-local field. */
 export function dateTimeField(unixMs) {
@@ -75,7 +78,15 @@ export function formatBytes(value) {
   return `${value < 10 && at ? value.toFixed(1) : Math.round(value)} ${units[at]}`;
 }
 
-const DAYS = { SUN: "Sundays", MON: "Mondays", TUE: "Tuesdays", WED: "Wednesdays", THU: "Thursdays", FRI: "Fridays", SAT: "Saturdays" };
+const DAYS = {
+  SUN: "Sundays",
+  MON: "Mondays",
+  TUE: "Tuesdays",
+  WED: "Wednesdays",
+  THU: "Thursdays",
+  FRI: "Fridays",
+  SAT: "Saturdays",
+};
 
 /** The days of a cron rule; undefined if they have no simple name. */
 function daysText(weekday) {
@@ -91,12 +102,19 @@ export function ruleText(rule) {
   const [minute, hour, day, month, weekday] = rule.line.toUpperCase().split(/\s+/);
   const days = daysText(weekday);
   const isSimple = [minute, hour].every((each) => /^\d+$/.test(each)) && day === "*" && month === "*" && days;
-  return isSimple ? `${days} at ${hour.padStart(2, "0")}:${minute.padStart(2, "0")}, ${rule.zone}` : `cron ${rule.line}, ${rule.zone}`;
+  return isSimple
+    ? `${days} at ${hour.padStart(2, "0")}:${minute.padStart(2, "0")}, ${rule.zone}`
+    : `cron ${rule.line}, ${rule.zone}`;
 }
 
 /** The rule of a limit. */
 export function limitText(rule) {
   if (!rule) return "no rule";
   const per = { 1000: "second", 60000: "minute", 3600000: "hour" }[rule.period_ms] ?? formatDuration(rule.period_ms);
-  return [rule.concurrency ? `${formatNumber(rule.concurrency)} at once` : "", rule.rate ? `${formatNumber(rule.rate)} per ${per}` : ""].filter(Boolean).join(", ");
+  return [
+    rule.concurrency ? `${formatNumber(rule.concurrency)} at once` : "",
+    rule.rate ? `${formatNumber(rule.rate)} per ${per}` : "",
+  ]
+    .filter(Boolean)
+    .join(", ");
 }

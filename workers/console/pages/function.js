@@ -18,10 +18,27 @@ export async function load({ name }) {
 
 export const view = (data, route, { go }) => [
   pageHeader(title(route), link(`/jobs?${new URLSearchParams({ name: route.name })}`, "Show its jobs")),
-  h("div", null,
-    data.queues.length ? h("p", null, "Queues: ", links(data.queues, (queue) => `/queues/${queue}`)) : null,
+  h(
+    "div",
+    null,
+    data.queues.length
+      ? h(
+          "p",
+          null,
+          "Queues: ",
+          links(data.queues, (queue) => `/queues/${queue}`),
+        )
+      : null,
     workersText(data.workers),
-    data.limits.length ? h("p", null, "Limits: ", links(data.limits, () => "/queues")) : null),
+    data.limits.length
+      ? h(
+          "p",
+          null,
+          "Limits: ",
+          links(data.limits, () => "/queues"),
+        )
+      : null,
+  ),
   lastDay(data),
   data.groups.length ? section("Failures", errorTable(data.groups)) : null,
   startForm("Start a job", { name: route.name, args: {}, queue: data.queues[0] ?? "" }, go),

@@ -11,16 +11,41 @@ const NEW = "new";
 export const topic = "all"; // conditions can depend on queues and jobs
 export const title = ({ name }) => (name === NEW ? "New gate" : `Gate ${name}`);
 export const load = async ({ name }) => (name === NEW ? {} : get(`/api/gates/${name}`));
-export const enter = ({ name }) => { if (name === NEW) editor.edit(); else editor.leave(); };
+export const enter = ({ name }) => {
+  if (name === NEW) editor.edit();
+  else editor.leave();
+};
 
 export function view(data, route, tools) {
   if (route.name === NEW) return [pageHeader("New gate"), editor.isEdited() ? editor.form(tools) : null];
   return [
-    pageHeader([data.name, " ", state(data)],
-      isAllowed("/api/gates/set") && !editor.isEdited() ? h("button", { type: "button", onclick: () => { editor.edit(data); tools.draw(); } }, "Edit") : null),
+    pageHeader(
+      [data.name, " ", state(data)],
+      isAllowed("/api/gates/set") && !editor.isEdited()
+        ? h(
+            "button",
+            {
+              type: "button",
+              onclick: () => {
+                editor.edit(data);
+                tools.draw();
+              },
+            },
+            "Edit",
+          )
+        : null,
+    ),
     editor.isEdited() ? editor.form(tools, data) : null,
     h("section", { class: "gate" }, body(data, tools.refresh)),
-    section("History", h("ol", { class: "timeline" }, [...data.history].reverse().map((note) =>
-      h("li", null, absoluteTime(note.unix_ms), ` ${note.what} `, note.by.join("; "))))),
+    section(
+      "History",
+      h(
+        "ol",
+        { class: "timeline" },
+        [...data.history]
+          .reverse()
+          .map((note) => h("li", null, absoluteTime(note.unix_ms), ` ${note.what} `, note.by.join("; "))),
+      ),
+    ),
   ];
 }

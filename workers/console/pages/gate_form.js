@@ -5,6 +5,7 @@ import { h } from "./dom.js";
 import { errorText, notify } from "./components.js";
 import { browserZone, dateTimeField } from "./format.js";
 
+/** @type {Record<string, [label: string, blank: () => object]>} */
 const KINDS = {
   queue: ["jobs in a queue", () => ({ type: "queue", queue: "", at_least: 1 })],
   waited: ["a job that has waited", () => ({ type: "waited", queue: "", for_ms: 300_000 })],
@@ -16,9 +17,19 @@ const KINDS = {
   any: ["any of several", () => ({ type: "any", of: [KINDS.signal[1]()] })],
   all: ["all of several", () => ({ type: "all", of: [KINDS.signal[1]()] })],
 };
-const PLACES = { ready: "ready or parked", claimable: "ready, not parked", held: "running", later: "scheduled for later", parked: "parked", dead: "dead", done: "ended" };
+const PLACES = {
+  ready: "ready or parked",
+  claimable: "ready, not parked",
+  held: "running",
+  later: "scheduled for later",
+  parked: "parked",
+  dead: "dead",
+  done: "ended",
+};
 const REARMS = {
-  never: "stays open", empty: "closes when its queue is empty", unmet: "closes when the conditions no longer hold",
+  never: "stays open",
+  empty: "closes when its queue is empty",
+  unmet: "closes when the conditions no longer hold",
 };
 
 let draft = null; // {gate, before}: the edited gate, and the saved one
@@ -28,23 +39,41 @@ export const isEdited = () => draft !== null;
 
 /** Start to edit a gate, or a new one. */
 export function edit(gate = null) {
-  const { name = "", condition = KINDS.signal[1](), queue = "", rearm = "never", note = "", hold_returned = false } = gate ?? {};
+  const {
+    name = "",
+    condition = KINDS.signal[1](),
+    queue = "",
+    rearm = "never",
+    note = "",
+    hold_returned = false,
+  } = gate ?? {};
   const before = gate && { name, condition, queue, rearm, note, hold_returned };
   draft = { before, gate: structuredClone({ name, condition: asGroup(condition), queue, rearm, note, hold_returned }) };
 }
 
 /** Discard the changes. */
-export const leave = () => { draft = null; };
+export const leave = () => {
+  draft = null;
+};
 
 /** The form for the edited gate; `now` is the saved one. */
 export function form({ draw, refresh, go }, now = null) {
   const { gate, before } = draft;
-  const set = (name) => (event) => { gate[name] = event.currentTarget.value; draw(); };
+  const set = (name) => (event) => {
+    gate[name] = event.currentTarget.value;
+    draw();
+  };
   const save = async (event) => {
     event.preventDefault();
     const { name, condition, ...others } = gate;
     try {
-      await post(`/api/gates/${encodeURIComponent(name)}/set`, { ...others, hold_returned: gate.rearm === "empty" && gate.hold_returned, condition: plain(condition), before, keep: true });
+      await post(`/api/gates/${encodeURIComponent(name)}/set`, {
+        ...others,
+        hold_returned: gate.rearm === "empty" && gate.hold_returned,
+        condition: plain(condition),
+        before,
+        keep: true,
+      });
       draft = null;
       notify(`${name} is saved`);
       if (before) refresh();
@@ -53,29 +82,94 @@ export function form({ draw, refresh, go }, now = null) {
       notify(errorText(error), "bad");
     }
   };
-  return h("form", { class: "form gate-form", onsubmit: save },
-    before ? null : h("label", null, "Name", h("input", { value: gate.name, oninput: set("name"), required: true, pattern: "[A-Za-z0-9_.@\\-]+", title: "Letters, digits or any of _ . @ -", autocomplete: "off" })),
+  return h(
+    "form",
+    { class: "form gate-form", onsubmit: save },
+    before
+      ? null
+      : h(
+          "label",
+          null,
+          "Name",
+          h("input", {
+            value: gate.name,
+            oninput: set("name"),
+            required: true,
+            pattern: "[A-Za-z0-9_.@\\-]+",
+            title: "Letters, digits or any of _ . @ -",
+            autocomplete: "off",
+          }),
+        ),
     h("fieldset", null, h("legend", null, "It opens when"), group(gate.condition, draw)),
-    h("label", null, "Queue to block until then", h("input", { value: gate.queue, oninput: set("queue"), placeholder: "none", autocomplete: "off" })),
+    h(
+      "label",
+      null,
+      "Queue to block until then",
+      h("input", { value: gate.queue, oninput: set("queue"), placeholder: "none", autocomplete: "off" }),
+    ),
     h("label", null, "Once open, the gate", h("select", { onchange: set("rearm") }, options(REARMS, gate.rearm))),
-    gate.rearm === "empty" ? h("label", null, "Retries and other returned jobs", h("select", { onchange: (event) => { gate.hold_returned = event.currentTarget.value === "true"; draw(); } },
-      options({ false: "pass the closed gate", true: "wait for the next batch" }, String(gate.hold_returned)))) : null,
+    gate.rearm === "empty"
+      ? h(
+          "label",
+          null,
+          "Retries and other returned jobs",
+          h(
+            "select",
+            {
+              onchange: (event) => {
+                gate.hold_returned = event.currentTarget.value === "true";
+                draw();
+              },
+            },
+            options({ false: "pass the closed gate", true: "wait for the next batch" }, String(gate.hold_returned)),
+          ),
+        )
+      : null,
     h("label", null, "Note", h("input", { value: gate.note, oninput: set("note"), autocomplete: "off" })),
     before ? h("p", { class: "quiet", role: "status" }, effect(now)) : null,
-    h("div", { class: "acts" }, h("button", { class: "strong" }, before ? "Save" : "Create"),
-      h("button", { type: "button", onclick: () => { leave(); if (before) draw(); else go("/gates"); } }, "Cancel")));
+    h(
+      "div",
+      { class: "acts" },
+      h("button", { class: "strong" }, before ? "Save" : "Create"),
+      h(
+        "button",
+        {
+          type: "button",
+          onclick: () => {
+            leave();
+            if (before) draw();
+            else go("/gates");
+          },
+        },
+        "Cancel",
+      ),
+    ),
+  );
 }
 
 /** What happens to the gate if the form is saved now. */
 function effect(now) {
   const condition = plain(draft.gate.condition);
-  if (JSON.stringify(condition) === JSON.stringify(draft.before.condition)) return "Its conditions are unchanged: the gate stays as it is and keeps its approvals.";
-  const given = new Set(signals(now.condition, now.verdict).filter((each) => each.holds).map((each) => each.name));
+  if (JSON.stringify(condition) === JSON.stringify(draft.before.condition))
+    return "Its conditions are unchanged: the gate stays as it is and keeps its approvals.";
+  const given = new Set(
+    signals(now.condition, now.verdict)
+      .filter((each) => each.holds)
+      .map((each) => each.name),
+  );
   const named = new Set(signals(condition).map((each) => each.name));
   const approvals = (names, what) => (names.length ? ` The approval of ${names.join(" and ")} ${what}.` : "");
-  return ["Once saved, the gate is shut until the new conditions hold.",
-    approvals([...given].filter((name) => !named.has(name)), "is deleted"),
-    approvals([...given].filter((name) => named.has(name)), "stays")].join("");
+  return [
+    "Once saved, the gate is shut until the new conditions hold.",
+    approvals(
+      [...given].filter((name) => !named.has(name)),
+      "is deleted",
+    ),
+    approvals(
+      [...given].filter((name) => named.has(name)),
+      "stays",
+    ),
+  ].join("");
 }
 
 /** The signals in a condition, and whether each was given. The verdict has the same structure. */
@@ -84,55 +178,155 @@ function signals(condition, verdict) {
   return condition.type === "signal" ? [{ name: condition.name, holds: verdict?.holds }] : [];
 }
 
-const options = (texts, chosen) => Object.entries(texts).map(([value, text]) => h("option", { value, selected: value === chosen }, text));
+const options = (texts, chosen) =>
+  Object.entries(texts).map(([value, text]) => h("option", { value, selected: value === chosen }, text));
 
 /** A single condition is edited as a group, so that others can be added. */
 const asGroup = (condition) => (["any", "all"].includes(condition.type) ? condition : { type: "all", of: [condition] });
 const plain = (condition) => (condition.of?.length === 1 ? condition.of[0] : condition);
 
 function group(condition, draw) {
-  const change = (event) => { condition.type = event.currentTarget.value; draw(); };
-  const add = () => { condition.of.push(KINDS.signal[1]()); draw(); };
-  return h("div", { class: "group" },
-    condition.of.length > 1 ? h("select", { "aria-label": "How many of these", onchange: change }, options({ all: "all of these hold", any: "any of these holds" }, condition.type)) : null,
-    h("ul", null, condition.of.map((part, at) => h("li", null, row(condition.of, at, draw)))),
-    h("button", { type: "button", onclick: add }, "Add a condition"));
+  const change = (event) => {
+    condition.type = event.currentTarget.value;
+    draw();
+  };
+  const add = () => {
+    condition.of.push(KINDS.signal[1]());
+    draw();
+  };
+  return h(
+    "div",
+    { class: "group" },
+    condition.of.length > 1
+      ? h(
+          "select",
+          { "aria-label": "How many of these", onchange: change },
+          options({ all: "all of these hold", any: "any of these holds" }, condition.type),
+        )
+      : null,
+    h(
+      "ul",
+      null,
+      condition.of.map((_part, at) => h("li", null, row(condition.of, at, draw))),
+    ),
+    h("button", { type: "button", onclick: add }, "Add a condition"),
+  );
 }
 
 function row(parts, at, draw) {
   const part = parts[at];
-  const kind = (event) => { parts[at] = KINDS[event.currentTarget.value][1](); draw(); };
-  const remove = () => { parts.splice(at, 1); draw(); };
+  const kind = (event) => {
+    parts[at] = KINDS[event.currentTarget.value][1]();
+    draw();
+  };
+  const remove = () => {
+    parts.splice(at, 1);
+    draw();
+  };
   return [
-    h("select", { "aria-label": "Kind of condition", onchange: kind }, options(Object.fromEntries(Object.entries(KINDS).map(([name, [text]]) => [name, text])), part.type)),
+    h(
+      "select",
+      { "aria-label": "Kind of condition", onchange: kind },
+      options(Object.fromEntries(Object.entries(KINDS).map(([name, [text]]) => [name, text])), part.type),
+    ),
     fields(part, draw),
-    parts.length > 1 ? h("button", { type: "button", "aria-label": "Remove this condition", onclick: remove }, "×") : null,
+    parts.length > 1
+      ? h("button", { type: "button", "aria-label": "Remove this condition", onclick: remove }, "×")
+      : null,
   ];
 }
 
 function fields(part, draw) {
   const field = (label, name, attributes = {}, read = (input) => input.value) =>
-    h("input", { "aria-label": label, placeholder: label, required: true, autocomplete: "off", value: part[name], ...attributes,
-      oninput: (event) => { part[name] = read(event.currentTarget); draw(); } });
+    h("input", {
+      "aria-label": label,
+      placeholder: label,
+      required: true,
+      autocomplete: "off",
+      value: part[name],
+      ...attributes,
+      oninput: (event) => {
+        part[name] = read(event.currentTarget);
+        draw();
+      },
+    });
   const choice = (label, texts, chosen, choose) =>
-    h("select", { "aria-label": label, onchange: (event) => { choose(event.currentTarget.value); draw(); } }, options(texts, chosen));
+    h(
+      "select",
+      {
+        "aria-label": label,
+        onchange: (event) => {
+          choose(event.currentTarget.value);
+          draw();
+        },
+      },
+      options(texts, chosen),
+    );
   const seconds = (label, name, attributes) =>
-    field(label, name, { type: "number", step: "any", class: "few", value: part[name] / 1000 || "", ...attributes }, (input) => Math.round(input.valueAsNumber * 1000) || 0);
+    field(
+      label,
+      name,
+      { type: "number", step: "any", class: "few", value: part[name] / 1000 || "", ...attributes },
+      (input) => Math.round(input.valueAsNumber * 1000) || 0,
+    );
   switch (part.type) {
-    case "queue": return [
-      h("span", null, "at least"), field("Number of jobs", "at_least", { type: "number", min: 1, class: "few" }, (input) => input.valueAsNumber || 1),
-      choice("Which jobs", PLACES, part.place ?? "ready", (place) => { part.place = place; }),
-      h("span", null, "in"), field("queue", "queue")];
-    case "waited": return [seconds("Seconds", "for_ms", { min: 0.001 }), h("span", null, "seconds in"), field("queue", "queue")];
-    case "drained": return [h("span", null, "named"), field("queue", "queue")];
-    case "pipeline": return [field("name or id of a pipeline", "pipeline"),
-      choice("How it has ended", { true: "has succeeded", false: "has ended in any way" }, String(part.well), (well) => { part.well = well === "true"; }),
-      h("span", null, "within the last"), seconds("Seconds since its end, empty for any time", "within_ms", { min: 0, required: false, placeholder: "any" }), h("span", null, "seconds")];
-    case "signal": return [h("span", null, "named"), field("tested", "name")];
-    case "time": return [field(`Time in ${browserZone}`, "at_unix_ms", { type: "datetime-local", step: 1, value: dateTimeField(part.at_unix_ms) },
-      (input) => (input.value ? new Date(input.value).getTime() : part.at_unix_ms))];
-    case "job": return [field("id of a job", "job"),
-      choice("What of it", { true: "has ended", false: "is there" }, String(Boolean(part.ended)), (ended) => { part.ended = ended === "true"; })];
-    default: return group(part, draw);
+    case "queue":
+      return [
+        h("span", null, "at least"),
+        field(
+          "Number of jobs",
+          "at_least",
+          { type: "number", min: 1, class: "few" },
+          (input) => input.valueAsNumber || 1,
+        ),
+        choice("Which jobs", PLACES, part.place ?? "ready", (place) => {
+          part.place = place;
+        }),
+        h("span", null, "in"),
+        field("queue", "queue"),
+      ];
+    case "waited":
+      return [seconds("Seconds", "for_ms", { min: 0.001 }), h("span", null, "seconds in"), field("queue", "queue")];
+    case "drained":
+      return [h("span", null, "named"), field("queue", "queue")];
+    case "pipeline":
+      return [
+        field("name or id of a pipeline", "pipeline"),
+        choice(
+          "How it has ended",
+          { true: "has succeeded", false: "has ended in any way" },
+          String(part.well),
+          (well) => {
+            part.well = well === "true";
+          },
+        ),
+        h("span", null, "within the last"),
+        seconds("Seconds since its end, empty for any time", "within_ms", {
+          min: 0,
+          required: false,
+          placeholder: "any",
+        }),
+        h("span", null, "seconds"),
+      ];
+    case "signal":
+      return [h("span", null, "named"), field("tested", "name")];
+    case "time":
+      return [
+        field(
+          `Time in ${browserZone}`,
+          "at_unix_ms",
+          { type: "datetime-local", step: 1, value: dateTimeField(part.at_unix_ms) },
+          (input) => (input.value ? new Date(input.value).getTime() : part.at_unix_ms),
+        ),
+      ];
+    case "job":
+      return [
+        field("id of a job", "job"),
+        choice("What of it", { true: "has ended", false: "is there" }, String(Boolean(part.ended)), (ended) => {
+          part.ended = ended === "true";
+        }),
+      ];
+    default:
+      return group(part, draw);
   }
 }

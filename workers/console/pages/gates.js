@@ -9,10 +9,21 @@ export const topic = "all"; // conditions can depend on queues and jobs
 export const title = () => "Gates";
 export const load = () => get("/api/gates");
 
-export function view(gates, route, { refresh }) {
+export function view(gates, _route, { refresh }) {
   return [
-    pageHeader("Gates", isAllowed("/api/gates/set") ? h("a", { class: "button strong", href: "/gates/new" }, "New gate") : null),
-    gates.length ? gates.map((gate) => h("section", { class: "gate", "data-key": gate.name }, h("h2", null, link(`/gates/${gate.name}`, gate.name), " ", state(gate)), body(gate, refresh)))
+    pageHeader(
+      "Gates",
+      isAllowed("/api/gates/set") ? h("a", { class: "button strong", href: "/gates/new" }, "New gate") : null,
+    ),
+    gates.length
+      ? gates.map((gate) =>
+          h(
+            "section",
+            { class: "gate", "data-key": gate.name },
+            h("h2", null, link(`/gates/${gate.name}`, gate.name), " ", state(gate)),
+            body(gate, refresh),
+          ),
+        )
       : emptyText("There are no gates. A gate keeps a queue closed until its conditions hold."),
   ];
 }
@@ -23,19 +34,42 @@ export const state = (gate) => badge(gate.state.is_open ? "open" : "shut");
 /** The state and conditions of a gate, with the possible actions. */
 export function body(gate, refresh) {
   const at = `/api/gates/${gate.name}`;
-  const then = { then: refresh };
+  const reloads = { onDone: refresh };
   return [
     gate.note ? h("p", null, gate.note) : null,
-    h("p", { class: "quiet" }, `${gate.state.is_open ? "Open" : "Shut"} `, elapsedTime(gate.state.since_unix_ms),
-      gate.state.by.length ? `: ${gate.state.by.join("; ")}` : "", ". ",
-      gate.queue ? [gate.state.is_open ? "It does not block " : "It blocks ", link(`/jobs?queue=${gate.queue}`, `queue ${gate.queue}`), gate.ready ? `, ${plural(gate.ready - gate.parked, "job")} ready` : "", gate.parked ? `, ${gate.parked} parked` : ""] : null),
+    h(
+      "p",
+      { class: "quiet" },
+      `${gate.state.is_open ? "Open" : "Shut"} `,
+      elapsedTime(gate.state.since_unix_ms),
+      gate.state.by.length ? `: ${gate.state.by.join("; ")}` : "",
+      ". ",
+      gate.queue
+        ? [
+            gate.state.is_open ? "It does not block " : "It blocks ",
+            link(`/jobs?queue=${gate.queue}`, `queue ${gate.queue}`),
+            gate.ready ? `, ${plural(gate.ready - gate.parked, "job")} ready` : "",
+            gate.parked ? `, ${gate.parked} parked` : "",
+          ]
+        : null,
+    ),
     gate.shut_by_others?.map((other) => h("p", { class: "bad" }, `The queue is also blocked by ${other}`)),
     gate.verdict ? conditions(gate.verdict) : null,
-    h("div", { class: "acts" },
-      gate.signals?.map((signal) => actionButton(`Approve ${signal}`, `${at}/signal`, { signal }, { style: "strong", ...then })),
+    h(
+      "div",
+      { class: "acts" },
+      gate.signals?.map((signal) =>
+        actionButton(`Approve ${signal}`, `${at}/signal`, { signal }, { style: "strong", ...reloads }),
+      ),
       gate.state.is_open
-        ? actionButton("Shut", `${at}/shut`, {}, then)
-        : actionButton("Open by hand", `${at}/open`, {}, { question: `Open ${gate.name} even though its conditions do not hold?`, ...then })),
+        ? actionButton("Shut", `${at}/shut`, {}, reloads)
+        : actionButton(
+            "Open by hand",
+            `${at}/open`,
+            {},
+            { question: `Open ${gate.name} even though its conditions do not hold?`, ...reloads },
+          ),
+    ),
   ];
 }
 
@@ -47,9 +81,20 @@ export function conditions(verdict) {
 function condition(verdict) {
   const { condition: words, holds, value, target, since_unix_ms: at, by, parts } = verdict;
   if (parts.length === 1) return condition(parts[0]); // a group of one condition
-  return h("li", { class: holds ? "holds" : "" },
-    h("span", { class: "mark", role: "img", "aria-label": holds ? "holds" : "does not hold yet" }, holds ? "✓" : "○"), words,
-    target > 1 || parts.length ? [" ", h("progress", { value: Math.min(value, target), max: target, "aria-hidden": "true" }), ` ${value} of ${target}`] : null,
-    at ? [" ", h("small", null, relativeTime(at))] : null, by ? h("small", null, ` ${by}`) : null,
-    parts.length ? h("ul", null, parts.map(condition)) : null);
+  return h(
+    "li",
+    { class: holds ? "holds" : "" },
+    h("span", { class: "mark", role: "img", "aria-label": holds ? "holds" : "does not hold yet" }, holds ? "✓" : "○"),
+    words,
+    target > 1 || parts.length
+      ? [
+          " ",
+          h("progress", { value: Math.min(value, target), max: target, "aria-hidden": "true" }),
+          ` ${value} of ${target}`,
+        ]
+      : null,
+    at ? [" ", h("small", null, relativeTime(at))] : null,
+    by ? h("small", null, ` ${by}`) : null,
+    parts.length ? h("ul", null, parts.map(condition)) : null,
+  );
 }

@@ -3,7 +3,18 @@
 import { get } from "./api.js";
 import { h } from "./dom.js";
 import { progressText } from "./overview.js";
-import { absoluteTime, actionButton, badge, elapsedTime, emptyText, jsonText, link, pageHeader, section, table } from "./components.js";
+import {
+  absoluteTime,
+  actionButton,
+  badge,
+  elapsedTime,
+  emptyText,
+  jsonText,
+  link,
+  pageHeader,
+  section,
+  table,
+} from "./components.js";
 import { formatShortDuration, formatDuration } from "./format.js";
 import { startForm } from "./start_form.js";
 
@@ -14,47 +25,122 @@ let log = { id: "", source: null, text: "", attempt: 0 };
 
 export const topic = "all"; // its start and its progress are among the keys of its worker
 export const title = ({ name }) => `Job ${name}`;
-export const load = ({ name, query }) => get(`/api/jobs/${encodeURIComponent(name)}${query.has("full") ? "?full" : ""}`);
+export const load = ({ name, query }) =>
+  get(`/api/jobs/${encodeURIComponent(name)}${query.has("full") ? "?full" : ""}`);
 
-export function view(job, route, { refresh, go, draw }) {
+export function view(job, _route, { refresh, go, draw }) {
   const { ending } = job;
-  const actionFor = (action) => actionButton(LABELS[action], `/api/jobs/${action}`, { ids: [job.id] }, {
-    style: action === "retry" ? "strong" : "",
-    queue: job.queue,
-    question: action === "retry" ? null : `${LABELS[action]} this job?`,
-    then: (response) => (action === "delete" && !response.refused.length ? go("/jobs") : refresh()),
-  });
+  const actionFor = (action) =>
+    actionButton(
+      LABELS[action],
+      `/api/jobs/${action}`,
+      { ids: [job.id] },
+      {
+        style: action === "retry" ? "strong" : "",
+        queue: job.queue,
+        question: action === "retry" ? null : `${LABELS[action]} this job?`,
+        onDone: (response) => (action === "delete" && !response.refused.length ? go("/jobs") : refresh()),
+      },
+    );
   const args = (job.job ?? ending)?.args;
   const cause = job.state === "done" ? "" : ending?.cause || job.job?.history?.at(-1)?.cause || "";
   return [
     pageHeader([job.name || "(unknown function)", " ", badge(job.state)], job.can.map(actionFor)),
-    h("p", { class: "quiet" }, job.id, " in ", link(`/queues/${job.queue}`, `queue ${job.queue}`), " · ", link(`/functions/${encodeURIComponent(job.name)}`, "its function"), job.tags.map((tag) => [" · ", tag])),
-    cause ? h("section", { class: "failed" }, h("h2", null, job.state === "dead" ? "Why it died" : "The last error"), h("pre", null, cause)) : null,
+    h(
+      "p",
+      { class: "quiet" },
+      job.id,
+      " in ",
+      link(`/queues/${job.queue}`, `queue ${job.queue}`),
+      " · ",
+      link(`/functions/${encodeURIComponent(job.name)}`, "its function"),
+      job.tags.map((tag) => [" · ", tag]),
+    ),
+    cause
+      ? h(
+          "section",
+          { class: "failed" },
+          h("h2", null, job.state === "dead" ? "Why it died" : "The last error"),
+          h("pre", null, cause),
+        )
+      : null,
     currentState(job),
     job.journal ? journal(job, refresh) : null,
     section("Timeline", timeline(job)),
     job.state === "held" ? section("Live log", liveLog(job, draw)) : null,
-    job.attempts.length ? section("Attempts", h("ol", { class: "attempts" }, job.attempts.map((each, at) => attempt(each, at, cause)))) : null,
+    job.attempts.length
+      ? section(
+          "Attempts",
+          h(
+            "ol",
+            { class: "attempts" },
+            job.attempts.map((each, at) => attempt(each, at, cause)),
+          ),
+        )
+      : null,
     args ? section("Arguments", jsonText(args)) : null,
     ending && job.state === "done" ? section("Result", jsonText(ending.result)) : null,
-    job.is_cut ? h("p", null, link(`/jobs/${encodeURIComponent(job.id)}?full`, "Show long values in full"), " to read or copy them") : args ? startForm("Start a copy", { name: job.name, args, queue: job.queue, like: job.id }, go) : null,
+    job.is_cut
+      ? h(
+          "p",
+          null,
+          link(`/jobs/${encodeURIComponent(job.id)}?full`, "Show long values in full"),
+          " to read or copy them",
+        )
+      : args
+        ? startForm("Start a copy", { name: job.name, args, queue: job.queue, like: job.id }, go)
+        : null,
   ];
 }
 
 /** Where the job runs, or why it waits. */
 function currentState(job) {
   if (job.state === "held") {
-    const cancelled = job.cancel_reason == null ? null : h("p", { class: "bad" }, `It was asked to end: ${job.cancel_reason}`);
-    return section("Running", h("p", null, `on worker ${job.worker} `, job.started_unix_ms ? ["since ", absoluteTime(job.started_unix_ms), ", ", elapsedTime(job.started_unix_ms), " "] : null, progressText(job.progress)), cancelled);
+    const cancelled =
+      job.cancel_reason == null ? null : h("p", { class: "bad" }, `It was asked to end: ${job.cancel_reason}`);
+    return section(
+      "Running",
+      h(
+        "p",
+        null,
+        `on worker ${job.worker} `,
+        job.started_unix_ms
+          ? ["since ", absoluteTime(job.started_unix_ms), ", ", elapsedTime(job.started_unix_ms), " "]
+          : null,
+        progressText(job.progress),
+      ),
+      cancelled,
+    );
   }
   if (!["ready", "later", "parked"].includes(job.state)) return null;
-  return section("Why it waits",
-    h("ul", { class: "reasons" }, job.waits_for.map((reason) => h("li", null, reason.words,
-      reason.what === "gate" ? [" ", link(`/gates/${reason.name}`, "Show the gate")] : null,
-      reason.what === "pause" ? [" ", actionButton("Resume the queue", `/api/queues/${job.queue}/resume`)] : null,
-      reason.details?.length ? h("pre", null, reason.details.join("\n")) : null))),
+  return section(
+    "Why it waits",
+    h(
+      "ul",
+      { class: "reasons" },
+      job.waits_for.map((reason) =>
+        h(
+          "li",
+          null,
+          reason.words,
+          reason.what === "gate" ? [" ", link(`/gates/${reason.name}`, "Show the gate")] : null,
+          reason.what === "pause" ? [" ", actionButton("Resume the queue", `/api/queues/${job.queue}/resume`)] : null,
+          reason.details?.length ? h("pre", null, reason.details.join("\n")) : null,
+        ),
+      ),
+    ),
     job.waits_for.length ? null : emptyText("No reason is known."),
-    job.pipeline ? h("p", null, "It belongs to stage ", job.stage, " of pipeline ", link(`/pipelines/${job.pipeline.id}`, job.pipeline.name)) : null);
+    job.pipeline
+      ? h(
+          "p",
+          null,
+          "It belongs to stage ",
+          job.stage,
+          " of pipeline ",
+          link(`/pipelines/${job.pipeline.id}`, job.pipeline.name),
+        )
+      : null,
+  );
 }
 
 /** The calls of a durable function, with what a person can do about each. */
@@ -62,28 +148,57 @@ function journal(job, refresh) {
   const path = `/api/jobs/${encodeURIComponent(job.id)}`;
   const isIdle = ["later", "dead"].includes(job.state);
   const actions = (row) => {
-    const key = `${job.id} ${row.name}`, value = () => parsed(typed.get(key) ?? "");
+    const key = `${job.id} ${row.name}`,
+      value = () => parsed(typed.get(key) ?? "");
     const send = row.signal
-      ? actionButton("Send", `${path}/signal`, () => ({ signal: row.signal, value: value() }), { then: refresh })
-      : isIdle && row.can_answer ? actionButton("Answer", `${path}/answer`, () => ({ step: row.name, value: value() }), { then: refresh }) : null;
-    const field = { "aria-label": `Value for ${row.name}`, placeholder: "JSON or text", oninput: (event) => typed.set(key, event.target.value) };
+      ? actionButton("Send", `${path}/signal`, () => ({ signal: row.signal, value: value() }), { onDone: refresh })
+      : isIdle && row.can_answer
+        ? actionButton("Answer", `${path}/answer`, () => ({ step: row.name, value: value() }), { onDone: refresh })
+        : null;
+    const field = {
+      "aria-label": `Value for ${row.name}`,
+      placeholder: "JSON or text",
+      oninput: (event) => typed.set(key, event.target.value),
+    };
     const question = `Forget ${row.name} and all later records, and run their steps again?`;
-    return [send ? [h("input", field), " ", send, " "] : null,
-      isIdle && row.source ? actionButton("Redo", `${path}/redo`, { step: row.name }, { question, then: refresh }) : null];
+    return [
+      send ? [h("input", field), " ", send, " "] : null,
+      isIdle && row.source
+        ? actionButton("Redo", `${path}/redo`, { step: row.name }, { question, onDone: refresh })
+        : null,
+    ];
   };
-  const remarks = (row) => [row.value === null ? "" : JSON.stringify(row.value), row.by && `by ${row.by}`,
-    row.attempts > 1 ? `${row.attempts} attempts` : "", row.note].filter(Boolean).join("; ");
+  const remarks = (row) =>
+    [
+      row.value === null ? "" : JSON.stringify(row.value),
+      row.by && `by ${row.by}`,
+      row.attempts > 1 ? `${row.attempts} attempts` : "",
+      row.note,
+    ]
+      .filter(Boolean)
+      .join("; ");
   const rows = job.journal.rows.map((row, index) => ({ ...row, index }));
-  return section("Journal",
-    h("ul", { class: "reasons" }, job.journal.waits.map((text) => h("li", null, text))),
-    table(`The last ${rows.length} calls and acts`, [
-      ["Call", (row) => [row.name, " ", h("small", null, row.source)]],
-      ["State", (row) => badge(row.status)],
-      ["Started", (row) => absoluteTime(row.started_unix_ms)],
-      ["Result", remarks],
-      ["", actions],
-    ], rows, (row) => `${row.index} ${row.name}`),
-    job.state === "later" ? actionButton("Wake now", `${path}/wake`, {}, { then: refresh }) : null);
+  return section(
+    "Journal",
+    h(
+      "ul",
+      { class: "reasons" },
+      job.journal.waits.map((text) => h("li", null, text)),
+    ),
+    table(
+      `The last ${rows.length} calls and acts`,
+      [
+        ["Call", (row) => [row.name, " ", h("small", null, row.source)]],
+        ["State", (row) => badge(row.status)],
+        ["Started", (row) => absoluteTime(row.started_unix_ms)],
+        ["Result", remarks],
+        ["", actions],
+      ],
+      rows,
+      (row) => `${row.index} ${row.name}`,
+    ),
+    job.state === "later" ? actionButton("Wake now", `${path}/wake`, {}, { onDone: refresh }) : null,
+  );
 }
 
 /** A value as typed: JSON, or else the text itself. */
@@ -101,27 +216,44 @@ function timeline(job) {
   const steps = [[job.created_unix_ms, "enqueued"]];
   for (const each of job.attempts) {
     steps.push([each.started_unix_ms, `attempt ${each.number} began${each.worker ? ` on ${each.worker}` : ""}`]);
-    if (each.ended_unix_ms) steps.push([each.ended_unix_ms, `attempt ${each.number} ended${each.started_unix_ms ? ` after ${took(each.ended_unix_ms - each.started_unix_ms)}` : ""}`]);
+    if (each.ended_unix_ms)
+      steps.push([
+        each.ended_unix_ms,
+        `attempt ${each.number} ended${each.started_unix_ms ? ` after ${took(each.ended_unix_ms - each.started_unix_ms)}` : ""}`,
+      ]);
   }
   steps.push([job.started_unix_ms, `attempt ${job.attempt} began on ${job.worker}`]);
   if (job.job?.due_unix_ms < NEVER_UNIX_MS && job.state === "later") steps.push([job.job.due_unix_ms, "due"]);
   if (job.ending) steps.push([job.ending.ended_unix_ms, job.state]);
-  return h("ol", { class: "timeline" }, steps.filter(([at]) => at).map(([at, what]) => h("li", null, absoluteTime(at), " ", what)));
+  return h(
+    "ol",
+    { class: "timeline" },
+    steps.filter(([at]) => at).map(([at, what]) => h("li", null, absoluteTime(at), " ", what)),
+  );
 }
 
 function attempt(each, at, shownCause) {
   const failed = Boolean(each.cause);
-  return h("li", { "data-key": `${at} ${each.number}` },
+  return h(
+    "li",
+    { "data-key": `${at} ${each.number}` },
     h("h3", null, `Attempt ${each.number}`, " ", badge(failed ? "failed" : "done"), " ", h("small", null, each.worker)),
     failed ? (each.cause === shownCause ? h("p", { class: "quiet" }, "see above") : h("pre", null, each.cause)) : null,
-    each.log ? h("details", null, h("summary", null, "Log"), h("pre", null, each.log)) : null);
+    each.log ? h("details", null, h("summary", null, "Log"), h("pre", null, each.log)) : null,
+  );
 }
 
 /** The log of the running attempt, as it is written. */
 function liveLog(job, draw) {
   if (log.id !== job.id || !log.source) {
     log.source?.close();
-    const current = log = { id: job.id, source: new EventSource(`/api/jobs/${encodeURIComponent(job.id)}/log`), text: "", attempt: 0 };
+    const current = {
+      id: job.id,
+      source: new EventSource(`/api/jobs/${encodeURIComponent(job.id)}/log`),
+      text: "",
+      attempt: 0,
+    };
+    log = current;
     current.source.addEventListener("log", (event) => {
       const piece = JSON.parse(event.data);
       if (piece.attempt !== current.attempt) current.text = "";
@@ -136,7 +268,9 @@ function liveLog(job, draw) {
     });
     current.source.onerror = () => current.source.close();
   }
-  return log.text ? h("div", { class: "tail", tabindex: 0, role: "log", "aria-label": "Log" }, h("pre", null, log.text)) : emptyText("The log is empty.");
+  return log.text
+    ? h("div", { class: "tail", tabindex: 0, role: "log", "aria-label": "Log" }, h("pre", null, log.text))
+    : emptyText("The log is empty.");
 }
 
 /** Close the log when another page is opened. */

@@ -2,14 +2,40 @@
 
 import { get, isAllowed, post } from "./api.js";
 import { h } from "./dom.js";
-import { actionButton, askToConfirm, badge, emptyText, errorText, keepFocus, link, notify, pageHeader, relativeTime, stateLabel, table } from "./components.js";
+import {
+  actionButton,
+  askToConfirm,
+  badge,
+  emptyText,
+  errorText,
+  keepFocus,
+  link,
+  notify,
+  pageHeader,
+  relativeTime,
+  stateLabel,
+  table,
+} from "./components.js";
 import { formatNumber, plural } from "./format.js";
 import { savedFilters } from "./saved_filters.js";
 
 const STATES = ["held", "ready", "later", "parked", "dead", "done", "cancelled", "expired"];
-const ACTIONS = { retry: ["dead"], cancel: ["held", "ready", "later", "parked"], delete: STATES.filter((state) => state !== "held") };
-const FIELDS = [["name", "Function"], ["tag", "Tag"], ["worker", "Worker"]];
-const PERIODS = [["", "any time"], ["3600000", "the last hour"], ["86400000", "the last day"], ["604800000", "the last week"]];
+const ACTIONS = {
+  retry: ["dead"],
+  cancel: ["held", "ready", "later", "parked"],
+  delete: STATES.filter((state) => state !== "held"),
+};
+const FIELDS = [
+  ["name", "Function"],
+  ["tag", "Tag"],
+  ["worker", "Worker"],
+];
+const PERIODS = [
+  ["", "any time"],
+  ["3600000", "the last hour"],
+  ["86400000", "the last day"],
+  ["604800000", "the last week"],
+];
 const PAGE_JOBS = 50;
 const QUEUES_MS = 30_000;
 
@@ -19,7 +45,10 @@ let pages = []; // the `after` parameters of the previous pages
 
 export const topic = "jobs";
 export const title = () => "Jobs";
-export const enter = () => { selected.clear(); pages = []; };
+export const enter = () => {
+  selected.clear();
+  pages = [];
+};
 
 /** Search until a page is full or no job is left. A search that needs several requests is not repeated by itself. */
 export async function load({ query }, show) {
@@ -30,7 +59,7 @@ export async function load({ query }, show) {
   while (found.after && found.jobs.length < PAGE_JOBS) {
     if (!show({ ...found, queues: queues.names, searching: { all, left: found.left }, isSettled: true })) break;
     wanted.set("after", found.after);
-    wanted.set("limit", PAGE_JOBS - found.jobs.length);
+    wanted.set("limit", String(PAGE_JOBS - found.jobs.length));
     const more = await get(`/api/jobs?${wanted}`);
     found = { ...more, jobs: [...found.jobs, ...more.jobs], isSettled: true };
   }
@@ -46,9 +75,11 @@ async function findQueues() {
 
 /** The query as the API expects it: "the last hour" becomes a time. */
 function apiQuery(query) {
-  const wanted = new URLSearchParams([...query].filter(([, value]) => value));
+  const wanted = new URLSearchParams(
+    [...query].filter(([, value]) => value).map(([name, value]) => [name, String(value)]),
+  );
   if (wanted.has("last")) {
-    wanted.set("since_unix_ms", Math.floor((Date.now() - Number(wanted.get("last"))) / 60000) * 60000);
+    wanted.set("since_unix_ms", String(Math.floor((Date.now() - Number(wanted.get("last"))) / 60000) * 60000));
     wanted.delete("last");
   }
   return wanted;
@@ -62,19 +93,45 @@ export function view(data, { query }, tools) {
     pageHeader("Jobs"),
     filters(data, query, tools),
     savedFilters(query, tools.draw),
-    query.get("error") ? h("p", null, "Only jobs with one kind of error. ", link("/errors", "Back to the errors")) : null,
+    query.get("error")
+      ? h("p", null, "Only jobs with one kind of error. ", link("/errors", "Back to the errors"))
+      : null,
     actionBar(data, query, states, tools),
     data.searching ? progress(data.searching) : null,
     data.jobs.length ? list(data.jobs, tools) : data.searching ? null : emptyText("No matching jobs."),
-    h("div", { class: "acts" },
+    h(
+      "div",
+      { class: "acts" },
       pages.length ? h("button", { type: "button", onclick: () => turn(query, tools, pages.pop()) }, "← Back") : null,
-      data.after && !data.searching ? h("button", { type: "button", onclick: () => { pages.push(query.get("after") ?? ""); turn(query, tools, data.after); } }, "More →") : null,
-      data.isSettled && !data.searching ? h("button", { type: "button", onclick: () => tools.refresh() }, "Search again") : null),
+      data.after && !data.searching
+        ? h(
+            "button",
+            {
+              type: "button",
+              onclick: () => {
+                pages.push(query.get("after") ?? "");
+                turn(query, tools, data.after);
+              },
+            },
+            "More →",
+          )
+        : null,
+      data.isSettled && !data.searching
+        ? h("button", { type: "button", onclick: () => tools.refresh() }, "Search again")
+        : null,
+    ),
   ];
 }
 
-const progress = ({ all, left }) => h("p", { class: "quiet searching" }, "Searching… ",
-  all ? [h("progress", { value: all - left, max: all, "aria-label": "Searched" }), ` ${plural(left, "job")} to go`] : null);
+const progress = ({ all, left }) =>
+  h(
+    "p",
+    { class: "quiet searching" },
+    "Searching… ",
+    all
+      ? [h("progress", { value: all - left, max: all, "aria-label": "Searched" }), ` ${plural(left, "job")} to go`]
+      : null,
+  );
 
 function turn(query, tools, after) {
   const next = new URLSearchParams(query);
@@ -87,43 +144,98 @@ function filters(data, query, { go }) {
   const change = (event) => {
     const fields = new FormData(event.currentTarget.form ?? event.currentTarget);
     pages = [];
-    const wanted = new URLSearchParams([...fields].filter(([, value]) => value)).toString();
+    const wanted = new URLSearchParams(
+      [...fields].filter(([, value]) => value).map(([name, value]) => [name, String(value)]),
+    ).toString();
     go(`/jobs?${wanted}`, { replace: wanted === location.search.slice(1) });
   };
-  const submit = (event) => { event.preventDefault(); change(event); };
-  const choice = (name, label, options) => h("label", null, label,
-    h("select", { name, onchange: change }, options.map(([value, text]) =>
-      h("option", { value, selected: (query.get(name) ?? "") === value }, text))));
+  const submit = (event) => {
+    event.preventDefault();
+    change(event);
+  };
+  const choice = (name, label, options) =>
+    h(
+      "label",
+      null,
+      label,
+      h(
+        "select",
+        { name, onchange: change },
+        options.map(([value, text]) => h("option", { value, selected: (query.get(name) ?? "") === value }, text)),
+      ),
+    );
   const queues = [...new Set([...data.queues, ...query.getAll("queue")])].sort();
   const more = FIELDS.some(([name]) => query.get(name)) || query.get("last");
-  return h("form", { class: "filters", role: "search", onsubmit: submit },
-    h("label", { class: "wide" }, "Search",
-      h("input", { type: "search", name: "text", value: query.get("text") ?? "", placeholder: "id, name, tag, argument, error", onchange: change })),
+  return h(
+    "form",
+    { class: "filters", role: "search", onsubmit: submit },
+    h(
+      "label",
+      { class: "wide" },
+      "Search",
+      h("input", {
+        type: "search",
+        name: "text",
+        value: query.get("text") ?? "",
+        placeholder: "id, name, tag, argument, error",
+        onchange: change,
+      }),
+    ),
     query.get("error") ? h("input", { type: "hidden", name: "error", value: query.get("error") }) : null,
     choice("state", "State", [["", "any"], ...STATES.map((state) => [state, stateLabel(state)])]),
     choice("queue", "Queue", [["", "all"], ...queues.map((name) => [name, name])]),
-    h("details", { open: Boolean(more) }, h("summary", null, "More"),
-      FIELDS.map(([name, label]) => h("label", null, label, h("input", { name, value: query.get(name) ?? "", onchange: change }))),
-      choice("last", "Enqueued", PERIODS)));
+    h(
+      "details",
+      { open: Boolean(more) },
+      h("summary", null, "More"),
+      FIELDS.map(([name, label]) =>
+        h("label", null, label, h("input", { name, value: query.get(name) ?? "", onchange: change })),
+      ),
+      choice("last", "Enqueued", PERIODS),
+    ),
+  );
 }
 
 function actionBar(data, query, states, tools) {
-  const possible = Object.keys(ACTIONS).filter((act) => isAllowed(`/api/jobs/${act}`, query.get("queue"))).filter((act) => !states.length || states.some((state) => ACTIONS[act].includes(state)));
+  const possible = Object.keys(ACTIONS)
+    .filter((act) => isAllowed(`/api/jobs/${act}`, query.get("queue")))
+    .filter((act) => !states.length || states.some((state) => ACTIONS[act].includes(state)));
   const all = data.jobs.length > 0 && data.jobs.every((job) => selected.has(job.id));
   const selectAll = () => {
-    for (const job of data.jobs) if (all) selected.delete(job.id); else selected.add(job.id);
+    for (const job of data.jobs)
+      if (all) selected.delete(job.id);
+      else selected.add(job.id);
     tools.draw();
   };
   const name = (act) => act[0].toUpperCase() + act.slice(1);
   if (!data.jobs.length) return null;
-  return h("div", { class: "acts bar" },
-    h("label", null, h("input", { type: "checkbox", checked: all, onchange: selectAll }), selected.size ? `${selected.size} selected` : "Select all shown"),
+  return h(
+    "div",
+    { class: "acts bar" },
+    h(
+      "label",
+      null,
+      h("input", { type: "checkbox", checked: all, onchange: selectAll }),
+      selected.size ? `${selected.size} selected` : "Select all shown",
+    ),
     selected.size
-      ? possible.map((act) => actionButton(`${name(act)} ${selected.size}`, `/api/jobs/${act}`, () => ({ ids: [...selected] }), {
-        question: act === "retry" ? null : `${name(act)} ${plural(selected.size, "job")}?`,
-        then: () => { selected.clear(); return tools.refresh(); },
-      }))
-      : possible.map((act) => h("button", { type: "button", onclick: (event) => actOnAll(event.currentTarget, act, query, tools) }, `${name(act)} all that match…`)));
+      ? possible.map((act) =>
+          actionButton(`${name(act)} ${selected.size}`, `/api/jobs/${act}`, () => ({ ids: [...selected] }), {
+            question: act === "retry" ? null : `${name(act)} ${plural(selected.size, "job")}?`,
+            onDone: () => {
+              selected.clear();
+              return tools.refresh();
+            },
+          }),
+        )
+      : possible.map((act) =>
+          h(
+            "button",
+            { type: "button", onclick: (event) => actOnAll(event.currentTarget, act, query, tools) },
+            `${name(act)} all that match…`,
+          ),
+        ),
+  );
 }
 
 /** Count the jobs, ask, and then change them in several requests. */
@@ -133,12 +245,14 @@ async function actOnAll(pressed, act, query, tools) {
   wanted.delete("after");
   wanted.delete("state");
   for (const state of states) wanted.append("state", state);
+  /** @type {Record<string, unknown>} */
   const match = { ...Object.fromEntries(wanted), state: states, queue: wanted.getAll("queue") };
   if (match.since_unix_ms) match.since_unix_ms = Number(match.since_unix_ms);
   const label = pressed.textContent;
   pressed.busy = pressed.disabled = true;
   try {
-    let total = 0, after = "";
+    let total = 0,
+      after = "";
     do {
       const part = await get(`/api/jobs/count?${new URLSearchParams([...wanted, ["after", after]])}`);
       total += part.count;
@@ -148,7 +262,8 @@ async function actOnAll(pressed, act, query, tools) {
     const verb = act[0].toUpperCase() + act.slice(1);
     if (!total) return notify(`There are no jobs to ${act}.`);
     if (!(await askToConfirm(`${verb} ${plural(total, "job")}?`, `${verb} ${plural(total, "job")}`))) return undefined;
-    let done = 0, refused = 0;
+    let done = 0,
+      refused = 0;
     do {
       const response = await post(`/api/jobs/${act}`, { match, after });
       done += response.done;
@@ -156,7 +271,10 @@ async function actOnAll(pressed, act, query, tools) {
       after = response.after;
       pressed.textContent = `${plural(done, "job")}…`;
     } while (after);
-    notify(`${verb}: ${plural(done, "job")}${refused ? `, ${formatNumber(refused)} refused` : ""}`, refused ? "bad" : "good");
+    notify(
+      `${verb}: ${plural(done, "job")}${refused ? `, ${formatNumber(refused)} refused` : ""}`,
+      refused ? "bad" : "good",
+    );
   } catch (error) {
     notify(errorText(error), "bad");
   } finally {
@@ -169,21 +287,60 @@ async function actOnAll(pressed, act, query, tools) {
 }
 
 function list(jobs, { draw, refresh }) {
-  const checkbox = (job) => h("input", {
-    type: "checkbox", checked: selected.has(job.id), "aria-label": `Select ${job.name}`,
-    onchange: (event) => { if (event.currentTarget.checked) selected.add(job.id); else selected.delete(job.id); draw(); },
-  });
-  const act = (job) => job.state === "dead" ? actionButton("Retry", "/api/jobs/retry", { ids: [job.id] }, { then: refresh, queue: job.queue })
-    : ACTIONS.cancel.includes(job.state) ? actionButton("Cancel", "/api/jobs/cancel", { ids: [job.id] }, { then: refresh, queue: job.queue, question: `Cancel ${job.name}?` })
-      : null;
-  return table(`${plural(jobs.length, "job")} shown`, [
-    [h("span", { class: "hidden" }, "selected"), checkbox, "mark"],
-    ["job", (job) => [link(`/jobs/${job.id}`, job.name || "(unknown function)"), h("small", null, job.args, job.tags.map((tag) => [" ", h("span", { class: "badge" }, tag)]))]],
-    ["state", (job) => badge(job.state)],
-    ["queue", (job) => job.queue],
-    ["attempt", (job) => job.attempts_max ? `${job.attempt} of ${job.attempts_max}` : job.attempt, "number"],
-    ["enqueued", (job) => relativeTime(job.created_unix_ms)],
-    ["", (job) => job.state === "held" ? `on ${job.worker}` : job.due_unix_ms ? ["due ", relativeTime(job.due_unix_ms)] : h("span", { class: "cause" }, job.why)],
-    [h("span", { class: "hidden" }, "actions"), act, "acts"],
-  ], jobs, (job) => job.id);
+  const checkbox = (job) =>
+    h("input", {
+      type: "checkbox",
+      checked: selected.has(job.id),
+      "aria-label": `Select ${job.name}`,
+      onchange: (event) => {
+        if (event.currentTarget.checked) selected.add(job.id);
+        else selected.delete(job.id);
+        draw();
+      },
+    });
+  const act = (job) =>
+    job.state === "dead"
+      ? actionButton("Retry", "/api/jobs/retry", { ids: [job.id] }, { onDone: refresh, queue: job.queue })
+      : ACTIONS.cancel.includes(job.state)
+        ? actionButton(
+            "Cancel",
+            "/api/jobs/cancel",
+            { ids: [job.id] },
+            { onDone: refresh, queue: job.queue, question: `Cancel ${job.name}?` },
+          )
+        : null;
+  return table(
+    `${plural(jobs.length, "job")} shown`,
+    [
+      [h("span", { class: "hidden" }, "selected"), checkbox, "mark"],
+      [
+        "job",
+        (job) => [
+          link(`/jobs/${job.id}`, job.name || "(unknown function)"),
+          h(
+            "small",
+            null,
+            job.args,
+            job.tags.map((tag) => [" ", h("span", { class: "badge" }, tag)]),
+          ),
+        ],
+      ],
+      ["state", (job) => badge(job.state)],
+      ["queue", (job) => job.queue],
+      ["attempt", (job) => (job.attempts_max ? `${job.attempt} of ${job.attempts_max}` : job.attempt), "number"],
+      ["enqueued", (job) => relativeTime(job.created_unix_ms)],
+      [
+        "",
+        (job) =>
+          job.state === "held"
+            ? `on ${job.worker}`
+            : job.due_unix_ms
+              ? ["due ", relativeTime(job.due_unix_ms)]
+              : h("span", { class: "cause" }, job.why),
+      ],
+      [h("span", { class: "hidden" }, "actions"), act, "acts"],
+    ],
+    jobs,
+    (job) => job.id,
+  );
 }

@@ -1,7 +1,7 @@
 // The log-in form, shown if the cluster has users.
 
 import { post } from "./api.js";
-import { h } from "./dom.js";
+import { formValues, h } from "./dom.js";
 
 /** The log-in form. `done` is called after a successful log-in. */
 export function logInPage(done) {
@@ -13,7 +13,7 @@ export function logInPage(done) {
     pressed.disabled = true;
     problem.textContent = "";
     try {
-      await post("/api/log-in", Object.fromEntries(new FormData(form)));
+      await post("/api/log-in", formValues(form));
       await done();
     } catch (error) {
       problem.textContent = error.status === 401 ? "User or password is wrong." : error.message;
@@ -22,11 +22,31 @@ export function logInPage(done) {
       pressed.disabled = false;
     }
   };
-  return h("form", { class: "form log-in", onsubmit: enter },
+  return h(
+    "form",
+    { class: "form log-in", onsubmit: enter },
     h("h1", null, "Log in"),
     h("p", { class: "quiet" }, "Log in as a user of the cluster. You have the permissions of this user."),
-    h("label", null, "User", h("input", { name: "user", required: true, autocomplete: "username", autocapitalize: "none", spellcheck: "false", autofocus: true })),
-    h("label", null, "Password", h("input", { name: "password", type: "password", required: true, autocomplete: "current-password" })),
+    h(
+      "label",
+      null,
+      "User",
+      h("input", {
+        name: "user",
+        required: true,
+        autocomplete: "username",
+        autocapitalize: "none",
+        spellcheck: "false",
+        autofocus: true,
+      }),
+    ),
+    h(
+      "label",
+      null,
+      "Password",
+      h("input", { name: "password", type: "password", required: true, autocomplete: "current-password" }),
+    ),
     problem,
-    h("div", { class: "acts" }, h("button", { class: "strong" }, "Log in")));
+    h("div", { class: "acts" }, h("button", { class: "strong" }, "Log in")),
+  );
 }

@@ -11,8 +11,16 @@ import { logInPage } from "./log_in.js";
 // refresh() and go(). It can export enter(route), leave(), isUnsaved(), and hasSamples. Loading can take long:
 // load gets a second argument, show(data), for what there is so far, which returns false once the page is left.
 const TITLES = {
-  "": "Overview", jobs: "Jobs", schedules: "Schedules", queues: "Queues", gates: "Gates",
-  pipelines: "Pipelines", workers: "Workers", errors: "Errors", functions: "Functions", activity: "Activity",
+  "": "Overview",
+  jobs: "Jobs",
+  schedules: "Schedules",
+  queues: "Queues",
+  gates: "Gates",
+  pipelines: "Pipelines",
+  workers: "Workers",
+  errors: "Errors",
+  functions: "Functions",
+  activity: "Activity",
 };
 const WITH_DETAILS = ["jobs", "schedules", "queues", "gates", "pipelines", "functions"]; // these also have a page for a single one
 const REDRAW_MS = 10_000; // keeps texts such as "5 s ago" current
@@ -25,7 +33,8 @@ const live = document.getElementById("live");
 let shown = null; // {page, route, data}
 let latestRoute = null; // of the last call of open()
 let updates = null; // the EventSource
-let loading = false, isOutdated = false;
+let loading = false,
+  isOutdated = false;
 
 function readRoute() {
   const [, part = "", name = ""] = location.pathname.split("/").map(decodeURIComponent);
@@ -49,7 +58,8 @@ async function findPage({ part, name }) {
 }
 
 async function open({ anew = false } = {}) {
-  const route = latestRoute = readRoute();
+  const route = readRoute();
+  latestRoute = route;
   let page;
   try {
     page = await findPage(route);
@@ -145,11 +155,12 @@ function draw() {
 
 function drawNav(part) {
   const links = Object.entries(TITLES).map(([path, title], index) =>
-    h("a", { href: `/${path}`, accesskey: (index + 1) % 10, "aria-current": path === part ? "page" : null }, title));
+    h("a", { href: `/${path}`, accesskey: (index + 1) % 10, "aria-current": path === part ? "page" : null }, title),
+  );
   const nav = document.getElementById("nav");
   morph(nav, h("nav", null, links));
   const current = nav.querySelector("[aria-current]"); // can be outside of the visible part on a phone
-  if (current) nav.scrollLeft = current.offsetLeft - nav.offsetLeft - 48;
+  if (current instanceof HTMLElement) nav.scrollLeft = current.offsetLeft - nav.offsetLeft - 48;
 }
 
 async function drawFooter() {
@@ -158,21 +169,41 @@ async function drawFooter() {
     draw();
   };
   const zones = [...new Set([browserZone, "UTC"])].map((each) =>
-    h("option", { value: each, selected: each === zone }, each));
+    h("option", { value: each, selected: each === zone }, each),
+  );
   const { version } = await getSession();
-  morph(document.getElementById("foot"), h("footer", null,
-    h("label", null, "Times in ", h("select", { onchange: change }, zones)),
-    h("span", null, `coord ${version}`)));
+  morph(
+    document.getElementById("foot"),
+    h(
+      "footer",
+      null,
+      h("label", null, "Times in ", h("select", { onchange: change }, zones)),
+      h("span", null, `coord ${version}`),
+    ),
+  );
 }
 
 /** Show the user, with a button to log out. */
 async function drawUser() {
-  const logOut = () => post("/api/log-out").then(restart).catch((error) => notify(errorText(error), "bad"));
+  const logOut = () =>
+    post("/api/log-out")
+      .then(restart)
+      .catch((error) => notify(errorText(error), "bad"));
   const { user, logged_in: isLoggedIn } = await getSession();
   const isLoggingIn = main.querySelector(".log-in");
-  morph(document.getElementById("who"), h("p", null, isLoggingIn ? null : [
-    h("span", { title: `Changes are recorded as made by ${user}` }, user),
-    isLoggedIn ? h("button", { type: "button", onclick: logOut }, "Log out") : null]));
+  morph(
+    document.getElementById("who"),
+    h(
+      "p",
+      null,
+      isLoggingIn
+        ? null
+        : [
+            h("span", { title: `Changes are recorded as made by ${user}` }, user),
+            isLoggedIn ? h("button", { type: "button", onclick: logOut }, "Log out") : null,
+          ],
+    ),
+  );
 }
 
 // --- live updates ------------------------------------------------------------------------------
@@ -183,11 +214,13 @@ function listen(topic) {
   updates?.close();
   updates = null;
   if (document.hidden || !topic) return;
-  const source = new EventSource(`/api/live?topic=${topic}`);
-  source.topic = topic;
+  const source = Object.assign(new EventSource(`/api/live?topic=${topic}`), { topic });
   source.addEventListener("news", (event) => {
     const { lost, log_in: needsLogIn } = JSON.parse(event.data);
-    showStatus(!lost ? "live" : needsLogIn ? "" : `The cluster does not answer (${lost}). This page reconnects by itself.`, Boolean(lost) && !needsLogIn);
+    showStatus(
+      !lost ? "live" : needsLogIn ? "" : `The cluster does not answer (${lost}). This page reconnects by itself.`,
+      Boolean(lost) && !needsLogIn,
+    );
     if (!lost || needsLogIn) refresh({ isNews: true });
   });
   source.onerror = () => {
@@ -204,15 +237,17 @@ function showStatus(text, isProblem = false) {
 }
 
 document.addEventListener("visibilitychange", () => {
-  if (document.hidden) updates?.close(); // a browser has only few connections for all its tabs
+  if (document.hidden)
+    updates?.close(); // a browser has only few connections for all its tabs
   else if (shown?.page) listen(shown.page.topic);
 });
 
 document.addEventListener("click", async (event) => {
-  const target = event.target.closest("a[href^='/']");
+  const target = /** @type {Element} */ (event.target).closest("a[href^='/']");
   if (!target || event.defaultPrevented || event.button || event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();
-  if (shown?.page?.isUnsaved?.() && !(await askToConfirm("Your changes are not saved. Discard them?", "Discard"))) return;
+  if (shown?.page?.isUnsaved?.() && !(await askToConfirm("Your changes are not saved. Discard them?", "Discard")))
+    return;
   go(target.getAttribute("href"));
   if (target.closest("nav")) main.focus({ preventScroll: true });
 });
@@ -225,5 +260,10 @@ history.scrollRestoration = "manual";
 setInterval(draw, REDRAW_MS);
 setInterval(sample, SAMPLE_MS);
 open();
-setTimeout(() => Promise.allSettled([...Object.keys(TITLES).map(importList), ...WITH_DETAILS.map(importDetails)]), PRELOAD_MS);
-drawUser().then(drawFooter).catch((error) => showStatus(error.message, true));
+setTimeout(
+  () => Promise.allSettled([...Object.keys(TITLES).map(importList), ...WITH_DETAILS.map(importDetails)]),
+  PRELOAD_MS,
+);
+drawUser()
+  .then(drawFooter)
+  .catch((error) => showStatus(error.message, true));

@@ -27,12 +27,26 @@ export function view({ running, ended }) {
 }
 
 function list(caption, pipelines) {
-  return table(caption, [
-    ["pipeline", (each) => link(`/pipelines/${each.id}`, each.name)],
-    ["state", (each) => badge(each.state)],
-    ["stages", (each) => h("span", { class: "steps" }, Object.entries(each.stages).map(([name, stage]) =>
-      h("span", { "data-state": stage.state, title: `${name}: ${stage.state}` }, name)))],
-    ["started", (each) => relativeTime(each.started_unix_ms)],
-    ["", (each) => h("span", { class: "cause" }, each.cause)],
-  ], pipelines, (each) => each.id);
+  return table(
+    caption,
+    [
+      ["pipeline", (each) => link(`/pipelines/${each.id}`, each.name)],
+      ["state", (each) => badge(each.state)],
+      [
+        "stages",
+        (each) =>
+          h(
+            "span",
+            { class: "steps" },
+            Object.entries(each.stages).map(([name, stage]) =>
+              h("span", { "data-state": stage.state, title: `${name}: ${stage.state}` }, name),
+            ),
+          ),
+      ],
+      ["started", (each) => relativeTime(each.started_unix_ms)],
+      ["", (each) => h("span", { class: "cause" }, each.cause)],
+    ],
+    pipelines,
+    (each) => each.id,
+  );
 }

@@ -14,23 +14,51 @@ export const title = ({ name }) => `Queue ${name}`;
 
 export async function load({ name }) {
   const own = encodeURIComponent(name);
-  const paths = [`queues/${own}`, `statistics?queue=${own}`, `functions?queue=${own}`, `errors?queue=${own}`, `activity?kind=queue&name=${own}&limit=10`, "limits"];
-  const [queue, statistics, functions, { groups }, { records }, limits] = await Promise.all(paths.map((path) => get(`/api/${path}`)));
+  const paths = [
+    `queues/${own}`,
+    `statistics?queue=${own}`,
+    `functions?queue=${own}`,
+    `errors?queue=${own}`,
+    `activity?kind=queue&name=${own}&limit=10`,
+    "limits",
+  ];
+  const [queue, statistics, functions, { groups }, { records }, limits] = await Promise.all(
+    paths.map((path) => get(`/api/${path}`)),
+  );
   return { queue, statistics, functions, groups, records, limit: limits.find((each) => each.name === `queue.${name}`) };
 }
 
 export function view({ queue, statistics, functions, groups, records, limit }, route, { refresh }) {
   const paused = records.find((each) => ["pause", "resume"].includes(each.action));
-  const closed = ([why, text]) => h("p", null, why.startsWith("gate-")
-    ? [badge("gate"), " ", link(`/gates/${why.slice(5)}`, why.slice(5))]
-    : [badge("paused"), paused?.action === "pause" ? [" since ", absoluteTime(paused.unix_ms), ` by ${paused.by}`] : "", text && text !== `by ${paused?.by}` ? `: ${text}` : ""]);
+  const closed = ([why, text]) =>
+    h(
+      "p",
+      null,
+      why.startsWith("gate-")
+        ? [badge("gate"), " ", link(`/gates/${why.slice(5)}`, why.slice(5))]
+        : [
+            badge("paused"),
+            paused?.action === "pause" ? [" since ", absoluteTime(paused.unix_ms), ` by ${paused.by}`] : "",
+            text && text !== `by ${paused?.by}` ? `: ${text}` : "",
+          ],
+    );
   return [
     pageHeader(title(route), pauseButton(queue, refresh)),
-    h("div", null,
+    h(
+      "div",
+      null,
       Object.entries(queue.shut).map(closed),
-      h("p", null, STATES.map(([state, word], at) => [at ? " · " : "", link(`/jobs?queue=${queue.name}&state=${state}`, `${formatNumber(queue.counts[state])} ${word}`)])),
+      h(
+        "p",
+        null,
+        STATES.map(([state, word], at) => [
+          at ? " · " : "",
+          link(`/jobs?queue=${queue.name}&state=${state}`, `${formatNumber(queue.counts[state])} ${word}`),
+        ]),
+      ),
       workersText(statistics.workers),
-      limit ? h("p", null, `Limit: ${limitText(limit.rule)}; ${formatNumber(limit.waiting)} waiting`) : null),
+      limit ? h("p", null, `Limit: ${limitText(limit.rule)}; ${formatNumber(limit.waiting)} waiting`) : null,
+    ),
     lastDay(statistics),
     groups.length ? section("Failures", errorTable(groups)) : null,
     functions.length ? section("Functions", functionTable(functions)) : null,

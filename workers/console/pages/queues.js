@@ -1,11 +1,18 @@
 // Queues and limits.
 
 import { get, isAllowed, post } from "./api.js";
-import { h } from "./dom.js";
+import { formValues, h } from "./dom.js";
 import { actionButton, badge, emptyText, errorText, link, notify, pageHeader, section, table } from "./components.js";
 import { formatNumber, limitText } from "./format.js";
 
-export const STATES = [["ready", "ready"], ["held", "running"], ["later", "later"], ["parked", "parked"], ["dead", "dead"], ["done", "ended"]];
+export const STATES = [
+  ["ready", "ready"],
+  ["held", "running"],
+  ["later", "later"],
+  ["parked", "parked"],
+  ["dead", "dead"],
+  ["done", "ended"],
+];
 
 export const topic = "all";
 export const title = () => "Queues and limits";
@@ -15,41 +22,98 @@ export async function load() {
   return { ...queues, limits, celery };
 }
 
-export function view({ queues, count, limits, celery }, route, { refresh }) {
+export function view({ queues, count, limits, celery }, _route, { refresh }) {
   return [
     pageHeader("Queues and limits"),
-    queues.length ? table(count > queues.length ? `The first ${queues.length} of ${formatNumber(count)} queues` : "By name", [
-      ["queue", (queue) => link(`/queues/${queue.name}`, queue.name)],
-      ...STATES.map(([state, word]) => [word, (queue) => queue.counts[state] && state !== "done"
-        ? link(`/jobs?queue=${queue.name}&state=${state}`, formatNumber(queue.counts[state])) : formatNumber(queue.counts[state]), "number"]),
-      ["workers", (queue) => queue.served_by.length || badge("none"), "number"],
-      ["", (queue) => Object.entries(queue.shut).map(([why, text]) => h("p", null, badge(why.startsWith("gate-") ? "gate" : "paused"), " ",
-        why.startsWith("gate-") ? link(`/gates/${why.slice(5)}`, why.slice(5)) : text))],
-      ["", (queue) => pauseButton(queue, refresh), "acts"],
-    ], queues) : emptyText("No queue has jobs."),
-    celery.length ? section("Celery", table("Queues of Celery applications", [
-      ["queue", (queue) => [queue.name, queue.space ? h("small", null, queue.space) : null]],
-      ["ready", (queue) => formatNumber(queue.ready), "number"],
-      ["with workers", (queue) => formatNumber(queue.held), "number"],
-      ["later", (queue) => formatNumber(queue.later), "number"],
-      ["idle workers", (queue) => formatNumber(queue.idle), "number"],
-    ], celery, (queue) => `${queue.space}/${queue.name}`)) : null,
-    section("Limits",
-      limits.length ? table("How many jobs run at the same time, and start per period", [
-        ["limit", (limit) => limit.name],
-        ["rule", (limit) => limitText(limit.rule) + (limit.pattern ? `, from ${limit.pattern}` : "")],
-        ["admitted", (limit) => formatNumber(limit.admitted), "number"],
-        ["waiting", (limit) => formatNumber(limit.waiting), "number"],
-        ["", (limit) => limit.full ? badge("full") : ""],
-        ["", (limit) => limit.rule && !limit.pattern ? actionButton("Remove", `${limitPath(limit.name)}/remove`, {}, { question: `Remove the rule of ${limit.name}? All jobs that wait for it can then start, unless a pattern applies.`, then: refresh }) : null, "acts"],
-      ], limits) : emptyText("There are no limits."),
-      isAllowed("/api/limits/set") ? form(queues, refresh) : null),
+    queues.length
+      ? table(
+          count > queues.length ? `The first ${queues.length} of ${formatNumber(count)} queues` : "By name",
+          [
+            ["queue", (queue) => link(`/queues/${queue.name}`, queue.name)],
+            ...STATES.map(([state, word]) => [
+              word,
+              (queue) =>
+                queue.counts[state] && state !== "done"
+                  ? link(`/jobs?queue=${queue.name}&state=${state}`, formatNumber(queue.counts[state]))
+                  : formatNumber(queue.counts[state]),
+              "number",
+            ]),
+            ["workers", (queue) => queue.served_by.length || badge("none"), "number"],
+            [
+              "",
+              (queue) =>
+                Object.entries(queue.shut).map(([why, text]) =>
+                  h(
+                    "p",
+                    null,
+                    badge(why.startsWith("gate-") ? "gate" : "paused"),
+                    " ",
+                    why.startsWith("gate-") ? link(`/gates/${why.slice(5)}`, why.slice(5)) : text,
+                  ),
+                ),
+            ],
+            ["", (queue) => pauseButton(queue, refresh), "acts"],
+          ],
+          queues,
+        )
+      : emptyText("No queue has jobs."),
+    celery.length
+      ? section(
+          "Celery",
+          table(
+            "Queues of Celery applications",
+            [
+              ["queue", (queue) => [queue.name, queue.space ? h("small", null, queue.space) : null]],
+              ["ready", (queue) => formatNumber(queue.ready), "number"],
+              ["with workers", (queue) => formatNumber(queue.held), "number"],
+              ["later", (queue) => formatNumber(queue.later), "number"],
+              ["idle workers", (queue) => formatNumber(queue.idle), "number"],
+            ],
+            celery,
+            (queue) => `${queue.space}/${queue.name}`,
+          ),
+        )
+      : null,
+    section(
+      "Limits",
+      limits.length
+        ? table(
+            "How many jobs run at the same time, and start per period",
+            [
+              ["limit", (limit) => limit.name],
+              ["rule", (limit) => limitText(limit.rule) + (limit.pattern ? `, from ${limit.pattern}` : "")],
+              ["admitted", (limit) => formatNumber(limit.admitted), "number"],
+              ["waiting", (limit) => formatNumber(limit.waiting), "number"],
+              ["", (limit) => (limit.full ? badge("full") : "")],
+              [
+                "",
+                (limit) =>
+                  limit.rule && !limit.pattern
+                    ? actionButton(
+                        "Remove",
+                        `${limitPath(limit.name)}/remove`,
+                        {},
+                        {
+                          question: `Remove the rule of ${limit.name}? All jobs that wait for it can then start, unless a pattern applies.`,
+                          onDone: refresh,
+                        },
+                      )
+                    : null,
+                "acts",
+              ],
+            ],
+            limits,
+          )
+        : emptyText("There are no limits."),
+      isAllowed("/api/limits/set") ? form(queues, refresh) : null,
+    ),
   ];
 }
 
-export const pauseButton = (queue, refresh) => ("pause" in queue.shut
-  ? actionButton("Resume", `/api/queues/${queue.name}/resume`, {}, { style: "strong", then: refresh })
-  : actionButton("Pause", `/api/queues/${queue.name}/pause`, {}, { then: refresh }));
+export const pauseButton = (queue, refresh) =>
+  "pause" in queue.shut
+    ? actionButton("Resume", `/api/queues/${queue.name}/resume`, {}, { style: "strong", onDone: refresh })
+    : actionButton("Pause", `/api/queues/${queue.name}/pause`, {}, { onDone: refresh });
 
 // The server would take a slash for the end of the name, even an encoded one.
 const limitPath = (name) => `/api/limits/${encodeURIComponent(name.replaceAll("/", "\\x2f"))}`;
@@ -58,8 +122,12 @@ function form(queues, refresh) {
   const save = async (event) => {
     event.preventDefault();
     const target = event.currentTarget;
-    const fields = Object.fromEntries(new FormData(target));
-    const rule = { concurrency: Number(fields.concurrency), rate: Number(fields.rate), period_ms: Math.round(Number(fields.per) * 1000) };
+    const fields = formValues(target);
+    const rule = {
+      concurrency: Number(fields.concurrency),
+      rate: Number(fields.rate),
+      period_ms: Math.round(Number(fields.per) * 1000),
+    };
     try {
       const limit = await post(`${limitPath(fields.limit)}/set`, rule);
       notify(`${limit.name}: ${limit.text}`);
@@ -69,14 +137,30 @@ function form(queues, refresh) {
       notify(errorText(error), "bad");
     }
   };
-  const field = (label, name, value, more) => h("label", null, label, h("input", { name, value, "data-own": true, ...more }));
+  const field = (label, name, value, more) =>
+    h("label", null, label, h("input", { name, value, "data-own": true, ...more }));
   const integer = { type: "number", min: 0, step: 1 };
-  return h("details", null, h("summary", null, "Set a limit"),
-    h("form", { class: "form", onsubmit: save },
-      field("Name (queue.NAME limits all jobs of a queue)", "limit", "", { required: true, list: "limits", autocomplete: "off" }),
-      h("datalist", { id: "limits" }, queues.map((queue) => h("option", { value: `queue.${queue.name}` }))),
+  return h(
+    "details",
+    null,
+    h("summary", null, "Set a limit"),
+    h(
+      "form",
+      { class: "form", onsubmit: save },
+      field("Name (queue.NAME limits all jobs of a queue)", "limit", "", {
+        required: true,
+        list: "limits",
+        autocomplete: "off",
+      }),
+      h(
+        "datalist",
+        { id: "limits" },
+        queues.map((queue) => h("option", { value: `queue.${queue.name}` })),
+      ),
       field("Jobs at the same time (0 for no limit)", "concurrency", 0, integer),
       field("Jobs started per period (0 for no limit)", "rate", 0, integer),
       field("Period in seconds", "per", 1, { type: "number", min: 0.001, step: "any" }),
-      h("div", { class: "acts" }, h("button", { class: "strong" }, "Save"))));
+      h("div", { class: "acts" }, h("button", { class: "strong" }, "Save")),
+    ),
+  );
 }

@@ -1,6 +1,6 @@
 // Searches that are kept by name, in this browser.
 
-import { h } from "./dom.js";
+import { formValues, h } from "./dom.js";
 import { link } from "./components.js";
 
 const STORAGE_KEY = "coord-filters";
@@ -18,13 +18,49 @@ export function savedFilters(query, draw) {
   };
   const save = (event) => {
     event.preventDefault();
-    change((saved) => saved.set(new FormData(event.currentTarget).get("title").trim(), own));
+    change((saved) => saved.set(formValues(event.currentTarget).title.trim(), own));
   };
   const saved = read();
   if (!own && !saved.size) return null;
-  return h("div", { class: "acts saved" },
-    [...saved].map(([name, search]) => h("span", null, link(`/jobs?${search}`, name),
-      h("button", { type: "button", class: "plain", "aria-label": `Forget ${name}`, onclick: () => change((all) => all.delete(name)) }, "×"))),
-    own && ![...saved.values()].includes(own) ? h("details", null, h("summary", null, "Keep this search"),
-      h("form", { class: "acts", onsubmit: save }, h("input", { name: "title", required: true, pattern: ".*\\S.*", "aria-label": "Name of the search", placeholder: "its name", "data-own": true }), h("button", null, "Keep"))) : null);
+  return h(
+    "div",
+    { class: "acts saved" },
+    [...saved].map(([name, search]) =>
+      h(
+        "span",
+        null,
+        link(`/jobs?${search}`, name),
+        h(
+          "button",
+          {
+            type: "button",
+            class: "plain",
+            "aria-label": `Forget ${name}`,
+            onclick: () => change((all) => all.delete(name)),
+          },
+          "×",
+        ),
+      ),
+    ),
+    own && ![...saved.values()].includes(own)
+      ? h(
+          "details",
+          null,
+          h("summary", null, "Keep this search"),
+          h(
+            "form",
+            { class: "acts", onsubmit: save },
+            h("input", {
+              name: "title",
+              required: true,
+              pattern: ".*\\S.*",
+              "aria-label": "Name of the search",
+              placeholder: "its name",
+              "data-own": true,
+            }),
+            h("button", null, "Keep"),
+          ),
+        )
+      : null,
+  );
 }

@@ -1,15 +1,30 @@
 // One schedule: its form, which shows the next due times while the user types, and its history.
 
 import { get, isAllowed, post } from "./api.js";
-import { h } from "./dom.js";
-import { absoluteTime, actionButton, badge, emptyText, errorText, link, notify, pageHeader, relativeTime, section, table } from "./components.js";
+import { formValues, h } from "./dom.js";
+import {
+  absoluteTime,
+  actionButton,
+  badge,
+  emptyText,
+  errorText,
+  link,
+  notify,
+  pageHeader,
+  relativeTime,
+  section,
+  table,
+} from "./components.js";
 import { browserZone, dateTimeField, formatClock, formatWeekday, ruleText, zone } from "./format.js";
 
 const NEW = "new";
 const NEW_RULE = { type: "cron", line: "0 8 * * MON-FRI", zone: browserZone };
 const TYPING_MS = 150; // delay after the last key before the due times are requested
 const OVERLAP = {
-  skip: "skip this time", queue: "run afterwards", cancel_old: "cancel the previous job", allow: "run both",
+  skip: "skip this time",
+  queue: "run afterwards",
+  cancel_old: "cancel the previous job",
+  allow: "run both",
 };
 let preview = { next: [], error: "" }; // the due times of the edited rule
 let previews = 0; // number of requested previews
@@ -19,7 +34,11 @@ const pageOf = (id) => (id.includes(":") ? `/jobs/${id}` : `/pipelines/${id}`);
 
 export const topic = "schedules";
 export const title = ({ name }) => (name === NEW ? "New schedule" : `Schedule ${name}`);
-export const enter = () => { preview = { next: [], error: "" }; previews++; edits = null; };
+export const enter = () => {
+  preview = { next: [], error: "" };
+  previews++;
+  edits = null;
+};
 export const isUnsaved = () => edits !== null;
 
 export async function load({ name }) {
@@ -28,30 +47,87 @@ export async function load({ name }) {
   return { name: "", history: [], isNew: true, next };
 }
 
-export function view(data, route, tools) {
+export function view(data, _route, tools) {
   const { refresh, go } = tools;
   const at = `/api/schedules/${data.name}`;
   const kind = data.pipeline ? "pipeline" : "job";
   if (data.removed) {
     return [
-      pageHeader(data.name, actionButton("Restore", `${at}/undo`, {}, { style: "strong", then: refresh })),
-      emptyText("This schedule was removed."), history(data, at, refresh),
+      pageHeader(data.name, actionButton("Restore", `${at}/undo`, {}, { style: "strong", onDone: refresh })),
+      emptyText("This schedule was removed."),
+      history(data, at, refresh),
     ];
   }
   return [
-    data.isNew ? pageHeader("New schedule") : pageHeader([data.name, " ", data.paused ? badge("paused") : null],
-      actionButton("Run now", `${at}/run`, {}, { style: "strong", then: ({ job }) => go(pageOf(job)) }),
-      data.paused ? actionButton("Resume", `${at}/resume`, {}, { then: refresh }) : actionButton("Pause", `${at}/pause`, {}, { then: refresh }),
-      data.history.length > 1 ? actionButton("Undo the last edit", `${at}/undo`, {}, { then: () => { enter(); return refresh(); } }) : null,
-      actionButton("Remove", `${at}/remove`, {}, { question: `Remove schedule ${data.name}? It can be restored.`, then: refresh })),
-    data.isNew ? null : h("p", null, ruleText(data.rule), data.next_unix_ms ? [". Next: ", absoluteTime(data.next_unix_ms), ` in ${zone} `, h("small", null, relativeTime(data.next_unix_ms))] : null,
-      data.unended ? [". ", link(pageOf(data.unended), `Its last ${kind}`), " is still running or waiting"] : null),
+    data.isNew
+      ? pageHeader("New schedule")
+      : pageHeader(
+          [data.name, " ", data.paused ? badge("paused") : null],
+          actionButton("Run now", `${at}/run`, {}, { style: "strong", onDone: ({ job }) => go(pageOf(job)) }),
+          data.paused
+            ? actionButton("Resume", `${at}/resume`, {}, { onDone: refresh })
+            : actionButton("Pause", `${at}/pause`, {}, { onDone: refresh }),
+          data.history.length > 1
+            ? actionButton(
+                "Undo the last edit",
+                `${at}/undo`,
+                {},
+                {
+                  onDone: () => {
+                    enter();
+                    return refresh();
+                  },
+                },
+              )
+            : null,
+          actionButton(
+            "Remove",
+            `${at}/remove`,
+            {},
+            { question: `Remove schedule ${data.name}? It can be restored.`, onDone: refresh },
+          ),
+        ),
+    data.isNew
+      ? null
+      : h(
+          "p",
+          null,
+          ruleText(data.rule),
+          data.next_unix_ms
+            ? [
+                ". Next: ",
+                absoluteTime(data.next_unix_ms),
+                ` in ${zone} `,
+                h("small", null, relativeTime(data.next_unix_ms)),
+              ]
+            : null,
+          data.unended ? [". ", link(pageOf(data.unended), `Its last ${kind}`), " is still running or waiting"] : null,
+        ),
     h("div", { class: "beside" }, form(data, tools), due(data)),
-    data.fired?.length ? section(`Last ${kind}s`, table("Newest first", [
-      [kind, (each) => link(pageOf(each.job), `#${each.number}`)],
-      ["due", (each) => absoluteTime(each.due_unix_ms)],
-      ["started because", (each) => ({ due: "it was due", run: "a user ran it", backfill: "of a backfill", buffered: "the previous job had ended" }[each.cause])],
-    ], [...data.fired].reverse().slice(0, 10), (each) => each.job)) : null,
+    data.fired?.length
+      ? section(
+          `Last ${kind}s`,
+          table(
+            "Newest first",
+            [
+              [kind, (each) => link(pageOf(each.job), `#${each.number}`)],
+              ["due", (each) => absoluteTime(each.due_unix_ms)],
+              [
+                "started because",
+                (each) =>
+                  ({
+                    due: "it was due",
+                    run: "a user ran it",
+                    backfill: "of a backfill",
+                    buffered: "the previous job had ended",
+                  })[each.cause],
+              ],
+            ],
+            [...data.fired].reverse().slice(0, 10),
+            (each) => each.job,
+          ),
+        )
+      : null,
     data.isNew ? null : history(data, at, refresh),
   ];
 }
@@ -60,19 +136,26 @@ function form(data, { draw, refresh, go }) {
   const rule = data.rule ?? NEW_RULE;
   const type = edits?.type ?? rule.type;
   const change = (event) => {
-    const fields = Object.fromEntries(new FormData(event.currentTarget.form ?? event.currentTarget));
+    const fields = formValues(event.currentTarget.form ?? event.currentTarget);
     edits = { revision: data.revision ?? 0, ...edits, ...fields };
     if (["type", "line", "zone", "seconds", "at"].includes(event.target.name)) showPreview(fields, draw);
     draw();
   };
   const save = async (event) => {
     event.preventDefault();
-    const fields = Object.fromEntries(new FormData(event.currentTarget));
+    const fields = formValues(event.currentTarget);
     try {
       const name = data.name || fields.name;
-      const body = { job: fields.job, args: JSON.parse(fields.args || "{}"), queue: fields.queue, overlap: fields.overlap, why: fields.why,
+      const body = {
+        job: fields.job,
+        args: JSON.parse(fields.args || "{}"),
+        queue: fields.queue,
+        overlap: fields.overlap,
+        why: fields.why,
         hard_cancel: fields.overlap === "cancel_old" && fields.cancel === "hard",
-        rule: ruleOf(fields), revision: edits?.revision ?? data.revision ?? 0 };
+        rule: ruleOf(fields),
+        revision: edits?.revision ?? data.revision ?? 0,
+      };
       await post(`/api/schedules/${encodeURIComponent(name)}/set`, body);
       enter();
       notify(`${name} is saved`);
@@ -83,42 +166,135 @@ function form(data, { draw, refresh, go }) {
     }
   };
   const field = (label, name, value, more = {}) =>
-    h("label", { "data-key": name }, label, h("input", { name, value, "data-own": true, oninput: change, autocomplete: "off", spellcheck: "false", ...more }));
-  const choice = (label, name, value, options) => h("label", { "data-key": name }, label,
-    h("select", { name, onchange: change, "data-own": true }, Object.entries(options).map(([each, text]) => h("option", { value: each, selected: each === value }, text))));
-  return h("form", { class: "form", onsubmit: save, "data-key": `${data.name} ${edits?.revision ?? data.revision ?? 0}` },
-    data.isNew ? field("Name", "name", "", { required: true, pattern: "[A-Za-z0-9_.@\\-]+", title: "Letters, digits or any of _ . @ -" }) : null,
+    h(
+      "label",
+      { "data-key": name },
+      label,
+      h("input", { name, value, "data-own": true, oninput: change, autocomplete: "off", spellcheck: "false", ...more }),
+    );
+  const choice = (label, name, value, options) =>
+    h(
+      "label",
+      { "data-key": name },
+      label,
+      h(
+        "select",
+        { name, onchange: change, "data-own": true },
+        Object.entries(options).map(([each, text]) => h("option", { value: each, selected: each === value }, text)),
+      ),
+    );
+  return h(
+    "form",
+    { class: "form", onsubmit: save, "data-key": `${data.name} ${edits?.revision ?? data.revision ?? 0}` },
+    data.isNew
+      ? field("Name", "name", "", {
+          required: true,
+          pattern: "[A-Za-z0-9_.@\\-]+",
+          title: "Letters, digits or any of _ . @ -",
+        })
+      : null,
     choice("Rule", "type", type, { cron: "cron expression", every: "fixed interval", once: "once" }),
-    type === "cron" ? [
-      field("Minute, hour, day, month, day of the week", "line", rule.line ?? NEW_RULE.line, { required: true, class: "code" }),
-      field("Time zone", "zone", rule.zone ?? browserZone, { list: "zones", required: true }),
-      h("datalist", { id: "zones" }, Intl.supportedValuesOf("timeZone").map((each) => h("option", { value: each }))),
-    ] : null,
-    type === "every" ? field("Interval in seconds", "seconds", (rule.interval_ms ?? 3_600_000) / 1000, { type: "number", min: "0.001", step: "any", required: true }) : null,
-    type === "once" ? field(`Time, in ${browserZone}`, "at", rule.at_unix_ms ? dateTimeField(rule.at_unix_ms) : "", { type: "datetime-local", step: 1, required: true }) : null,
-    data.pipeline ? h("p", null, `It starts ${data.runs}, with the stages ${data.pipeline.stages.map((stage) => stage.name).join(", ")}.`) : [
-      field("Job function", "job", data.job?.name ?? "", { required: true }),
-      h("label", { "data-key": "args" }, "Arguments, as JSON", h("textarea", { name: "args", rows: 4, class: "code", "data-own": true, oninput: change, spellcheck: "false" }, JSON.stringify(data.job?.args ?? {}, null, 2))),
-      field("Queue", "queue", data.queue ?? "default", { required: true }),
-    ],
+    type === "cron"
+      ? [
+          field("Minute, hour, day, month, day of the week", "line", rule.line ?? NEW_RULE.line, {
+            required: true,
+            class: "code",
+          }),
+          field("Time zone", "zone", rule.zone ?? browserZone, { list: "zones", required: true }),
+          h(
+            "datalist",
+            { id: "zones" },
+            Intl.supportedValuesOf("timeZone").map((each) => h("option", { value: each })),
+          ),
+        ]
+      : null,
+    type === "every"
+      ? field("Interval in seconds", "seconds", (rule.interval_ms ?? 3_600_000) / 1000, {
+          type: "number",
+          min: "0.001",
+          step: "any",
+          required: true,
+        })
+      : null,
+    type === "once"
+      ? field(`Time, in ${browserZone}`, "at", rule.at_unix_ms ? dateTimeField(rule.at_unix_ms) : "", {
+          type: "datetime-local",
+          step: 1,
+          required: true,
+        })
+      : null,
+    data.pipeline
+      ? h(
+          "p",
+          null,
+          `It starts ${data.runs}, with the stages ${data.pipeline.stages.map((stage) => stage.name).join(", ")}.`,
+        )
+      : [
+          field("Job function", "job", data.job?.name ?? "", { required: true }),
+          h(
+            "label",
+            { "data-key": "args" },
+            "Arguments, as JSON",
+            h(
+              "textarea",
+              { name: "args", rows: 4, class: "code", "data-own": true, oninput: change, spellcheck: "false" },
+              JSON.stringify(data.job?.args ?? {}, null, 2),
+            ),
+          ),
+          field("Queue", "queue", data.queue ?? "default", { required: true }),
+        ],
     choice("If the previous job has not ended", "overlap", data.overlap ?? "skip", OVERLAP),
     data.pipeline && (edits?.overlap ?? data.overlap) === "cancel_old"
-      ? choice("The cancelled pipeline", "cancel", data.hard_cancel ? "hard" : "soft", { soft: "still cleans up", hard: "skips its clean-up" }) : null,
+      ? choice("The cancelled pipeline", "cancel", data.hard_cancel ? "hard" : "soft", {
+          soft: "still cleans up",
+          hard: "skips its clean-up",
+        })
+      : null,
     field("Reason, for the history", "why", ""),
     edits && data.revision && edits.revision !== data.revision
-      ? h("p", { class: "bad" }, "Somebody else has changed this schedule. Reload the page to see the changes; until then it cannot be saved.") : null,
-    isAllowed("/api/schedules/set") ? h("div", { class: "acts" }, h("button", { class: "strong" }, data.isNew ? "Create" : "Save")) : null);
+      ? h(
+          "p",
+          { class: "bad" },
+          "Somebody else has changed this schedule. Reload the page to see the changes; until then it cannot be saved.",
+        )
+      : null,
+    isAllowed("/api/schedules/set")
+      ? h("div", { class: "acts" }, h("button", { class: "strong" }, data.isNew ? "Create" : "Save"))
+      : null,
+  );
 }
 
 function due(data) {
-  const next = preview.next.length || preview.error ? preview.next : data.next ?? [];
-  return h("aside", { "aria-live": "polite" },
+  const next = preview.next.length || preview.error ? preview.next : (data.next ?? []);
+  return h(
+    "aside",
+    { "aria-live": "polite" },
     h("h2", null, preview.next.length ? "Due times with the new rule" : "Next due times"),
     preview.error ? h("p", { class: "bad" }, preview.error) : null,
     next.length ? h("p", { class: "quiet" }, `in ${next[0].zone}`) : null,
-    next.length ? h("ol", { class: "due" }, next.map((each) => h("li", null,
-      h("strong", null, formatWeekday(each.unix_ms, each.zone), " ", each.there.slice(0, 16).replace("T", " ")),
-      each.zone === zone ? null : h("small", null, ` ${formatWeekday(each.unix_ms, zone)} ${formatClock(each.unix_ms, zone)} in ${zone}`)))) : preview.error ? null : emptyText("Change the rule to see the next ten due times."));
+    next.length
+      ? h(
+          "ol",
+          { class: "due" },
+          next.map((each) =>
+            h(
+              "li",
+              null,
+              h("strong", null, formatWeekday(each.unix_ms, each.zone), " ", each.there.slice(0, 16).replace("T", " ")),
+              each.zone === zone
+                ? null
+                : h(
+                    "small",
+                    null,
+                    ` ${formatWeekday(each.unix_ms, zone)} ${formatClock(each.unix_ms, zone)} in ${zone}`,
+                  ),
+            ),
+          ),
+        )
+      : preview.error
+        ? null
+        : emptyText("Change the rule to see the next ten due times."),
+  );
 }
 
 /** Request the due times of the edited rule. */
@@ -138,6 +314,7 @@ function showPreview(fields, draw) {
   }, TYPING_MS);
 }
 
+/** @param {Record<string, string>} fields */
 function ruleOf({ type, line, zone, seconds, at }) {
   if (type === "every") return { type, interval_ms: Math.round(Number(seconds ?? 3600) * 1000) };
   if (type === "once") return { type, at_unix_ms: at ? new Date(at).getTime() : 0 };
@@ -146,8 +323,46 @@ function ruleOf({ type, line, zone, seconds, at }) {
 
 function history(data, at, refresh) {
   const newestFirst = [...data.history].reverse();
-  return section("History", h("ol", { class: "history" }, newestFirst.map((edit, index) => h("li", { "data-key": edit.number },
-    h("p", null, h("strong", null, `${edit.number}. ${edit.what}`), " ", absoluteTime(edit.at_unix_ms), ` by ${edit.by || "?"}`, edit.why ? `: ${edit.why}` : ""),
-    edit.changes.length ? h("ul", { class: "changes" }, edit.changes.map((each) => h("li", null, each))) : null,
-    index ? actionButton(`Restore version ${edit.number}`, `${at}/undo`, { to: edit.number }, { then: () => { enter(); return refresh(); } }) : null))));
+  return section(
+    "History",
+    h(
+      "ol",
+      { class: "history" },
+      newestFirst.map((edit, index) =>
+        h(
+          "li",
+          { "data-key": edit.number },
+          h(
+            "p",
+            null,
+            h("strong", null, `${edit.number}. ${edit.what}`),
+            " ",
+            absoluteTime(edit.at_unix_ms),
+            ` by ${edit.by || "?"}`,
+            edit.why ? `: ${edit.why}` : "",
+          ),
+          edit.changes.length
+            ? h(
+                "ul",
+                { class: "changes" },
+                edit.changes.map((each) => h("li", null, each)),
+              )
+            : null,
+          index
+            ? actionButton(
+                `Restore version ${edit.number}`,
+                `${at}/undo`,
+                { to: edit.number },
+                {
+                  onDone: () => {
+                    enter();
+                    return refresh();
+                  },
+                },
+              )
+            : null,
+        ),
+      ),
+    ),
+  );
 }

@@ -1,7 +1,7 @@
 // The form that enqueues a job, or a copy of one.
 
 import { isAllowed, post } from "./api.js";
-import { h } from "./dom.js";
+import { formValues, h } from "./dom.js";
 import { errorText, notify } from "./components.js";
 
 /** `like` is the id of the job to copy, if any. */
@@ -9,10 +9,16 @@ export function startForm(title, { name, args, queue, like = "" }, go) {
   if (!isAllowed("/api/jobs/start", queue || null)) return null;
   const start = async (event) => {
     event.preventDefault();
-    const fields = Object.fromEntries(new FormData(event.currentTarget)), pressed = event.currentTarget.querySelector("button");
+    const fields = formValues(event.currentTarget),
+      pressed = event.currentTarget.querySelector("button");
     pressed.busy = pressed.disabled = true;
     try {
-      const { id } = await post("/api/jobs/start", { name, like, queue: fields.queue.trim(), args: JSON.parse(fields.args.trim() || "{}") });
+      const { id } = await post("/api/jobs/start", {
+        name,
+        like,
+        queue: fields.queue.trim(),
+        args: JSON.parse(fields.args.trim() || "{}"),
+      });
       go(`/jobs/${id}`);
     } catch (error) {
       notify(error instanceof SyntaxError ? `Arguments: ${error.message}` : errorText(error), "bad");
@@ -20,9 +26,25 @@ export function startForm(title, { name, args, queue, like = "" }, go) {
       pressed.busy = pressed.disabled = false;
     }
   };
-  return h("details", { "data-key": "start" }, h("summary", null, title),
-    h("form", { class: "form", onsubmit: start },
-      h("label", null, "Arguments, as JSON", h("textarea", { name: "args", rows: 6, class: "code", "data-own": true, spellcheck: "false" }, JSON.stringify(args, null, 2))),
+  return h(
+    "details",
+    { "data-key": "start" },
+    h("summary", null, title),
+    h(
+      "form",
+      { class: "form", onsubmit: start },
+      h(
+        "label",
+        null,
+        "Arguments, as JSON",
+        h(
+          "textarea",
+          { name: "args", rows: 6, class: "code", "data-own": true, spellcheck: "false" },
+          JSON.stringify(args, null, 2),
+        ),
+      ),
       h("label", null, "Queue", h("input", { name: "queue", value: queue, "data-own": true, autocomplete: "off" })),
-      h("div", { class: "acts" }, h("button", { class: "strong" }, "Enqueue"))));
+      h("div", { class: "acts" }, h("button", { class: "strong" }, "Enqueue")),
+    ),
+  );
 }

@@ -9,26 +9,62 @@ const duration = (ms) => (ms == null ? "" : formatShortDuration(ms));
 
 export function lastDay({ total, periods, period_ms: periodMs, marks, waits, runs }) {
   if (!total.done && !total.retried && !total.dead) return section("The last day", emptyText("No job has run."));
-  const times = (title, what) => timeChart(title, periods, [["median", (each) => each[`${what}_p50_ms`]], ["95 %", (each) => each[`${what}_p95_ms`]]],
-    { format: formatShortDuration, marks, summary: total[`${what}_p50_ms`] == null ? "" : `median ${duration(total[`${what}_p50_ms`])}` });
+  const times = (title, what) =>
+    timeChart(
+      title,
+      periods,
+      [
+        ["median", (each) => each[`${what}_p50_ms`]],
+        ["95 %", (each) => each[`${what}_p95_ms`]],
+      ],
+      {
+        format: formatShortDuration,
+        marks,
+        summary: total[`${what}_p50_ms`] == null ? "" : `median ${duration(total[`${what}_p50_ms`])}`,
+      },
+    );
   const every = `per ${periodMs / 60_000} min`;
-  return section("The last day", h("div", { class: "charts large" },
-    timeChart(`Done, ${every}`, periods, [["done", (each) => each.done]], { marks, summary: `${formatNumber(total.done)} in all` }),
-    times("Running time", "run"), times("Waiting time", "wait"),
-    timeChart(`Failed, ${every}`, periods, [["retried", (each) => each.retried], ["dead", (each) => each.dead]], { marks, summary: `${formatNumber(total.retried + total.dead)} in all` }),
-    distribution("Running times", runs, runs.length ? `95 % ≤ ${duration(total.run_p95_ms)}` : ""),
-    distribution("Waiting times", waits, waits.length ? `95 % ≤ ${duration(total.wait_p95_ms)}` : "")));
+  return section(
+    "The last day",
+    h(
+      "div",
+      { class: "charts large" },
+      timeChart(`Done, ${every}`, periods, [["done", (each) => each.done]], {
+        marks,
+        summary: `${formatNumber(total.done)} in all`,
+      }),
+      times("Running time", "run"),
+      times("Waiting time", "wait"),
+      timeChart(
+        `Failed, ${every}`,
+        periods,
+        [
+          ["retried", (each) => each.retried],
+          ["dead", (each) => each.dead],
+        ],
+        { marks, summary: `${formatNumber(total.retried + total.dead)} in all` },
+      ),
+      distribution("Running times", runs, runs.length ? `95 % ≤ ${duration(total.run_p95_ms)}` : ""),
+      distribution("Waiting times", waits, waits.length ? `95 % ≤ ${duration(total.wait_p95_ms)}` : ""),
+    ),
+  );
 }
 
-export const functionTable = (functions) => table("In the last day", [
-  ["function", (each) => link(`/functions/${encodeURIComponent(each.name)}`, each.name), "long"],
-  ...["done", "retried", "dead"].map((field) => [field, (each) => formatNumber(each[field]), "number"]),
-  ["runs, median", (each) => duration(each.run_p50_ms), "number"],
-  ["runs, 95 %", (each) => duration(each.run_p95_ms), "number"],
-  ["waits, median", (each) => duration(each.wait_p50_ms), "number"],
-], functions);
+export const functionTable = (functions) =>
+  table(
+    "In the last day",
+    [
+      ["function", (each) => link(`/functions/${encodeURIComponent(each.name)}`, each.name), "long"],
+      ...["done", "retried", "dead"].map((field) => [field, (each) => formatNumber(each[field]), "number"]),
+      ["runs, median", (each) => duration(each.run_p50_ms), "number"],
+      ["runs, 95 %", (each) => duration(each.run_p95_ms), "number"],
+      ["waits, median", (each) => duration(each.wait_p50_ms), "number"],
+    ],
+    functions,
+  );
 
 /** Names as links, with commas. */
 export const links = (names, pathOf) => names.map((name, at) => [at ? ", " : "", link(pathOf(name), name)]);
 
-export const workersText = (workers) => h("p", null, workers.length ? ["Workers: ", links(workers, () => "/workers")] : "No living worker runs it.");
+export const workersText = (workers) =>
+  h("p", null, workers.length ? ["Workers: ", links(workers, () => "/workers")] : "No living worker runs it.");

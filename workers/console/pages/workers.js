@@ -15,33 +15,118 @@ export async function load() {
   return { workers, ...members };
 }
 
-export function view({ workers, members, listed, leader }, route, { refresh }) {
+export function view({ workers, members, listed, leader }, _route, { refresh }) {
   const byName = Object.fromEntries(listed.map((member) => [member.name, member]));
   return [
     pageHeader("Workers and members"),
-    section("Workers", workers.length ? table(plural(workers.length, "worker"), [
-      ["worker", (worker) => [worker.name, h("small", null, `${worker.host}, process ${worker.pid}`)]],
-      ["queues", (worker) => (worker.queue_patterns.length ? worker.queue_patterns : worker.queues).join(", ")],
-      ["busy", (worker) => [h("progress", { value: worker.held, max: Math.max(1, worker.slots), "aria-hidden": "true" }), ` ${worker.held} of ${worker.slots}`], "short"],
-      ["running", (worker) => [worker.jobs.slice(0, JOBS_SHOWN).map((job) => h("div", null, link(`/jobs/${job.id}`, job.name), job.started_unix_ms ? ` ${formatDuration(Date.now() - job.started_unix_ms)}` : " waits")),
-        worker.held > JOBS_SHOWN ? link(`/jobs?state=held&worker=${worker.name}`, `and ${worker.held - JOBS_SHOWN} more`) : null], "short"],
-      ["done", (worker) => formatNumber(worker.done), "number"],
-      ["failed", (worker) => formatNumber(worker.failed), "number"],
-      ["up", (worker) => formatDuration(Date.now() - worker.started_unix_ms), "short"],
-      ["functions", (worker) => worker.functions ? h("details", null, h("summary", null, plural(worker.functions.length, "function")), worker.functions.map((name) => h("div", null, name))) : "?", "short"],
-      ["", (worker) => worker.ending ? badge(worker.ending) : [
-        actionButton("Drain", `/api/workers/${worker.name}/drain`, {}, { question: `End ${worker.name} after its ${plural(worker.held, "job")}?`, then: refresh }),
-        actionButton("Stop", `/api/workers/${worker.name}/stop`, {}, { question: `End ${worker.name} within its grace period? Unfinished jobs return to their queues.`, then: refresh })], "acts"],
-    ], workers) : emptyText("No worker is running. Start one: ", h("code", null, "coord worker start -A shop:app"))),
-    section("Members", h("p", null, leader), members.length ? table(plural(members.length, "member"), [
-      ["member", (member) => member.name ?? member.endpoint],
-      ["role", (member) => member.error ? badge("silent") : badge(member.role)],
-      ["behind", (member) => byName[member.name]?.behind ? `${formatNumber(byName[member.name].behind)} entries` : "", "number"],
-      ["keys", (member) => member.keys == null ? "" : formatNumber(member.keys), "number"],
-      ["watches", (member) => member.watches == null ? "" : formatNumber(member.watches), "number"],
-      ["disk free", (member) => member.disk_free_bytes > 0 ? formatBytes(member.disk_free_bytes) : "", "number"],
-      ["version", (member) => member.version ?? ""],
-      ["", (member) => h("span", { class: "bad" }, member.error ?? member.alarms.join(", "))],
-    ], members, (member) => member.endpoint) : emptyText("This store has no members.")),
+    section(
+      "Workers",
+      workers.length
+        ? table(
+            plural(workers.length, "worker"),
+            [
+              ["worker", (worker) => [worker.name, h("small", null, `${worker.host}, process ${worker.pid}`)]],
+              ["queues", (worker) => (worker.queue_patterns.length ? worker.queue_patterns : worker.queues).join(", ")],
+              [
+                "busy",
+                (worker) => [
+                  h("progress", { value: worker.held, max: Math.max(1, worker.slots), "aria-hidden": "true" }),
+                  ` ${worker.held} of ${worker.slots}`,
+                ],
+                "short",
+              ],
+              [
+                "running",
+                (worker) => [
+                  worker.jobs
+                    .slice(0, JOBS_SHOWN)
+                    .map((job) =>
+                      h(
+                        "div",
+                        null,
+                        link(`/jobs/${job.id}`, job.name),
+                        job.started_unix_ms ? ` ${formatDuration(Date.now() - job.started_unix_ms)}` : " waits",
+                      ),
+                    ),
+                  worker.held > JOBS_SHOWN
+                    ? link(`/jobs?state=held&worker=${worker.name}`, `and ${worker.held - JOBS_SHOWN} more`)
+                    : null,
+                ],
+                "short",
+              ],
+              ["done", (worker) => formatNumber(worker.done), "number"],
+              ["failed", (worker) => formatNumber(worker.failed), "number"],
+              ["up", (worker) => formatDuration(Date.now() - worker.started_unix_ms), "short"],
+              [
+                "functions",
+                (worker) =>
+                  worker.functions
+                    ? h(
+                        "details",
+                        null,
+                        h("summary", null, plural(worker.functions.length, "function")),
+                        worker.functions.map((name) => h("div", null, name)),
+                      )
+                    : "?",
+                "short",
+              ],
+              [
+                "",
+                (worker) =>
+                  worker.ending
+                    ? badge(worker.ending)
+                    : [
+                        actionButton(
+                          "Drain",
+                          `/api/workers/${worker.name}/drain`,
+                          {},
+                          { question: `End ${worker.name} after its ${plural(worker.held, "job")}?`, onDone: refresh },
+                        ),
+                        actionButton(
+                          "Stop",
+                          `/api/workers/${worker.name}/stop`,
+                          {},
+                          {
+                            question: `End ${worker.name} within its grace period? Unfinished jobs return to their queues.`,
+                            onDone: refresh,
+                          },
+                        ),
+                      ],
+                "acts",
+              ],
+            ],
+            workers,
+          )
+        : emptyText("No worker is running. Start one: ", h("code", null, "coord worker start -A shop:app")),
+    ),
+    section(
+      "Members",
+      h("p", null, leader),
+      members.length
+        ? table(
+            plural(members.length, "member"),
+            [
+              ["member", (member) => member.name ?? member.endpoint],
+              ["role", (member) => (member.error ? badge("silent") : badge(member.role))],
+              [
+                "behind",
+                (member) => (byName[member.name]?.behind ? `${formatNumber(byName[member.name].behind)} entries` : ""),
+                "number",
+              ],
+              ["keys", (member) => (member.keys == null ? "" : formatNumber(member.keys)), "number"],
+              ["watches", (member) => (member.watches == null ? "" : formatNumber(member.watches)), "number"],
+              [
+                "disk free",
+                (member) => (member.disk_free_bytes > 0 ? formatBytes(member.disk_free_bytes) : ""),
+                "number",
+              ],
+              ["version", (member) => member.version ?? ""],
+              ["", (member) => h("span", { class: "bad" }, member.error ?? member.alarms.join(", "))],
+            ],
+            members,
+            (member) => member.endpoint,
+          )
+        : emptyText("This store has no members."),
+    ),
   ];
 }
