@@ -17,7 +17,7 @@ __all__, __getattr__ = lazy_names(
     {
         "coord.workers.facade.app": "App",
         "coord.workers.app.batching": "BadOutcomes",
-        "coord.workers.app.call": "Call Sending Unique",
+        "coord.workers.app.call": "Call Sending",
         "coord.workers.app.context": "Context NoRetry Retry Snooze current_job",
         "coord.workers.app.handle": "AsyncJobHandle JobHandle JobResult",
         "coord.workers.app.hooks": "Hooks Loss",
@@ -48,6 +48,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.jobs.finding": "Found",
         "coord.workers.jobs.job": "Backoff Ending Job JobId",
         "coord.workers.jobs.new_job": "NewJob WhenTaken",
+        "coord.workers.jobs.options": "Unique",
         "coord.workers.jobs.order": "Order",
         "coord.workers.jobs.states": "State",
         "coord.workers.jobs.store": "JobStore",

@@ -3,7 +3,6 @@
 from coord.workers.app.batching import BadOutcomes as BadOutcomes
 from coord.workers.app.call import Call as Call
 from coord.workers.app.call import Sending as Sending
-from coord.workers.app.call import Unique as Unique
 from coord.workers.app.context import Context as Context
 from coord.workers.app.context import NoRetry as NoRetry
 from coord.workers.app.context import Retry as Retry
@@ -75,6 +74,7 @@ from coord.workers.jobs.job import JobId as JobId
 from coord.workers.jobs.keys import Places as Places
 from coord.workers.jobs.new_job import NewJob as NewJob
 from coord.workers.jobs.new_job import WhenTaken as WhenTaken
+from coord.workers.jobs.options import Unique as Unique
 from coord.workers.jobs.order import Order as Order
 from coord.workers.jobs.states import State as State
 from coord.workers.jobs.store import JobStore as JobStore

@@ -22,12 +22,13 @@ from coord.django.options import DEFAULTS, TaskWithOptions, options_of
 from coord.django.results import new_result, result_for, unchecked
 from coord.django.running import job_function
 from coord.errors import Misuse
-from coord.workers.app.call import Call, JobOptions
+from coord.workers.app.call import Call
 from coord.workers.facade.app import App
 from coord.workers.facade.django_setup import DjangoConnections
 from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.options import JobOptions
 
 QUEUE_CHARS_MAX = 41  # Django's ids have at most 63 characters, and ours 22 beside the queue
 _OF_APP = ("endpoints", "space", "hooks", "codecs", "include", *Access.__annotations__)

@@ -4,39 +4,35 @@ import dataclasses
 import json
 from collections.abc import Callable
 from datetime import datetime, timedelta
-from typing import Any, TypeVar, Unpack, cast
+from typing import Any, TypeVar, Unpack
 
 import attrs
 from django.utils import timezone
 
+from coord.aliases import aliased
 from coord.django.framework import Task
-from coord.workers.app.call import ARGS, JobOptions, OptionChanges, Unique
-from coord.workers.jobs.job import PRIORITY_DEFAULT, PRIORITY_MAX, Backoff
-from coord.workers.jobs.order import Order
+from coord.workers.jobs.job import PRIORITY_DEFAULT, PRIORITY_MAX
+from coord.workers.jobs.option_types import OptionChanges
+from coord.workers.jobs.options import ARGS, OPTIONS, JobOptions, resolve_options
 
 F = TypeVar("F", bound=Callable[..., Any])
 DEFAULTS = JobOptions(attempts_max=1)  # as Django promises: a task runs once
 _PRIORITY_STEP = 20  # of Django's -100 to 100
+_OF_DJANGO = ("queue", "priority", "delay_ms", "at")  # queue_name, priority and run_after
+_OWN = tuple(name for name in OPTIONS if name not in _OF_DJANGO)
 
-
-@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
-class TaskWithOptions(Task):  # type: ignore[misc]
-    """A task with the options that `@task(...)` passes on from Django 6.1; see JobOptions."""
-
-    attempts_max: int | None = None
-    backoff: Backoff | None = None
-    soft_limit_ms: int | None = None
-    hard_limit_ms: int | None = None
-    total_limit_ms: int | None = None
-    result_ttl_ms: int | None = None
-    expires_after_ms: int | None = None
-    unique: Unique | None = None
-    order: Order | str | None = None
-    limits: tuple[str, ...] | None = None
-    tags: tuple[str, ...] | None = None
-
-
-_OWN = tuple(TaskWithOptions.__annotations__)
+TaskWithOptions: type[Any] = aliased(
+    dataclasses.make_dataclass(
+        "TaskWithOptions",
+        [(name, Any, dataclasses.field(default=None, hash=name != "headers")) for name in _OWN],
+        bases=(Task,),
+        frozen=True,
+        slots=True,
+        kw_only=True,
+    )
+)
+"""A task with the options that `@task(...)` passes on from Django 6.1."""
+TaskWithOptions.__module__ = __name__
 
 
 def job_options(**options: Unpack[OptionChanges]) -> Callable[[F], F]:
@@ -48,7 +44,7 @@ def job_options(**options: Unpack[OptionChanges]) -> Callable[[F], F]:
     DEFAULTS.changed(options)
 
     def note(function: F) -> F:
-        vars(function)["job_options"] = options
+        vars(function)["job_options"] = resolve_options(options)
         return function
 
     return note
@@ -68,7 +64,7 @@ def options_of(task: Any, defaults: JobOptions) -> JobOptions:
         changes |= {"at": _moment(task.run_after), "delay_ms": 0}
     if (unique := changes.get("unique", defaults.unique)) and unique.key == ARGS:
         changes["unique"] = attrs.evolve(unique, key=_arguments)
-    return defaults.changed(cast("OptionChanges", changes))
+    return defaults.changed(changes)
 
 
 def _moment(run_after: datetime | timedelta) -> datetime:

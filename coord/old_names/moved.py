@@ -224,7 +224,9 @@ MOVED = {
     ),
     "coord.workers.app.job_type": "coord.workers.app.function",
     "coord.workers.app.load": "coord.workers.facade.load",
-    "coord.workers.app.options": "coord.workers.app.call",
+    "coord.workers.app.options": (
+        "coord.workers.jobs.options OptionChanges=coord.workers.jobs.option_types:OptionChanges"
+    ),
     "coord.workers.app.parameters": "coord.workers.app.running",
     "coord.workers.app.plain": "coord.workers.app.arguments",
     "coord.workers.app.results": "coord.workers.app.handle",

@@ -20,11 +20,13 @@ from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature, signature_of
-from coord.workers.app.call import Call, JobOptions, OptionChanges
+from coord.workers.app.call import Call
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.option_types import OptionChanges
+from coord.workers.jobs.options import JobOptions
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -18,7 +18,7 @@ from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.arguments import Signature, to_plain
 from coord.workers.app.batching import BatchFunction, Steps
-from coord.workers.app.call import Call, options_like
+from coord.workers.app.call import Call
 from coord.workers.app.context import (
     LOGGER,
     Context,
@@ -35,6 +35,7 @@ from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.codec import StorageUnavailable, Undecodable
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import Job, JobId, own_args
+from coord.workers.jobs.options import options_like
 
 STORAGE_AGAIN_MS = 5_000
 _HASH_CHARS = 8

@@ -14,11 +14,12 @@ from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call as AppCall
-from coord.workers.app.call import JobOptions, new_job, options_like
+from coord.workers.app.call import new_job
 from coord.workers.app.function import JobType
 from coord.workers.app.hooks import Hooks, seeing_calls
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.headers import tags_apart
+from coord.workers.jobs.options import JobOptions, options_like
 from coord.workers.jobs.templates import named_early, without
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.spec import Call, CheckedCall, Pipeline, Stage

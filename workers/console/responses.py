@@ -10,6 +10,7 @@ from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
+from coord.aliases import from_data
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Unavailable
 from coord.workers.console.console import console_of
 from coord.workers.errors import UnknownGate, UnknownJob, UnknownPipeline, UnknownSchedule
@@ -56,7 +57,7 @@ async def read_body(request: Request, kind: type[T]) -> T:
                 f"the body has more than {BODY_BYTES_MAX} bytes", ErrorCode.REQUEST_TOO_LARGE
             )
     try:
-        return msgspec.json.decode(body or b"{}", type=kind)
+        return from_data(msgspec.json.decode(body or b"{}"), kind)
     except (msgspec.MsgspecError, RecursionError) as error:
         raise Misuse(f"the body is invalid: {error}", ErrorCode.INVALID_OPTION) from None
 

@@ -14,7 +14,6 @@ from typing import (
     Protocol,
     TypeVar,
     Unpack,
-    cast,
     overload,
 )
 
@@ -23,7 +22,6 @@ from attrs import evolve
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature
 from coord.workers.app.batching import DeclaringBatch, batch_function, checked_batching
-from coord.workers.app.call import JobOptions, OptionChanges
 from coord.workers.app.context import Context, Declaration, DurableContext
 from coord.workers.app.function import (
     JobType,
@@ -37,6 +35,8 @@ from coord.workers.app.function import (
 from coord.workers.app.running import Runnable, conducted
 from coord.workers.errors import UnknownFunction
 from coord.workers.facade.producer import Producer
+from coord.workers.jobs.option_types import OptionChanges
+from coord.workers.jobs.options import JobOptions
 
 if TYPE_CHECKING:
     from coord.workers.app.function import Declared
@@ -151,7 +151,7 @@ class Registry(Producer):
                 generator, or has arguments without names. If the same code is run again, as in a
                 notebook, the new function replaces the old one.
         """
-        given = JobOptions().changed(cast("OptionChanges", options))
+        given = JobOptions().changed(options)
         hopeless = _error_types(no_retry_for)
 
         def declare(function: Callable[..., Any]) -> JobType[..., Any]:
@@ -238,7 +238,7 @@ class Registry(Producer):
             Misuse: as for `job`; or the function is durable or does not take one list, or all
                 its jobs have the same order key.
         """
-        given = JobOptions().changed(cast("OptionChanges", options))
+        given = JobOptions().changed(options)
         hopeless, batching = (
             _error_types(no_retry_for),
             checked_batching(size, wait_ms, given.order),

@@ -10,6 +10,7 @@ from operator import attrgetter, le
 
 import msgspec
 
+from coord.aliases import unit_of
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.headers import check_headers
 from coord.workers.jobs.job import Backoff, Job
@@ -29,10 +30,7 @@ _BOUNDS = {
     "expires_unix_ms": (0, UNIX_MS_MAX),
     "unique_until_unix_ms": (0, UNIX_MS_MAX),
     "attempts_max": (1, ATTEMPTS_MAX),
-    "soft_limit_ms": (0, TIME_MS_MAX),
-    "hard_limit_ms": (0, TIME_MS_MAX),
-    "total_limit_ms": (0, TIME_MS_MAX),
-    "result_ttl_ms": (0, TIME_MS_MAX),
+    **{name: (0, TIME_MS_MAX) for name in Job.__struct_fields__ if unit_of(name) == "ms"},
     "tries": (0, UNIX_MS_MAX),
     "snoozes": (0, UNIX_MS_MAX),
 }

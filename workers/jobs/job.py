@@ -4,10 +4,11 @@ import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from itertools import repeat
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 
+from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
@@ -161,8 +162,8 @@ def rank(priority: object) -> str:
     return str(PRIORITY_MAX - priority)
 
 
-class Backoff(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The waits between attempts: base * factor ** (n - 1) after attempt n, at most `max_ms`.
+class Backoff(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True):
+    """The waits between attempts: base * factor ** (n - 1) after attempt n, at most `max`.
 
     `jitter` is the random fraction of the wait: with 0.2, it is 80 % to 100 % of the full time.
     """
@@ -171,6 +172,9 @@ class Backoff(msgspec.Struct, frozen=True, omit_defaults=True):
     factor: float = 2.0
     max_ms: int = 600_000
     jitter: float = 0.2
+    if TYPE_CHECKING:
+        base: Duration = ALIAS
+        max: Duration = ALIAS
 
 
 def wait_ms(backoff: Backoff, attempt: int, draw: Callable[[], float]) -> int:
@@ -211,7 +215,7 @@ class JournalLine(msgspec.Struct, frozen=True, omit_defaults=True):
     note: str = ""
 
 
-class Job(msgspec.Struct, frozen=True, omit_defaults=True):
+class Job(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True):
     """A job as enqueued, with its failed attempts.
 
     Attributes:
@@ -280,6 +284,12 @@ class Job(msgspec.Struct, frozen=True, omit_defaults=True):
     metered: bool = False
     was_claimed: bool = False
     lost: int = 0
+    if TYPE_CHECKING:
+        max_attempts: int = ALIAS
+        soft_limit: Duration = ALIAS
+        hard_limit: Duration = ALIAS
+        total_limit: Duration = ALIAS
+        result_ttl: Duration = ALIAS
 
     @property
     def is_durable(self) -> bool:

@@ -6,11 +6,12 @@ one of three ways: they are listed (`jobs`), there is one for each result of an 
 can add jobs to any stage that `feeds` names.
 """
 
-from typing import Literal, Self
+from typing import TYPE_CHECKING, Literal, Self
 
 import msgspec
 from msgspec.structs import astuple
 
+from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.workers.gates.conditions import (
     Condition,
     Ended,
@@ -22,6 +23,7 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.jobs.headers import tags_apart, tags_with
 from coord.workers.jobs.job import DAY_MS, PRIORITY_DEFAULT, Backoff, Job
+from coord.workers.jobs.options import STORED, stored_job
 from coord.workers.jobs.order import Order, skips_dead, split_order, with_order
 from coord.workers.jobs.templates import limit_names
 
@@ -29,7 +31,13 @@ KEEP_MS_DEFAULT = 7 * DAY_MS
 StageWhen = Literal["success", "failure", "always"]
 
 
-class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+class Call(
+    msgspec.Struct,
+    metaclass=AliasedMeta,
+    frozen=True,
+    omit_defaults=True,
+    forbid_unknown_fields=True,
+):
     """A job to enqueue later, with its function, arguments and options; see `Job`.
 
     `expires_after_ms` counts from when the job is enqueued; 0 for never. `limits` and the key of
@@ -51,6 +59,18 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     limits: tuple[str, ...] = ()
     total_limit_ms: int = 0
     order: Order | None = None
+    if TYPE_CHECKING:
+        max_attempts: int = ALIAS
+        soft_limit: Duration = ALIAS
+        hard_limit: Duration = ALIAS
+        total_limit: Duration = ALIAS
+        result_ttl: Duration = ALIAS
+        expires_after: Duration = ALIAS
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers of its job."""
+        return tags_apart(self.tags)[1]
 
     @property
     def all_limits(self) -> tuple[str, ...]:
@@ -68,20 +88,13 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         Raises:
             Misuse: the name of a limit cannot be built from its arguments.
         """
-        tags, headers = tags_apart(self.tags)
-        return Job(
+        return msgspec.structs.replace(
+            stored_job(self),
             name=self.name,
             args=self.args,
-            tags=tags,
-            headers=headers,
+            tags=tags_apart(self.tags)[0],
             created_unix_ms=now_unix_ms,
             expires_unix_ms=now_unix_ms + self.expires_after_ms if self.expires_after_ms else 0,
-            attempts_max=self.attempts_max,
-            backoff=self.backoff,
-            soft_limit_ms=self.soft_limit_ms,
-            hard_limit_ms=self.hard_limit_ms,
-            total_limit_ms=self.total_limit_ms,
-            result_ttl_ms=self.result_ttl_ms,
             limits=limit_names(self.name, self.all_limits, self.args),
             skip_if_dead=skips_dead(self.order),
             group=group,
@@ -92,21 +105,16 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     def of(cls, queue: str, priority: int, job: Job) -> Self:
         """Return a call for a job like this one, without its times and group."""
         limits, order = split_order(job.limits, skip=job.skip_if_dead)
-        return cls(
-            name=job.name,
+        options = {name: getattr(job, name) for name in STORED}
+        options |= {"tags": tags_with(job.tags, options.pop("headers")), "limits": limits}
+        return msgspec.structs.replace(
+            cls(job.name),
             args=job.args,
             queue=queue,
             priority=priority,
-            tags=tags_with(job.tags, job.headers),
-            attempts_max=job.attempts_max,
-            backoff=job.backoff,
-            soft_limit_ms=job.soft_limit_ms,
-            hard_limit_ms=job.hard_limit_ms,
-            total_limit_ms=job.total_limit_ms,
-            result_ttl_ms=job.result_ttl_ms,
             expires_after_ms=max(0, job.expires_unix_ms - job.created_unix_ms),
-            limits=limits,
             order=order,
+            **options,
         )
 
     def with_arg(self, name: str, value: object) -> "Call":
@@ -230,18 +238,26 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         return tuple(dict.fromkeys((*self.awaits, *named)))
 
 
-class Pipeline(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+class Pipeline(
+    msgspec.Struct,
+    metaclass=AliasedMeta,
+    frozen=True,
+    omit_defaults=True,
+    forbid_unknown_fields=True,
+):
     """A pipeline.
 
     Attributes:
         name: a name for people; several runs may have the same.
         stages: its stages, in any order.
-        keep_ms: how long its data and results are stored after its end.
+        keep: how long its data and results are stored after its end.
     """
 
     name: str
     stages: tuple[Stage, ...]
     keep_ms: int = KEEP_MS_DEFAULT
+    if TYPE_CHECKING:
+        keep: Duration = ALIAS
 
     def stage(self, name: str) -> Stage:
         """Return the stage with this name, which must exist."""

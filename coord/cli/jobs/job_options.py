@@ -8,8 +8,10 @@ import msgspec
 
 from coord.cli.jobs.data_files import parse_json, read_data
 from coord.cli.jobs.moments import moment
-from coord.workers.app.call import Call, JobOptions, OptionChanges, Unique
+from coord.workers.app.call import Call
 from coord.workers.facade.load import load_app
+from coord.workers.jobs.option_types import OptionChanges
+from coord.workers.jobs.options import JobOptions, Unique
 from coord.workers.jobs.order import Order
 
 

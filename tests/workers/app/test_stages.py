@@ -3,10 +3,10 @@
 import pytest
 
 from coord.errors import Misuse
-from coord.workers.app.call import Unique
 from coord.workers.app.stages import listed, template
 from coord.workers.facade.app import App
 from coord.workers.jobs.job import Backoff
+from coord.workers.jobs.options import Unique
 from coord.workers.pipelines.run import decode_pipeline, encode
 from coord.workers.pipelines.spec import Call, CheckedCall, Pipeline, Stage
 

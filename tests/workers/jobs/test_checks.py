@@ -8,11 +8,11 @@ import msgspec
 import pytest
 
 from coord.errors import Misuse
-from coord.workers.app.call import JobOptions, Unique
 from coord.workers.gates.conditions import QueueSize, Time
 from coord.workers.gates.gate import Gate, check_gate
 from coord.workers.jobs.checks import JOB_LIMITS_MAX, TIME_MS_MAX, UNIX_MS_MAX, check_job
 from coord.workers.jobs.job import Backoff, Job, decode_job, encode_job
+from coord.workers.jobs.options import JobOptions, Unique
 from coord.workers.limits.rule import Rule, check_rule
 from coord.workers.pipelines.checks import check as check_pipeline
 from coord.workers.pipelines.spec import Call, Pipeline, Stage

@@ -7,13 +7,14 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.errors import Refused
-from coord.workers.app.call import Call, JobOptions
+from coord.workers.app.call import Call
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.redaction import redacted, restored
 from coord.workers.console.responses import post, read_body
 from coord.workers.facade.app import App
 from coord.workers.jobs.finding import Found, find_surely
 from coord.workers.jobs.job import NOT_KEPT, BadArguments, JobId, plain_value
+from coord.workers.jobs.options import JobOptions, options_from_data
 from coord.workers.jobs.order import split_order
 from coord.workers.worker_registry import knowing_workers
 
@@ -27,12 +28,14 @@ class StartBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         queue: "" for the one that the application declares, or else "default".
         like: the id of a job that gives its tags, limits and priority, and the values of hidden
             arguments.
+        options: any options of a job; they replace those of `like` and of the application.
     """
 
     name: str
     args: dict[str, Any] = {}
     queue: str = ""
     like: str = ""
+    options: dict[str, Any] = {}
 
 
 async def start(request: Request) -> dict[str, str]:
@@ -43,16 +46,17 @@ async def start(request: Request) -> dict[str, str]:
     if body.like:
         like = await find_surely(console.jobs.site, JobId.parse(body.like))
         args, changes = _arguments(args, like), _options(like) | changes
+    options = options_from_data(body.options)
     call: Call[Any]
     if app is None:
         await _check_names(console, body.name, args)
-        call = Call(body.name, args, JobOptions().changed(changes))  # type: ignore[arg-type]
+        call = Call(body.name, args, JobOptions().changed(changes | options))
     else:
         args = app.codecs.decode_args(body.name, args) if app.codecs else args
         declared = app.job_type(body.name)
         if declared.default_options.order:  # its key follows the edited arguments
             changes.pop("order", None)
-        call = declared.options(**changes).call(**args)
+        call = declared.options(**changes | options).call(**args)
     new = call.new_job(console.jobs.site.timer.now_unix_ms())
     job = msgspec.structs.replace(new.job, needs_hooks=True)
     job_id = await console.jobs.enqueue(

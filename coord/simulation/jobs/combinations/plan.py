@@ -12,7 +12,6 @@ from attrs import frozen
 
 from coord.simulation.jobs.combinations.features import JobFeature
 from coord.simulation.jobs.schedule_programs import START_UNIX_MS
-from coord.workers.app.call import Unique
 from coord.workers.gates.conditions import (
     AllOf,
     AnyOf,
@@ -26,6 +25,7 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.gates.gate import Gate
 from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.options import Unique
 from coord.workers.jobs.transitions import queue_limit
 from coord.workers.limits.rule import Limit
 from coord.workers.schedules.schedule import Overlap

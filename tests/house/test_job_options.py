@@ -1,0 +1,60 @@
+"""Every list of job options follows from their table."""
+
+import inspect
+import re
+
+import pytest
+
+from coord.aliases import alias_of, unit_of
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.options import OPTIONS, STORED, JobOptions
+from coord.workers.pipelines.spec import Call
+from tests.house.blocking_types import ROOT, tidied
+
+TYPES = ROOT / "workers" / "jobs" / "option_types.py"
+PAGE = ROOT / "docs" / "jobs" / "jobs.md"
+QUALIFIED = re.compile(r"([\w.]+)\.(\w+)")
+
+
+def types_text() -> str:
+    lines = []
+    for name in OPTIONS:
+        kind = inspect.formatannotation(inspect.signature(JobOptions).parameters[name].annotation)
+        if alias := alias_of(name):
+            lines.append(f"    {alias}: {'coord.aliases.Duration' if unit_of(name) else kind}\n")
+        lines.append(f"    {name}: {kind}\n")
+    body = (
+        "class OptionChanges(typing.TypedDict, total=False):\n"
+        '    """The fields of JobOptions and their aliases, all of them optional."""\n\n'
+    ) + "".join(lines)
+    head = '"""Job options for type checkers; written by `make api` from `options.py`."""\n\n'
+    imports = "".join(f"from {home} import {name}\n" for home, name in QUALIFIED.findall(body))
+    return tidied(head + imports + QUALIFIED.sub(r"\2", body), TYPES)
+
+
+def page_text() -> str:
+    rows = "".join(
+        f"| `{alias_of(name) or name}` | {row.default} | {row.help} |\n"
+        for name, row in OPTIONS.items()
+    )
+    table = f"\n\n| option | default | meaning |\n|---|---|---|\n{rows}\n"
+    return re.sub(r"(?s)(?<=make api -->).*?(?=<!-- end)", table, PAGE.read_text())
+
+
+def test_the_types_and_the_docs_are_those_of_the_table() -> None:
+    assert TYPES.read_text() == types_text(), "run `make api`"
+    assert PAGE.read_text() == page_text(), "run `make api`"
+
+
+@pytest.mark.parametrize("name", STORED)
+def test_both_stored_forms_have_an_option_with_its_default(name: str) -> None:
+    assert getattr(Job("f"), name) == getattr(Call("f"), name) == getattr(JobOptions(), name)
+
+
+def test_a_pipeline_stores_nothing_but_options() -> None:
+    assert set(Call.__struct_fields__) - set(OPTIONS) == {"name", "args"}
+
+
+def write_options() -> None:
+    TYPES.write_text(types_text())
+    PAGE.write_text(page_text())
