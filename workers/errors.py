@@ -94,6 +94,14 @@ class StillFilling(Refused):
     """The previous backfill has not ended."""
 
 
+class NoBackfill(Refused):
+    """The schedule has no backfill that has not ended."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(f"schedule {name!r} has no backfill in progress")
+        self.name = name
+
+
 class NotEnded(DuplicateJob):
     """The previous job or pipeline of a schedule, `job_id`, has not ended; nothing was enqueued."""
 

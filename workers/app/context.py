@@ -19,6 +19,7 @@ from coord.workers.errors import Cancelled, WorkerStopping
 from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.jobs.run_info import RunInfo, run_of
 from coord.workers.jobs.waiting import Told
 
 
@@ -256,6 +257,25 @@ class Context:
     def headers(self) -> Mapping[str, str]:
         """The headers of the job."""
         return self._running.job.headers
+
+    @property
+    def has_run(self) -> bool:
+        """Whether the job belongs to a run, so that `run` can be read."""
+        return run_of(self.job) is not None
+
+    @property
+    def run(self) -> RunInfo:
+        """The run that the job belongs to, with its due time, interval and parameters.
+
+        Raises:
+            NoRetry: it belongs to none, and will not in another attempt.
+        """
+        if (found := run_of(self.job)) is None:
+            raise NoRetry(
+                f"{self.name} reads ctx.run, but belongs to no run: start it with `coord schedule "
+                "run`, give its pipeline a due time, or check ctx.has_run"
+            )
+        return found
 
     @property
     def attempts_max(self) -> int:

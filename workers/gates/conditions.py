@@ -20,6 +20,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.checks import TIME_MS_MAX, UNIX_MS_MAX
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.relative_time import parse_relative, relative_text
 
 PARTS_MAX = 100  # leaves per condition
 QueuePlace = Literal["ready", "held", "later", "parked", "dead", "done", "claimable"]
@@ -101,6 +102,22 @@ class Time(msgspec.Struct, frozen=True, tag="time", forbid_unknown_fields=True):
     at_unix_ms: int
 
 
+class RunTime(msgspec.Struct, frozen=True, tag="run_time", forbid_unknown_fields=True):
+    """A time has come that counts from the due time of the pipeline's run.
+
+    It is replaced by a `Time` when the pipeline starts.
+
+    Attributes:
+        at: a time of day in the run's zone, such as "06:00", which means its first occurrence from
+            the due time on; or a duration after the due time, such as "90m" or a timedelta.
+    """
+
+    at: str
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "at", relative_text(self.at))
+
+
 class AnyOf(Combination, frozen=True, tag="any", forbid_unknown_fields=True):
     """At least one of these conditions holds."""
 
@@ -115,7 +132,7 @@ class AllOf(Combination, frozen=True, tag="all", forbid_unknown_fields=True):
 
 StoreLeaf: TypeAlias = QueueSize | Waited | Drained | JobThere | PipelineDone
 """A leaf that means the same for every gate and stage, and is read from the store."""
-Leaf: TypeAlias = Ended | Size | StoreLeaf | Signal | Time
+Leaf: TypeAlias = Ended | Size | StoreLeaf | Signal | Time | RunTime
 Condition: TypeAlias = Leaf | AnyOf | AllOf
 
 
@@ -141,6 +158,8 @@ def words(condition: Condition) -> str:
             return f"signal {name} was given"
         case Time(at_unix_ms):
             return f"it is {time_text(at_unix_ms)}"
+        case RunTime(at):
+            return f"it is {at} after the due time"
         case AnyOf() | AllOf():
             return f"{condition.kind} of"
 
@@ -171,6 +190,14 @@ def holds_if(condition: Condition, is_true: Callable[[Leaf], bool]) -> bool:
     if not isinstance(condition, Combination):
         return is_true(condition)
     return sum(holds_if(part, is_true) for part in condition.of) >= condition.needed
+
+
+def with_fixed_times(condition: Condition, resolve: Callable[[str], int]) -> Condition:
+    """Return a condition with a `Time` for each `RunTime`; `resolve` gives Unix milliseconds."""
+    if isinstance(condition, Combination):
+        parts = tuple(with_fixed_times(part, resolve) for part in condition.of)
+        return msgspec.structs.replace(condition, of=parts)
+    return Time(resolve(condition.at)) if isinstance(condition, RunTime) else condition
 
 
 def is_new(leaf: Leaf) -> bool:
@@ -241,6 +268,8 @@ def _check_leaf(what: str, leaf: Leaf) -> None:
             check_name("pipeline", pipeline)
         case Signal(name):
             check_name("signal", name)
+        case RunTime(at):
+            parse_relative(f"{what}: time", at)
         case JobThere(job=job):
             JobId.parse(job)
         case Time(at_unix_ms) if not 1 <= at_unix_ms <= UNIX_MS_MAX:

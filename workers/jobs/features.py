@@ -22,6 +22,7 @@ class Feature(Enum):
     CALENDARS = "calendars"  #: rules have calendars, zones for intervals, and ranges that wrap
     ORDER = "order"  #: jobs with one order key run one at a time, oldest first
     METERED_STARTS = "metered-starts"  #: workers report the start of a job under a rate
+    RUNS = "runs"  #: runs have parameters, relative times and deadlines; backfills go in order
     PAGED_RESULTS = "paged-results"  #: a job of a pipeline returns a list larger than one value
 
 

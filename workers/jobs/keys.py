@@ -35,6 +35,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     group/GROUP/ended/ID       a job of the group that has ended          value: Ending
     group/GROUP/kept/ID        one that was cancelled or expired, for replay   value: Job
     group/@error/Q/KIND/STATE/MS/ITEM   a dead or retrying job, by its error   value: ErrorKind
+    group/@run/SCHEDULE/N      how a run of a schedule has ended          value: RunOutcome
     flow/ID/record/NAME        a call of a durable function               value: Record
     flow/ID/note/NAME/N/CHILD  a job that such a call has enqueued, until the call is recorded
     flow/ID/act/SEQ            what a user has done to the job            value: Act
@@ -199,6 +200,22 @@ class Places:
     def standing(self, schedule: str) -> bytes:
         """Return the prefix for the job or pipeline of a schedule that has not ended."""
         return self.unique(unique_of(schedule))
+
+    def firings(self, schedule: str) -> bytes:
+        """Return the prefix of the last firings of a schedule."""
+        return self.schedules + b"fired/" + schedule.encode() + b"/"
+
+    def firing(self, schedule: str, number: int) -> bytes:
+        """Return the prefix of one of them."""
+        return self.firings(schedule) + b"%016x/" % number
+
+    def run_outcomes(self, schedule: str) -> bytes:
+        """Return the prefix of their outcomes; a group, as all who end jobs may write those."""
+        return self.groups + b"@run/" + schedule.encode() + b"/"
+
+    def run_outcome(self, schedule: str, number: int) -> bytes:
+        """Return the key of one of them."""
+        return self.run_outcomes(schedule) + b"%016x" % number
 
     def limit(self, name: str) -> bytes:
         """Return the prefix of one limit."""

@@ -37,6 +37,7 @@ from coord.workers.jobs.job import (
     rank,
 )
 from coord.workers.jobs.keys import Places, QueuePlaces
+from coord.workers.jobs.run_info import record_job_outcome
 from coord.workers.jobs.states import State
 
 
@@ -497,6 +498,7 @@ def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limit
     )  # fmt: skip
     steps = into_line(places, job_id, fresh, queue_limited=queue_limited)
     steps += order.entering(places, job_id, job)
+    steps += record_job_outcome(places, job_id, job, None)
     if kv.key.startswith(at.dead):
         steps += without_entry(places, job_id, job, State.DEAD)
     if job.group:
@@ -594,6 +596,8 @@ def end_steps(
         steps.append(ops.delete(places.unique(job.unique) + name))
     if job.expires_unix_ms:
         steps.append(due_delete(places, job.expires_unix_ms, job_id, DueKind.EXPIRE))
+    if job.headers:
+        steps += record_job_outcome(places, job_id, job, ending)
     if job.is_durable:
         keys = FlowKeys(places, job_id)
         steps += keys.dying() if ending.state is State.DEAD else keys.forgetting()

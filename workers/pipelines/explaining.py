@@ -22,21 +22,24 @@ from coord.workers.gates.conditions import (
     signal_names_of,
     time_text,
 )
+from coord.workers.jobs.encoded import described_args
 from coord.workers.jobs.finding import range_replies
-from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.job import JobId, decode_ending, decode_job, own_args, plain_value
 from coord.workers.jobs.names import ORDER_LIMITS
 from coord.workers.jobs.order import dead_heads, order_limit
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.plan import EMPTY, Facts, verdict
-from coord.workers.pipelines.results import PAGE_FAILURES, endings
+from coord.workers.pipelines.results import PAGE_FAILURES, Failure, endings, failure_of
 from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED_WELL, Run, StageRun, StageState
 from coord.workers.pipelines.spec import Pipeline, Stage
+from coord.workers.pipelines.stops import STOPPED
 from coord.workers.steward.reading import read_keys
 from coord.workers.worker_registry import Knowing, knowing_workers, left_unrun, unrun_text
 
 FAILED_TOLD = 10  # failed jobs listed
+ARGS_CHARS_MAX = 500
 _WHEN = {"failure": "only after a failure", "always": "also after a failure or a cancel"}
 
 
@@ -117,6 +120,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
         signals: signals that its gate still waits for; () once it has opened.
         unrun: why no living worker runs some of its jobs, as text.
         failures: number of jobs that did not succeed; a brief explanation may name fewer.
+        errors: the first of them with function, arguments and error.
     """
 
     name: str
@@ -128,6 +132,7 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
     signals: tuple[str, ...] = ()
     unrun: tuple[str, ...] = ()
     failures: int = 0
+    errors: tuple[Failure, ...] = ()
 
     def lines(self) -> Iterator[str]:
         """Yield the explanation as text."""
@@ -138,7 +143,8 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
         counts += f", {self.open} open" if self.open else ""
         counts += f", {self.failures} failed" if self.failures else ""
         yield f"stage {self.name} is {at.state.value} since {since}{counts}"
-        if at.cause:
+        errors = {each.job: each for each in self.errors}
+        if at.cause and not any(job in at.cause for job in errors):
             yield f"  because {at.cause}"
         for text in at.opened_by if at.state is not StageState.WAITING else ():
             yield f"  it opened because {text}"
@@ -146,11 +152,19 @@ class StageExplanation(msgspec.Struct, frozen=True, omit_defaults=True):
             yield f"  it runs {_WHEN[at.when]}"
         for job, state in list(self.failed.items())[:FAILED_TOLD]:
             yield f"  job {job} is {state}"
+            if job in errors:
+                yield f"    call  {_call_text(errors[job])}"
+                yield f"    error {errors[job].cause}"
         for text in self.unrun:
             yield f"  {text}"
         if self.waits_for is not None:
             yield "  it opens when"
             yield from self.waits_for.lines(2)
+
+
+def _call_text(failure: Failure) -> str:
+    args = msgspec.json.encode(plain_value(described_args(own_args(failure.args)))).decode()
+    return f"{failure.name} {args[:ARGS_CHARS_MAX]}{'…' if args[ARGS_CHARS_MAX:] else ''}"
 
 
 class PipelineExplanation(msgspec.Struct, frozen=True):
@@ -171,6 +185,10 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
             yield f"started by user {self.run.user}"
         if self.run.schedule:
             yield f"started by schedule {self.run.schedule}"
+        if self.run.info is not None:
+            yield f"due {self.run.info}"
+            if self.run.info.params:
+                yield f"params {msgspec.json.encode(self.run.info.params).decode()}"
         if self.run.cause:
             yield f"because {self.run.cause}"
         for stage in self.stages:
@@ -224,8 +242,22 @@ async def explain(
         if counts[stage.name].open:
             unrun = await _unrun(site, pipeline, stage.name, living)
             unrun += await _blocked(site, pipeline, stage.name)
-        stages.append(_stage(stage, run, facts, unrun))
+        errors = await _errors(site, pipeline, stage.name, list(counts[stage.name].failed))
+        stages.append(_stage(stage, run, facts, unrun, errors))
     return PipelineExplanation(pipeline, run, tuple(stages))
+
+
+async def _errors(
+    site: Site, pipeline: str, stage: str, failed: Sequence[str]
+) -> tuple[Failure, ...]:
+    prefix, jobs = site.places.group_ended(group_of(pipeline, stage)), failed[:FAILED_TOLD]
+    kvs = await read_keys(site.client, [prefix + job.encode() for job in jobs])
+    found = [
+        await failure_of(site.client, site.places, pipeline, stage, job, ending)
+        for job, kv in zip(jobs, kvs, strict=True)
+        if kv and (ending := decode_ending(kv.value)) and not ending.cause.startswith(STOPPED)
+    ]
+    return tuple(found)
 
 
 async def _unrun(
@@ -279,7 +311,11 @@ async def _facts(
 
 
 def _stage(
-    stage: Stage, run: Run, facts: _CountedFacts, unrun: tuple[str, ...]
+    stage: Stage,
+    run: Run,
+    facts: _CountedFacts,
+    unrun: tuple[str, ...],
+    errors: tuple[Failure, ...],
 ) -> StageExplanation:
     counts = facts.counts[stage.name]
     at = run.stages[stage.name]
@@ -294,4 +330,5 @@ def _stage(
         tuple(each for each in signal_names_of(stage.gate) if waits and each not in facts.signals),
         unrun,
         counts.failures,
+        errors,
     )

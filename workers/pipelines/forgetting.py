@@ -20,6 +20,7 @@ from coord.workers.gates.condition_reads import run_prefix
 from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.sending import send
 from coord.workers.jobs.transitions import Move, purge_dead
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of
@@ -67,7 +68,7 @@ async def _forget_one(term: Tenure, places: PipelinePlaces, entry: KeyValue) -> 
     run = None if ended is None else decode_run(ended.value)
     # A retry deletes the entry, so a pipeline that runs again is not deleted under its jobs.
     guards = [term.guard(), ops.modified(entry.key, "==", entry.mod_revision)]
-    steps = removal(places, pipeline, "" if run is None else run.once)
+    steps = removal(places, pipeline, run.once if run else "", run.info if run else None)
     steps += [] if run is None else await tombstone(term.client, places, pipeline, run.name)
     done = (await term.client.txn(guards, steps)).succeeded
     done = done and await clear(term.client, places, pipeline, guards)
@@ -128,9 +129,12 @@ async def _purges(client: KeyStore, space: Places, jobs: list[JobId]) -> list[Mo
     return [purge_dead(space, job, kv, decode_job(kv.value)) for job, kv in found if kv]
 
 
-def removal(places: PipelinePlaces, pipeline: str, once: str) -> list[TxnOp]:
+def removal(
+    places: PipelinePlaces, pipeline: str, once: str, info: RunInfo | None = None
+) -> list[TxnOp]:
     """Return the operations that delete an ended pipeline, except its job data and its entry."""
     steps: list[TxnOp] = [ops.delete(places.spec(pipeline)), ops.delete(places.end(pipeline))]
+    steps.append(ops.delete(places.failed_of(info) + pipeline.encode()))
     if once:
         steps.append(ops.delete(places.once(once) + pipeline.encode()))
     return steps

@@ -11,6 +11,8 @@
     pipeline/live/ID/signal/NAME   a signal for its gates                         value: Given
     pipeline/stop/ID/STAGE/JOB     tells workers that it stops, with the cause; see `stops`
     pipeline/ended/ID              how it ended                                   value: Run
+    pipeline/failed/SCHEDULE/MS/ID it has failed, and no later run of its due time has succeeded
+    pipeline/failed/ID             the same without a schedule
     pipeline/deleted/NAME          the id of a deleted one, while older ones of its name are kept
     pipeline/forget/MS/ID          when to delete all its data
     pipeline/once/KEY/ID           the pipeline that was started with this key
@@ -24,6 +26,7 @@ from attrs import frozen
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.keys import is_pipeline_id as is_pipeline_id
 from coord.workers.jobs.names import PIPELINE_GROUPS
+from coord.workers.jobs.run_info import RunInfo
 
 INLINE_PAGE = "a0000"  # the page of the jobs in the spec itself
 KEYED_PAGES = b"k"
@@ -64,6 +67,17 @@ class PipelinePlaces:
     def stops(self) -> bytes:
         """The prefix of the notices that pipelines stop."""
         return self.space.pipelines + b"stop/"
+
+    @property
+    def failed(self) -> bytes:
+        """The prefix of the index of failed pipelines."""
+        return self.space.pipelines + b"failed/"
+
+    def failed_of(self, run: RunInfo | None) -> bytes:
+        """Return the prefix in that index to which the id of a pipeline is appended."""
+        if run is None or not run.schedule:
+            return self.failed
+        return self.failed + run.schedule.encode() + b"/%016x/" % run.due_unix_ms
 
     def stops_of(self, pipeline: str) -> bytes:
         """Return the prefix of these notices for one pipeline."""

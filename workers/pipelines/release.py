@@ -18,6 +18,7 @@ from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.job import Ending, is_json
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import enqueue, limits_of
 from coord.workers.pipelines.keys import INLINE_PAGE, KEYED_PAGES, PipelinePlaces, group_of
@@ -223,6 +224,7 @@ async def next_batch(
     now_unix_ms: int,
     limited: Collection[str],
     tags: tuple[str, ...] = (),
+    info: RunInfo | None = None,
 ) -> Batch:
     """Return the next jobs of an open stage.
 
@@ -232,13 +234,14 @@ async def next_batch(
         now_unix_ms: the current time.
         limited: queues known to be under a limit as a whole.
         tags: further tags for each job.
+        info: the run that each job belongs to.
 
     Raises:
         Misuse: a job cannot be enqueued; the message says why.
     """
     group = group_of(pages.pipeline, pages.stage.name)
     space, feeds = pages.places.space, pages.stage.feeds
-    filling = _Filling(space, group, feeds, now_unix_ms, at, tags)
+    filling = _Filling(space, group, feeds, now_unix_ms, at, tags, run_headers(info))
     cursor, item = at.cursor, at.cursor.item
     async for name, calls in pages.lazily_after(cursor.page):
         async for call in calls(item):
@@ -265,6 +268,7 @@ class _Filling:
     now_unix_ms: int
     at: StageRun
     tags: tuple[str, ...]
+    headers: dict[str, str]
     jobs: int = 0
     values_bytes: int = 0
     steps: list[TxnOp] = field(factory=list)
@@ -278,7 +282,8 @@ class _Filling:
         job = msgspec.structs.replace(
             job,
             limits=limits,
-            tags=job.tags + self.tags,
+            tags=(*job.tags, *(tag for tag in self.tags if tag not in job.tags)),
+            headers=job.headers | self.headers,
             checked=self.at.checked,
             needs_hooks=not self.at.hooked,
         )

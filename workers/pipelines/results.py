@@ -106,20 +106,27 @@ async def failures(
 
     `cause` is why the stage has failed, if it has. It comes last, unless it names one of the jobs.
     """
-    kept = places.group_kept(group_of(pipeline, stage))
     for state in (State.DEAD, State.EXPIRED, State.CANCELLED):
         async for name, ending in endings(client, places, pipeline, stage, state=state):
             if ending.cause.startswith(STOPPED):
                 continue
-            job_id = JobId.parse(name)
-            dead = places.queue(job_id.queue).dead + job_id.item.encode()
-            kv = only(await client.get(dead if state is State.DEAD else kept + name.encode()))
-            job = None if kv is None else decode_job(kv.value)
-            args = {} if job is None else job.args
-            yield Failure(stage, name, ending.name, args, state, headline(ending.cause))
+            yield await failure_of(client, places, pipeline, stage, name, ending)
             cause = "" if name in cause else cause
     if cause:
         yield Failure.of_stage(stage, cause)
+
+
+async def failure_of(
+    client: KeyStore, places: Places, pipeline: str, stage: str, name: str, ending: Ending
+) -> Failure:
+    """Return the failure of the job with the id `name`, including its arguments."""
+    job_id = JobId.parse(name)
+    dead = places.queue(job_id.queue).dead + job_id.item.encode()
+    kept = places.group_kept(group_of(pipeline, stage)) + name.encode()
+    kv = only(await client.get(dead if ending.state is State.DEAD else kept))
+    job = None if kv is None else decode_job(kv.value)
+    args = {} if job is None else job.args
+    return Failure(stage, name, ending.name, args, ending.state, headline(ending.cause))
 
 
 async def whole_result(

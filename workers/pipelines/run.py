@@ -13,6 +13,7 @@ import msgspec
 from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.job import is_json
+from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo, RunOutcome
 from coord.workers.pipelines.spec import Call, Pipeline, StageWhen
 
 Calls = tuple[Call, ...]
@@ -116,6 +117,8 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
         user: the user who started it; "" if unknown.
         schedule: the schedule that started it; "" for none.
         tags: added to the tags of each job that a stage enqueues.
+        info: its due time and parameters, which its jobs get; None if it has none.
+        may_overlap: whether its schedule allowed several runs at once when it was started.
     """
 
     name: str
@@ -131,6 +134,20 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
     user: str = ""
     schedule: str = ""
     tags: tuple[str, ...] = ()
+    info: RunInfo | None = None
+    may_overlap: bool = False
+
+    @property
+    def title(self) -> str:
+        """Its name for people, with the due time if it has one."""
+        return self.name if self.info is None else f"{self.name} of {self.info}"
+
+    @property
+    def outcome(self) -> RunOutcome:
+        """Its state, as the history of its schedule shows it."""
+        if self.state is RunState.STOPPING:
+            return RunOutcome("running")
+        return RunOutcome(self.state.value, self.ended_unix_ms, self.cause[:ERROR_CHARS_MAX])
 
     @property
     def causes(self) -> dict[str, str]:

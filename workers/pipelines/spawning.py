@@ -14,6 +14,7 @@ from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.run_info import inherit_run
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of, stage_of
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Call
@@ -34,7 +35,7 @@ def joined(own: Job, job: Job, stage: str = "", when_taken: WhenTaken = WhenTake
     """
     if own.headers:
         passed_on = {name: own.headers[name] for name in own.headers if name != SCHEDULE_RULE}
-        job = msgspec.structs.replace(job, headers=passed_on | job.headers)
+        job = inherit_run(own, msgspec.structs.replace(job, headers=passed_on | job.headers))
     if not stage or group_ends_in(own.group, stage):
         group = "" if own.has_parent else own.group
         return msgspec.structs.replace(job, group=group, feeds=own.feeds)

@@ -15,6 +15,7 @@ from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.workers.gates.conditions import (
     Condition,
     Ended,
+    RunTime,
     Size,
     StoreLeaf,
     leaves,
@@ -268,6 +269,11 @@ class Pipeline(
         """What its gates wait for outside of the pipeline, without duplicates."""
         found = (leaf for stage in self.stages for leaf in store_leaves(stage.gate))
         return list(dict.fromkeys(found))
+
+    @property
+    def has_run_times(self) -> bool:
+        """Whether a gate counts from the due time of the run."""
+        return any(isinstance(leaf, RunTime) for at in self.stages for leaf in leaves(at.gate))
 
     @property
     def signal_names(self) -> list[str]:

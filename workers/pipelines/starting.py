@@ -5,7 +5,10 @@ lease, so that nothing remains if the starting program dies. The last transactio
 from the lease and makes the pipeline live.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime
+from functools import partial
+from zoneinfo import ZoneInfo
 
 import msgspec
 
@@ -15,10 +18,13 @@ from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Compare, PutReply, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.workers.gates.condition_reads import check_pipelines_exist
+from coord.workers.gates.conditions import with_fixed_times
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.relative_time import resolve_relative
+from coord.workers.jobs.run_info import RunInfo, plain_params
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.keys import PipelinePlaces
@@ -32,15 +38,29 @@ PAGES_MAX = 1000  # one transaction detaches all of them from the lease
 _ROOM_BYTES = 64 * 1024  # for the rest of the transaction
 
 
-async def start(site: Site, pipeline: Pipeline, once: str = "", *, hooked: bool = False) -> str:
+async def start(
+    site: Site,
+    pipeline: Pipeline,
+    once: str = "",
+    *,
+    hooked: bool = False,
+    info: RunInfo | None = None,
+) -> str:
     """Start a pipeline; see `PipelineStore.start`."""
     check(pipeline)
     if once:
         check_name("once", once)
     await check_gates(site.client, site.places, pipeline)
+    if info is not None:
+        what = "a pipeline with a due time or parameters"
+        await Features(site.client, site.places).require(Feature.RUNS, what)
+        pipeline = fix_times(pipeline, info.due_unix_ms, info.zone)
+    elif pipeline.has_run_times:
+        detail = f"pipeline {pipeline.name!r} waits for a RunTime: give a due time, or schedule it"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
     places = PipelinePlaces(site.places)
     run = first_run(pipeline, site.timer.now_unix_ms(), hooked=hooked)
-    run = msgspec.structs.replace(run, once=once, user=await user_of(site.client))
+    run = msgspec.structs.replace(run, once=once, info=info, user=await user_of(site.client))
     encoded = encode(pipeline)
     if len(encoded) <= SPEC_BYTES_MAX:
         return await _start_small(site, places, encoded, run)
@@ -61,6 +81,32 @@ async def check_gates(client: KeyStore, places: Places, pipeline: Pipeline) -> N
         what = "a stage that waits for a queue, a job or another pipeline"
         await Features(client, places).require(Feature.CONDITIONS, what)
         await check_pipelines_exist(client, places, leaves)
+
+
+def unscheduled_run(
+    due: datetime | None, params: Mapping[str, object] | None, now_unix_ms: int
+) -> RunInfo | None:
+    """Return the run of a pipeline without a schedule; see `PipelineStore.start`."""
+    if due is None and params is None:
+        return None
+    due_unix_ms, zone = now_unix_ms, "UTC"
+    if due is not None:
+        given = getattr(due, "tzinfo", None)
+        if given is not UTC and not isinstance(given, ZoneInfo):
+            detail = f"due {due!r:.100}: a datetime in UTC or with a ZoneInfo"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
+        due_unix_ms, zone = round(due.timestamp() * 1000), str(given)
+    return RunInfo(due_unix_ms, due_unix_ms, zone, plain_params(dict(params or {})))
+
+
+def fix_times(pipeline: Pipeline, due_unix_ms: int, zone: str) -> Pipeline:
+    """Return a pipeline whose gates wait for the times that they mean for one due time."""
+    resolve = partial(resolve_relative, due_unix_ms=due_unix_ms, zone=zone)
+    stages = tuple(
+        msgspec.structs.replace(stage, gate=stage.gate and with_fixed_times(stage.gate, resolve))
+        for stage in pipeline.stages
+    )
+    return msgspec.structs.replace(pipeline, stages=stages)
 
 
 def first_run(pipeline: Pipeline, now_unix_ms: int, *, hooked: bool = False) -> Run:

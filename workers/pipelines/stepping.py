@@ -23,6 +23,7 @@ from coord.workers.gates.conditions import Given, decode_given
 from coord.workers.jobs.cancelling import cancelled
 from coord.workers.jobs.finding import Found, find
 from coord.workers.jobs.job import Ending, JobId, decode_job, encode_ending
+from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.transitions import Move, ask_to_end, replay
@@ -285,7 +286,7 @@ class Stepper:
             now_unix_ms = self._site.timer.now_unix_ms()
             try:
                 batch = await next_jobs(
-                    pages, after.stages[name], now_unix_ms, self._limited, after.tags
+                    pages, after.stages[name], now_unix_ms, self._limited, after.tags, after.info
                 )
             except Misuse as error:
                 await self._fail(at, after, name, str(error))
@@ -391,9 +392,19 @@ def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
         *([ops.delete(standing)] if after.schedule else []),
         ops.delete(places.run(pipeline), prefix=True),
         ops.delete(places.stops_of(pipeline), prefix=True),
+        *record_outcome(places.space, after.info, pipeline, after.outcome),
+        *_index_failure(places, pipeline, after),
         ops.put(places.end(pipeline), encode_run(after)),
         ops.put(places.forget_at(after.ended_unix_ms + after.keep_ms, pipeline)),
     ]
+
+
+def _index_failure(places: PipelinePlaces, pipeline: str, ended: Run) -> list[TxnOp]:
+    prefix = places.failed_of(ended.info)
+    if ended.state is RunState.FAILED:
+        return [ops.put(prefix + pipeline.encode())]
+    makes_up = ended.state is RunState.DONE and prefix != places.failed
+    return [ops.delete(prefix, prefix=True)] if makes_up else []
 
 
 class JobsGone(Exception):

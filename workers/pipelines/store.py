@@ -6,17 +6,19 @@ MaybeDone. Repeating it does no harm, except for `start`, which starts a second 
 has a key.
 """
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
+from datetime import datetime
 
 from coord.client import ops
 from coord.protocol.model import EventKind, KeyValue
-from coord.protocol.requests import Put
+from coord.protocol.requests import Put, TxnOp
 from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import (
+    NotEnded,
     NothingToRetry,
     PipelineEnded,
     PipelineRuns,
@@ -27,6 +29,7 @@ from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.waiting import time_limit
 from coord.workers.pipelines import explaining, starting
@@ -71,13 +74,22 @@ class PipelineStore:
         self.activity: ActivityLog = ActivityLog(client, self.site.places, self.site.timer)
 
     @recorded("pipeline")
-    async def start(self, pipeline: Pipeline, once: str = "") -> str:
+    async def start(
+        self,
+        pipeline: Pipeline,
+        once: str = "",
+        *,
+        due: datetime | None = None,
+        params: Mapping[str, object] | None = None,
+    ) -> str:
         """Start a pipeline.
 
         Args:
             pipeline: the pipeline.
             once: a key with which only one pipeline can be started until that one is deleted. A
                 second call returns the id of the first pipeline and starts nothing.
+            due: the due time that its jobs find in `ctx.run`, in UTC or with a ZoneInfo.
+            params: the parameters that they find there; without `due`, the due time is now.
 
         Returns:
             The id of the pipeline.
@@ -89,9 +101,12 @@ class PipelineStore:
             MaybeDone: it may have been started; with `once`, call again.
             Exception: whatever a hook raises; nothing was started.
         """
+        info = starting.unscheduled_run(due, params, self.site.timer.now_unix_ms())
         if self._before_start is None:
-            return await starting.start(self.site, pipeline, once, hooked=False)
-        return await starting.start(self.site, self._before_start(pipeline), once, hooked=True)
+            return await starting.start(self.site, pipeline, once, hooked=False, info=info)
+        return await starting.start(
+            self.site, self._before_start(pipeline), once, hooked=True, info=info
+        )
 
     async def status(self, pipeline: str) -> Run:
         """Return the progress of a pipeline, or how it ended.
@@ -233,7 +248,9 @@ class PipelineStore:
         await self._tell(pipeline, ops.put(key, encode_given(given)))
 
     @recorded("pipeline", is_rare=True)
-    async def retry(self, pipeline: str, stage: str = "", *, again: bool = False) -> None:
+    async def retry(
+        self, pipeline: str, stage: str = "", *, again: bool = False, overlap: bool = False
+    ) -> None:
         """Continue a pipeline that has ended; without `again`, successful jobs are not repeated.
 
         Args:
@@ -242,9 +259,11 @@ class PipelineStore:
                 ignored; "" for all stages that did not succeed.
             again: delete the results of `stage` and of all stages that follow from it, and run them
                 anew with all their jobs.
+            overlap: continue even beside another run of its schedule.
 
         Raises:
             PipelineRuns: it has not ended.
+            NotEnded: another run of its schedule, which forbids overlap, has not ended.
             NothingToRetry: all jobs in question have succeeded.
             Refused: a stage would not be retried, or would lose jobs; the message names it.
             UnknownPipeline: there is no such pipeline, or it was deleted.
@@ -266,18 +285,34 @@ class PipelineStore:
                         f"nothing to retry: no job of stage {stage} has failed; --again "
                         "(again=True) runs it anew, with all stages that follow from it"
                     )
-            reply = await self.site.client.txn(
-                [ops.modified(ended.key, "==", ended.mod_revision)],
-                [
-                    ops.delete(ended.key),
-                    # In the same transaction, or the steward would delete it while it runs.
-                    ops.delete(self.places.forget_at(run.ended_unix_ms + run.keep_ms, pipeline)),
-                    ops.put(self.places.run(pipeline), encode_run(after)),
-                ],
-            )
-            if reply.succeeded:
+            if await self._reopen(pipeline, ended, run, after, overlap=overlap):
                 return
         raise Contended
+
+    async def _reopen(
+        self, pipeline: str, ended: KeyValue, run: Run, after: Run, *, overlap: bool
+    ) -> bool:
+        """Make an ended pipeline live again; return False if it has changed since it was read."""
+        places, standing = self.places, self.places.space.standing(run.schedule)
+        guards = [ops.modified(ended.key, "==", ended.mod_revision)]
+        steps: list[TxnOp] = [
+            ops.delete(ended.key),
+            # In the same transaction, or the steward would delete it while it runs.
+            ops.delete(places.forget_at(run.ended_unix_ms + run.keep_ms, pipeline)),
+            ops.delete(places.failed_of(run.info) + pipeline.encode()),
+            ops.put(places.run(pipeline), encode_run(after)),
+            *record_outcome(places.space, run.info, pipeline, None),
+        ]
+        if run.schedule and not run.may_overlap:
+            steps.append(ops.put(standing + pipeline.encode()))
+            guards += [] if overlap else [ops.missing(standing, prefix=True)]
+        reads = [ops.get(ended.key), ops.get(standing, prefix=True, limit=1)]
+        reply = await self.site.client.txn(guards, steps, reads)
+        if not reply.succeeded:
+            current, other = map(only, reply.replies)
+            if current == ended and other is not None:
+                raise NotEnded(run.schedule, other.key.removeprefix(standing).decode())
+        return reply.succeeded
 
     @recorded("pipeline")
     async def remove(self, pipeline: str) -> None:
@@ -292,7 +327,7 @@ class PipelineStore:
             raise PipelineRuns
         entry = self.places.forget_at(run.ended_unix_ms + run.keep_ms, pipeline)
         client = self.site.client
-        steps = removal(self.places, pipeline, run.once)
+        steps = removal(self.places, pipeline, run.once, run.info)
         steps += await tombstone(client, self.places, pipeline, run.name)
         reply = await client.txn([ops.missing(self.places.run(pipeline))], steps)
         if not reply.succeeded:

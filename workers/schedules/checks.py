@@ -16,12 +16,15 @@ from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.workers.jobs.checks import UNIX_MS_MAX, YEAR_MS, check_job, check_types
 from coord.workers.jobs.job import encode_job, rank
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.relative_time import parse_relative
+from coord.workers.jobs.run_info import plain_params
 from coord.workers.pipelines.checks import check as check_pipeline
 from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.run import encode_run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.pipelines.starting import first_run
 from coord.workers.schedules.calendar import as_stored, check_calendar
+from coord.workers.schedules.keys import FIRINGS_KEPT
 from coord.workers.schedules.schedule import Cron, Every, Once, Overlap, Rule, Schedule, decode
 from coord.workers.schedules.times import CRON_FIELDS, anchor_of, check_line, debian_line, find_zone
 
@@ -29,6 +32,7 @@ INTERVAL_MS_MIN = 100
 CATCH_UP_MS_MIN = 1_000  # every due time fires slightly late
 NOTE_CHARS_MAX = 1_000
 JOB_BYTES_MAX = 32 * 1024  # several are enqueued in one transaction; store larger data elsewhere
+KEEP_RUNS_MAX = 10_000
 REMEMBERED = 16_384
 
 _OF_THE_MACHINE = frozenset({"localtime", "posixrules"})
@@ -55,6 +59,10 @@ def check_schedule(schedule: Schedule) -> None:
     _within("catch_up_ms", schedule.catch_up_ms, CATCH_UP_MS_MIN, 10 * YEAR_MS)
     _within("jitter_ms", schedule.jitter_ms, 0, YEAR_MS)
     _within("expires_ms", schedule.expires_ms, 0, 10 * YEAR_MS)
+    _within("keep_runs", schedule.keep_runs, FIRINGS_KEPT, KEEP_RUNS_MAX)
+    plain_params(schedule.params)
+    for kind, text in schedule.deadlines.items():
+        parse_relative(kind, text)
     for field in ("note", "edited_by"):
         _within(f"characters of {field}", len(getattr(schedule, field)), 0, NOTE_CHARS_MAX)
     if schedule.hard_cancel and not (schedule.pipeline and schedule.overlap is Overlap.CANCEL_OLD):

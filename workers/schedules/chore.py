@@ -170,18 +170,18 @@ class _Desk:
         now = self._timer.now_unix_ms()
         state = known.state or State(settled_unix_ms=now)
         standing = None if known.schedule.overlap is Overlap.ALLOW else known.standing
-        made = plan(known.schedule, state, standing, known.backfill, now)
+        made = plan(known.schedule, state, standing, known.backfill, now, running=known.running)
         if made is None:
             if known.state is not None:
                 return None
-            made = Plan(state)
+            made = Plan(state, backfill=known.backfill)
         try:
             move, state = take(self._places, known, made, now)
         except Misuse as error:
             log.error("cannot be enqueued", schedule=known.schedule.name, error=str(error))
             # Settled as missed, or the schedule would fail at the same due time for ever.
             missed = made.state.missed + len(made.fires)
-            made = Plan(msgspec.structs.replace(made.state, missed=missed))
+            made = Plan(msgspec.structs.replace(made.state, missed=missed), backfill=made.backfill)
             move, state = take(self._places, known, made, now)
         if made.cancel:
             assert standing is not None
@@ -282,7 +282,7 @@ class ScheduleCache:
         self._backfill_revisions: dict[str, int] = {}
         self._waiting: set[str] = set()
         self._known: dict[str, Known] = {}
-        self._standing: dict[str, str] = {}
+        self._standing: dict[str, set[str]] = {}
 
     async def follow(self) -> None:
         """Read all schedules and follow their changes, until cancelled.
@@ -315,7 +315,9 @@ class ScheduleCache:
     def recall(self, name: str) -> Known | None:
         """Return the known data of a schedule; None if it must be read."""
         known = self._known.get(name)
-        return None if known is None else evolve(known, standing=self._standing.get(name))
+        if known is None or known.backfill is not None:  # its runs must be counted exactly
+            return None
+        return evolve(known, standing=min(self._standing.get(name, ()), default=None))
 
     def remember(self, known: Known) -> None:
         """Store the data of a schedule until it changes or `forget` is called.
@@ -377,17 +379,24 @@ class ScheduleCache:
             return
         name = self._standing_name(event.kv)
         gone = standing_job(self._places, name, event.kv)
-        # The schedule's next job may be known already.
-        if self._standing.get(name) == gone:
+        self._standing.get(name, set()).discard(gone or "")
+        if not self._standing.get(name):
             self._standing.pop(name, None)
-        if name in self._waiting:
+        if self._may_wait(name):
             self._look(name)
+
+    def _may_wait(self, name: str) -> bool:
+        """Tell whether a due time or a backfill may be waiting for the end of a run."""
+        known = self._known.get(name)
+        if known is None or known.state is None:
+            return name in self._queues
+        return name in self._waiting or known.backfill is not None or known.state.is_backfilling
 
     def _stands(self, kv: KeyValue) -> None:
         name = self._standing_name(kv)
         job_id = standing_job(self._places, name, kv)
         if job_id is not None:
-            self._standing[name] = job_id
+            self._standing.setdefault(name, set()).add(job_id)
 
     def _standing_name(self, kv: KeyValue) -> str:
         return self._name(kv, self._places.standings).rpartition("/")[0]

@@ -20,18 +20,21 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.transitions import Move, enqueue, queue_limit
 from coord.workers.pipelines.keys import PipelinePlaces, is_pipeline_id
 from coord.workers.pipelines.run import encode as encode_pipeline
-from coord.workers.pipelines.starting import first_run, start_steps
+from coord.workers.pipelines.starting import first_run, fix_times, start_steps
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.keys import FIRINGS_KEPT, SchedulePlaces, unique_of
-from coord.workers.schedules.plan import Fire, Plan
+from coord.workers.schedules.keys import SchedulePlaces, unique_of
+from coord.workers.schedules.plan import Fire, Plan, new_deadlines
 from coord.workers.schedules.schedule import (
+    BACKFILL_MAX,
     Backfill,
     Cause,
     Firing,
     Overlap,
+    Rule,
     Schedule,
     StartedId,
     State,
@@ -39,7 +42,7 @@ from coord.workers.schedules.schedule import (
     encode,
     rule_header,
 )
-from coord.workers.schedules.times import iso
+from coord.workers.schedules.times import iso, next_due, previous_due
 
 SCHEDULES_MAX = 200  # per read; each needs five operations, and a transaction has at most 1024
 
@@ -63,6 +66,7 @@ class Known:
         backfill: the past due times to fire again.
         backfill_revision: the revision of the last change of `backfill`; 0 if there is none.
         queue_limited: whether its whole queue is under a limit.
+        running: the number of runs like `standing`; a backfill can have several.
     """
 
     schedule: Schedule
@@ -73,6 +77,7 @@ class Known:
     backfill: Backfill | None = None
     backfill_revision: int = 0
     queue_limited: bool = False
+    running: int = 0
 
 
 async def read_schedules(
@@ -104,7 +109,7 @@ async def read_schedules(
         spec, state, standing, backfill, limit = islice(answers, 5)
         known = _known(places, name, only(spec), only(state), only(standing), only(backfill))
         if known is not None and known.schedule.queue == queue:
-            found[name] = evolve(known, queue_limited=limit.count > 0)
+            found[name] = evolve(known, queue_limited=limit.count > 0, running=standing.count)
     return found
 
 
@@ -175,28 +180,38 @@ def take(places: SchedulePlaces, known: Known, plan: Plan, now_unix_ms: int) -> 
     """
     schedule = known.schedule
     compare = list(unchanged(places, known))
-    if known.backfill is not None:
+    steps: list[TxnOp] = []
+    if plan.backfill != known.backfill:
         key = places.backfill(schedule.name)
         # The backfill has its own progress, which must advance together with its jobs.
         compare.append(ops.modified(key, "==", known.backfill_revision))
         left = plan.backfill
-        done: TxnOp = ops.delete(key) if left is None else ops.put(key, encode(left))
-        steps = [done]
-    else:
-        steps = []
-        if known.standing is not None and schedule.overlap is not Overlap.ALLOW:
-            # The cache may be behind, and a due time must not give way to a job that has ended.
-            compare.append(_stands(places, schedule, known.standing))
+        steps.append(ops.delete(key) if left is None else ops.put(key, encode(left)))
+    elif known.standing is not None and schedule.overlap is not Overlap.ALLOW:
+        # The cache may be behind, and a due time must not give way to a job that has ended.
+        compare.append(_stands(places, schedule, known.standing))
+    for each in new_deadlines(schedule, known.state or plan.state, plan.state):
+        key = places.deadline(schedule.name, each.kind, each.due_unix_ms, each.at_unix_ms)
+        steps.append(ops.put(key, encode(each)))
     state = plan.state
     for fire in plan.fires:
         move, state = _fire(places, known, state, fire, now_unix_ms)
         compare += (each for each in move.compare if each not in compare)
         steps += move.ops
+    steps += _trim_history(places, schedule, state) if plan.fires else []
     steps.append(ops.put(places.state(schedule.name), encode(state)))
     return Move(tuple(compare), tuple(steps)), state
 
 
-def run_now(places: SchedulePlaces, known: Known, now_unix_ms: int, *, overlap: bool) -> Move:
+def run_now(
+    places: SchedulePlaces,
+    known: Known,
+    now_unix_ms: int,
+    *,
+    overlap: bool,
+    due_unix_ms: int | None = None,
+    params: Mapping[str, object] | None = None,
+) -> Move:
     """Return the transaction that enqueues the job now, regardless of the rule.
 
     Its first operation is the put of the job, or of the pipeline.
@@ -207,13 +222,19 @@ def run_now(places: SchedulePlaces, known: Known, now_unix_ms: int, *, overlap: 
         now_unix_ms: the current time.
         overlap: whether to enqueue it even if the previous job has not ended; otherwise, the
             transaction then fails.
+        due_unix_ms: the due time that it runs for; None for now.
+        params: parameters that override those of the schedule.
     """
     assert known.state is not None
-    fire = Fire(now_unix_ms, Cause.RUN)
+    fire = Fire(due_unix_ms or now_unix_ms, Cause.RUN, params or {})
     move, state = _fire(places, known, known.state, fire, now_unix_ms, overlap=overlap)
     return Move(
         (*unchanged(places, known), *move.compare),
-        (*move.ops, ops.put(places.state(known.schedule.name), encode(state))),
+        (
+            *move.ops,
+            *_trim_history(places, known.schedule, state),
+            ops.put(places.state(known.schedule.name), encode(state)),
+        ),
     )
 
 
@@ -251,14 +272,51 @@ def _tags(schedule: Schedule, fire: Fire) -> tuple[str, ...]:
     return f"schedule:{schedule.name}", f"due:{iso(fire.due_unix_ms)}"
 
 
+def _run_info(schedule: Schedule, fire: Fire, number: int) -> RunInfo:
+    rule = fire.rule or schedule.rule
+    return RunInfo(
+        due_unix_ms=fire.due_unix_ms,
+        previous_unix_ms=_interval_start(rule, fire.due_unix_ms),
+        zone=rule.zone,
+        params={**schedule.params, **fire.params},
+        schedule=schedule.name,
+        number=number,
+        cause=fire.cause.value,
+    )
+
+
+def _interval_start(rule: Rule, due_unix_ms: int) -> int:
+    previous = previous_due(rule, due_unix_ms)
+    if previous is not None:
+        return previous
+    # The first interval is as long as the second.
+    return max(2 * due_unix_ms - (next_due(rule, due_unix_ms) or due_unix_ms), 0)
+
+
 def _start(
-    places: SchedulePlaces, schedule: Schedule, fire: Fire, now_unix_ms: int, *, overlap: bool
+    places: SchedulePlaces,
+    schedule: Schedule,
+    fire: Fire,
+    info: RunInfo,
+    now_unix_ms: int,
+    *,
+    overlap: bool,
 ) -> Move:
     """Return the move that starts a schedule's pipeline, which holds the unique key like a job."""
-    assert schedule.pipeline is not None
-    run = first_run(schedule.pipeline, now_unix_ms)
-    run = msgspec.structs.replace(run, schedule=schedule.name, tags=_tags(schedule, fire))
-    steps = start_steps(PipelinePlaces(places.space), encode_pipeline(schedule.pipeline), run)
+    pipeline = schedule.pipeline
+    assert pipeline is not None
+    if pipeline.has_run_times:
+        # From a due time of the rule: a run requested at noon must not wait for tomorrow's 06:00.
+        last_due = previous_due(fire.rule or schedule.rule, fire.due_unix_ms + 1)
+        pipeline = fix_times(pipeline, last_due or fire.due_unix_ms, info.zone)
+    run = msgspec.structs.replace(
+        first_run(pipeline, now_unix_ms),
+        schedule=schedule.name,
+        tags=_tags(schedule, fire),
+        info=info,
+        may_overlap=schedule.overlap is Overlap.ALLOW,
+    )
+    steps = start_steps(PipelinePlaces(places.space), encode_pipeline(pipeline), run)
     if overlap:
         return Move((), tuple(steps))
     standing = places.standing(schedule.name)
@@ -278,24 +336,46 @@ def _fire(
 ) -> tuple[Move, State]:
     """Return the move for one due time, and the state afterwards."""
     schedule = known.schedule
-    overlap = overlap or schedule.overlap is Overlap.ALLOW or fire.cause is Cause.BACKFILL
+    is_backfill = fire.cause is Cause.BACKFILL
+    if is_backfill:
+        overlap = known.backfill is None or not known.backfill.max_running
+    elif schedule.overlap is Overlap.ALLOW:
+        overlap = True
+    info = _run_info(schedule, fire, state.firings + 1)
     if schedule.pipeline is None:
         job = job_of(known, fire, now_unix_ms, overlap=overlap)
+        job = msgspec.structs.replace(job, headers=job.headers | run_headers(info))
         enqueued = enqueue(places.space, schedule.queue, schedule.priority, job, now_unix_ms)
         stem = f"{schedule.queue}:{9 - schedule.priority}".encode()
     else:
-        enqueued, stem = _start(places, schedule, fire, now_unix_ms, overlap=overlap), b""
-    number = state.firings + 1
+        enqueued, stem = _start(places, schedule, fire, info, now_unix_ms, overlap=overlap), b""
     record = ops.put(
-        places.firing(schedule.name, number) + stem,
+        places.firing(schedule.name, info.number) + stem,
         encode(Firing(fire.due_unix_ms, fire.cause, now_unix_ms)),
         same_sequence=True,
     )
-    steps: list[TxnOp] = [*enqueued.ops, record]
-    if number > FIRINGS_KEPT:
-        old = places.firing(schedule.name, number - FIRINGS_KEPT)
-        steps.append(ops.delete(old, prefix=True))
-    return Move(enqueued.compare, tuple(steps)), msgspec.structs.replace(state, firings=number)
+    compare = enqueued.compare
+    if is_backfill and known.standing is not None:  # its runs share the unique key
+        compare = tuple(each for each in compare if each.key != places.standing(schedule.name))
+    after = msgspec.structs.replace(
+        state,
+        firings=info.number,
+        backfilled=state.backfilled + is_backfill,
+        is_backfilling=state.is_backfilling if overlap else is_backfill,
+    )
+    return Move(compare, (*enqueued.ops, record)), after
+
+
+def _trim_history(places: SchedulePlaces, schedule: Schedule, state: State) -> list[TxnOp]:
+    # Backfills add room, so that the failed days of a long one can still be told at its end.
+    oldest = state.firings - schedule.keep_runs - min(state.backfilled, BACKFILL_MAX) + 1
+    if oldest <= 1:
+        return []
+    name, space = schedule.name, places.space
+    return [
+        ops.delete(places.firings(name), range_end=places.firing(name, oldest)),
+        ops.delete(space.run_outcomes(name), range_end=space.run_outcome(name, oldest)),
+    ]
 
 
 def _stands(places: SchedulePlaces, schedule: Schedule, started: str) -> Compare:

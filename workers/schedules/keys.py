@@ -5,6 +5,9 @@ schedule/state/NAME          the state of its due times                  value: 
 schedule/history/NAME/SEQ    each edit, in order                         value: Edit
 schedule/fired/NAME/N/ID     its last jobs, N is their number            value: Firing
 schedule/backfill/NAME       past due times to fire again                value: Backfill
+schedule/deadline/MS/DUE/KIND/NAME   a deadline to check at MS           value: Deadline
+schedule/late/NAME           the last deadline that it has missed        value: MissedDeadline
+group/@run/NAME/N            how the run with this number has ended      value: RunOutcome
 unique/schedule.NAME/ID      its job that has not ended, unless it allows overlap
 
 SEQ and ID are assigned by the store; ID is that of a job or of a pipeline. State and history remain
@@ -16,7 +19,7 @@ from attrs import frozen
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.keys import unique_of as unique_of
 
-FIRINGS_KEPT = 10
+FIRINGS_KEPT = 10  # at least; so many are shown with a schedule
 
 
 @frozen
@@ -50,6 +53,16 @@ class SchedulePlaces:
         """The prefix of all jobs of schedules that have not ended."""
         return self.space.unique(unique_of(""))[:-1]
 
+    @property
+    def deadlines(self) -> bytes:
+        """The prefix of all deadlines, earliest first."""
+        return self.space.schedules + b"deadline/"
+
+    @property
+    def missed_deadlines(self) -> bytes:
+        """The prefix of the last missed deadline of each schedule."""
+        return self.space.schedules + b"late/"
+
     def spec(self, name: str) -> bytes:
         """Return the key of one schedule."""
         return self.specs + name.encode()
@@ -64,15 +77,23 @@ class SchedulePlaces:
 
     def firings(self, name: str) -> bytes:
         """Return the prefix of its last firings."""
-        return self.space.schedules + b"fired/" + name.encode() + b"/"
+        return self.space.firings(name)
 
     def firing(self, name: str, number: int) -> bytes:
         """Return the prefix of one of them."""
-        return self.firings(name) + b"%016x/" % number
+        return self.space.firing(name, number)
 
     def backfill(self, name: str) -> bytes:
         """Return the key of its backfill."""
         return self.backfills + name.encode()
+
+    def deadline(self, name: str, kind: str, due_unix_ms: int, at_unix_ms: int) -> bytes:
+        """Return the key of one deadline of one due time."""
+        return self.deadlines + f"{at_unix_ms:016x}/{due_unix_ms:016x}/{kind}/{name}".encode()
+
+    def missed_deadline(self, name: str) -> bytes:
+        """Return the key of the last deadline that it has missed."""
+        return self.missed_deadlines + name.encode()
 
     def standing(self, name: str) -> bytes:
         """Return the prefix for its job that has not ended."""

@@ -2,15 +2,29 @@
 
 Every due time is decided once, in order: it is fired, buffered, skipped or missed. The decision
 comes with the new state, which is written in the same transaction.
+
+A backfill takes turns with the due times of the present. These wait for its current runs, whatever
+the overlap policy is, so that a long backfill does not cost tonight's run.
 """
 
+from collections.abc import Mapping
 from itertools import islice
 
 import msgspec
-from attrs import frozen
+from attrs import evolve, field, frozen
 
-from coord.workers.schedules.schedule import Backfill, CatchUp, Cause, Overlap, Schedule, State
-from coord.workers.schedules.times import count_dues, dues, fire_unix_ms, next_due
+from coord.workers.jobs.relative_time import resolve_relative
+from coord.workers.schedules.schedule import (
+    Backfill,
+    CatchUp,
+    Cause,
+    Deadline,
+    Overlap,
+    Rule,
+    Schedule,
+    State,
+)
+from coord.workers.schedules.times import count_dues, dues, fire_unix_ms, next_due, previous_due
 
 DUES_MAX = 32  # decided in one step; the rest follows in the next
 AHEAD_MS_MAX = 600_000  # clocks differ by less; times settled further ahead came from a wrong clock
@@ -18,10 +32,12 @@ AHEAD_MS_MAX = 600_000  # clocks differ by less; times settled further ahead cam
 
 @frozen
 class Fire:
-    """A job to enqueue."""
+    """A run to start; `params` and `rule` override those of the schedule."""
 
     due_unix_ms: int
     cause: Cause
+    params: Mapping[str, object] = field(factory=dict)
+    rule: Rule | None = None
 
 
 @frozen
@@ -48,6 +64,8 @@ def plan(
     standing: str | None,
     backfill: Backfill | None,
     now_unix_ms: int,
+    *,
+    running: int = 0,
 ) -> Plan | None:
     """Return the next step of a schedule; None if there is nothing to do.
 
@@ -57,13 +75,26 @@ def plan(
         standing: its job that has not ended; None if there is none, or if overlap is allowed.
         backfill: the requested backfill, if any.
         now_unix_ms: the current time.
+        running: the number of runs that hold its unique key, of which a backfill can have several.
     """
-    if backfill is not None:
-        return _fill(schedule, state, backfill)
+    regular = _regular(schedule, state, standing, now_unix_ms)
+    if backfill is None:
+        return regular
+    fill = _fill(schedule, state, backfill, max(running, standing is not None))
+    # A schedule that always has a due time waiting would never leave a gap for the backfill.
+    is_its_turn = fill is not None and state.buffered_unix_ms and not state.is_backfilling
+    return fill if regular is None or is_its_turn else evolve(regular, backfill=backfill)
+
+
+def _regular(
+    schedule: Schedule, state: State, standing: str | None, now_unix_ms: int
+) -> Plan | None:
     if schedule.paused:
         return None
     if state.buffered_unix_ms and (standing is None or schedule.overlap is Overlap.ALLOW):
-        after = msgspec.structs.replace(state, buffered_unix_ms=0, asked_to_end="")
+        after = msgspec.structs.replace(
+            state, buffered_unix_ms=0, asked_to_end="", skipped_in_a_row=0
+        )
         return Plan(after, (Fire(state.buffered_unix_ms, Cause.BUFFERED),))
     decided = _decide(schedule, _put_right(state, now_unix_ms), standing, now_unix_ms)
     after = decided.state
@@ -71,6 +102,7 @@ def plan(
     is_asked_again = bool(schedule.pipeline) and after.buffered_unix_ms != state.buffered_unix_ms
     cancel = (
         standing is not None
+        and not state.is_backfilling
         and schedule.overlap is Overlap.CANCEL_OLD
         and after.buffered_unix_ms > 0
         and (after.asked_to_end != str(standing) or is_asked_again)
@@ -113,9 +145,10 @@ def after_edit(
     if state is None:
         return State(settled_unix_ms=now_unix_ms)
     was, will_be = old is not None and not old.paused, new is not None and not new.paused
-    if state.buffered_unix_ms and (new is None or new.overlap is Overlap.SKIP):
-        skipped = state.skipped + 1
-        state = msgspec.structs.replace(state, buffered_unix_ms=0, asked_to_end="", skipped=skipped)
+    cannot_wait = new is None or (new.overlap is Overlap.SKIP and not state.is_backfilling)
+    if state.buffered_unix_ms and cannot_wait:
+        state = _skip(state, state.buffered_unix_ms)
+        state = msgspec.structs.replace(state, buffered_unix_ms=0, asked_to_end="")
     if old is not None and new is not None and old.rule == new.rule and was == will_be:
         return state
     missed = state.missed
@@ -126,11 +159,53 @@ def after_edit(
     return msgspec.structs.replace(state, settled_unix_ms=settled_unix_ms, missed=missed)
 
 
-def _fill(schedule: Schedule, state: State, backfill: Backfill) -> Plan:
-    times = dues(schedule.rule, backfill.after_unix_ms, backfill.until_unix_ms)
-    some = tuple(islice(times, DUES_MAX))
-    left = msgspec.structs.replace(backfill, after_unix_ms=some[-1]) if some else None
-    return Plan(state, tuple(Fire(due, Cause.BACKFILL) for due in some), backfill=left)
+def new_deadlines(schedule: Schedule, before: State, after: State) -> list[Deadline]:
+    """Return the deadlines of the due times that a step decides; after an outage, of the last."""
+    found: list[Deadline] = []
+    later_unix_ms = after.settled_unix_ms + 1
+    for _ in range(DUES_MAX if schedule.deadlines else 0):
+        due = previous_due(schedule.rule, later_unix_ms)
+        if due is None or due <= before.settled_unix_ms:
+            break
+        for kind, text in schedule.deadlines.items():
+            at_unix_ms = resolve_relative(text, due, schedule.rule.zone)
+            if at_unix_ms == due:  # "by 03:00" for a run at 03:00 means the next day
+                at_unix_ms = resolve_relative(text, due + 1, schedule.rule.zone)
+            found.append(Deadline(schedule.name, kind, at_unix_ms, due, before.firings))
+        later_unix_ms = due
+    return found
+
+
+def _fill(schedule: Schedule, state: State, backfill: Backfill, running: int) -> Plan | None:
+    """Return the next step of a backfill; None if it has to wait."""
+    rule, only = backfill.rule or schedule.rule, backfill.only
+    times = dues(rule, backfill.after_unix_ms, backfill.until_unix_ms) if only is None else only
+    room = _room(schedule, state, backfill, running)
+    some = tuple(islice(times, max(room, 1)))
+    if not some:
+        return None if backfill.max_running and running and state.is_backfilling else Plan(state)
+    if not room:
+        return None
+    left = msgspec.structs.replace(
+        backfill,
+        after_unix_ms=some[-1],
+        only=None if only is None else only[len(some) :],
+        started=backfill.started + len(some),
+    )
+    fires = tuple(Fire(due, Cause.BACKFILL, backfill.params, rule) for due in some)
+    return Plan(state, fires, backfill=left)
+
+
+def _room(schedule: Schedule, state: State, backfill: Backfill, running: int) -> int:
+    """Return how many runs a backfill may start now."""
+    if backfill.paused:
+        return 0
+    if not backfill.max_running:
+        return DUES_MAX
+    is_due_waiting = state.buffered_unix_ms and not schedule.paused
+    if running and (is_due_waiting or not state.is_backfilling):
+        return 0
+    return min(max(backfill.max_running - running, 0), DUES_MAX)
 
 
 def _put_right(state: State, now_unix_ms: int) -> State:
@@ -153,6 +228,9 @@ def _decide(schedule: Schedule, state: State, standing: str | None, now_unix_ms:
         times = times[-1:] if len(times) < DUES_MAX else []
     fires: list[Fire] = []
     occupied = standing is not None
+    overlap = schedule.overlap
+    if overlap is Overlap.SKIP and occupied and state.is_backfilling:
+        overlap = Overlap.QUEUE
     for due in times:
         state = msgspec.structs.replace(state, settled_unix_ms=due)
         if fire_unix_ms(schedule, due) < now_unix_ms - schedule.catch_up_ms:
@@ -160,18 +238,28 @@ def _decide(schedule: Schedule, state: State, standing: str | None, now_unix_ms:
         elif schedule.overlap is Overlap.ALLOW or not occupied:
             fires.append(Fire(due, Cause.DUE))
             occupied = True
+            state = msgspec.structs.replace(state, skipped_in_a_row=0)
         else:
-            state = _give_way(schedule, state, due)
+            state = _give_way(overlap, state, due)
     return Plan(state, tuple(fires))
 
 
-def _give_way(schedule: Schedule, state: State, due_unix_ms: int) -> State:
+def _give_way(overlap: Overlap, state: State, due_unix_ms: int) -> State:
     """Settle a due time when the previous job has not ended."""
-    replaces = schedule.overlap is Overlap.CANCEL_OLD
-    if schedule.overlap is Overlap.SKIP or (state.buffered_unix_ms and not replaces):
-        return msgspec.structs.replace(state, skipped=state.skipped + 1)
-    skipped = state.skipped + (1 if state.buffered_unix_ms else 0)
-    return msgspec.structs.replace(state, buffered_unix_ms=due_unix_ms, skipped=skipped)
+    if overlap is Overlap.SKIP or (state.buffered_unix_ms and overlap is not Overlap.CANCEL_OLD):
+        return _skip(state, due_unix_ms)
+    if state.buffered_unix_ms:
+        state = _skip(state, state.buffered_unix_ms)
+    return msgspec.structs.replace(state, buffered_unix_ms=due_unix_ms)
+
+
+def _skip(state: State, due_unix_ms: int) -> State:
+    return msgspec.structs.replace(
+        state,
+        skipped=state.skipped + 1,
+        skipped_in_a_row=state.skipped_in_a_row + 1,
+        last_skipped_unix_ms=due_unix_ms,
+    )
 
 
 def _miss_what_is_long_past(schedule: Schedule, state: State, now_unix_ms: int) -> State:

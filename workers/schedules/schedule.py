@@ -9,7 +9,7 @@ if arguments contain bytes. The first byte distinguishes the two, as for jobs.
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import Any, Self, TypeAlias, TypeVar
+from typing import Any, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
@@ -18,10 +18,15 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, is_json
 from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.relative_time import relative_text
+from coord.workers.jobs.run_info import RunOutcome
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.calendar import Calendar
 
 CATCH_UP_MS = 3_600_000
+BACKFILL_MAX = 10_000  # due times per request
+KEEP_RUNS = 100
+DeadlineKind: TypeAlias = Literal["start_by", "finish_by"]
 NO_JOB = Job("")  # of a schedule for a pipeline; older versions take it for invalid and ignore it
 StartedId: TypeAlias = JobId | Any
 """A JobId, or the id of a pipeline as a str. With Any, callers that know need no check."""
@@ -145,6 +150,11 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
         edited_user: the user who made the last edit; "" if unknown.
         pipeline: the pipeline to start instead of a job; see `of_pipeline`.
         hard_cancel: with CANCEL_OLD, also stop the previous pipeline's stages with when="always".
+        params: the parameters of its runs, as JSON values; `run` and backfills can override them.
+        start_by: the deadline by which a run must have begun: a time of day such as "07:00", or a
+            duration after the due time, such as "90m" or a timedelta; "" for none.
+        finish_by: likewise, the deadline by which it must have succeeded.
+        keep_runs: how many runs its history has, in addition to those of backfills.
     """
 
     name: str
@@ -164,6 +174,14 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
     edited_user: str = ""
     pipeline: Pipeline | None = None
     hard_cancel: bool = False
+    params: dict[str, object] = {}
+    start_by: str = ""
+    finish_by: str = ""
+    keep_runs: int = KEEP_RUNS
+
+    def __post_init__(self) -> None:
+        for kind, value in self.deadlines.items():
+            msgspec.structs.force_setattr(self, kind, relative_text(value))
 
     @classmethod
     def of_pipeline(cls, name: str, pipeline: Pipeline, rule: Rule, **settings: Any) -> Self:
@@ -181,6 +199,12 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
     def runs(self) -> str:
         """What it starts, for people: the name of the function, or "pipeline NAME"."""
         return self.job.name if self.pipeline is None else f"pipeline {self.pipeline.name}"
+
+    @property
+    def deadlines(self) -> dict[DeadlineKind, str]:
+        """The deadlines that are set."""
+        both: dict[DeadlineKind, str] = {"start_by": self.start_by, "finish_by": self.finish_by}
+        return {kind: value for kind, value in both.items() if value != ""}
 
     @property
     def kinds_of_jobs(self) -> list[tuple[str, Job]]:
@@ -257,6 +281,10 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
         skipped: number of due times skipped because the previous job had not ended.
         missed: number of due times that did not fire in time; after a very long time, a lower
             bound.
+        skipped_in_a_row: number of due times skipped since the last one that fired.
+        last_skipped_unix_ms: the last due time that was skipped; 0 for none.
+        backfilled: how many of the `firings` were for backfills.
+        is_backfilling: whether the last run that took the unique key was one of a backfill.
     """
 
     settled_unix_ms: int
@@ -265,6 +293,10 @@ class State(msgspec.Struct, frozen=True, omit_defaults=True):
     firings: int = 0
     skipped: int = 0
     missed: int = 0
+    skipped_in_a_row: int = 0
+    last_skipped_unix_ms: int = 0
+    backfilled: int = 0
+    is_backfilling: bool = False
 
 
 class Cause(Enum):
@@ -287,13 +319,49 @@ class Firing(msgspec.Struct, frozen=True, omit_defaults=True):
 class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
     """Past due times to fire again: those after `after_unix_ms`, up to `until_unix_ms`.
 
-    The steward increases `after_unix_ms` as it proceeds.
+    Attributes:
+        after_unix_ms: the steward increases it as it proceeds.
+        until_unix_ms: the end of the period.
+        by, user: who requested it, and as which user of the cluster.
+        rule: the rule at the time of the request; None for the schedule's current one.
+        only: the remaining due times, if not all of the period are meant.
+        max_running: how many of its runs may be unfinished at once. With 0 they all start at once,
+            regardless of other runs.
+        params: parameters that override those of the schedule.
+        paused: whether it starts no further run.
+        total: the number of its due times.
+        started: how many of them have fired.
     """
 
     after_unix_ms: int
     until_unix_ms: int
     by: str = ""
     user: str = ""
+    rule: Rule | None = None
+    only: tuple[int, ...] | None = None
+    max_running: int = 0
+    params: dict[str, object] = {}
+    paused: bool = False
+    total: int = 0
+    started: int = 0
+
+
+class Deadline(msgspec.Struct, frozen=True):
+    """A deadline of one due time, whose runs have numbers above `runs_before`."""
+
+    schedule: str
+    kind: DeadlineKind
+    at_unix_ms: int
+    due_unix_ms: int
+    runs_before: int
+
+
+class MissedDeadline(msgspec.Struct, frozen=True):
+    """The last deadline that a schedule has missed, why, and how many it has missed in all."""
+
+    deadline: Deadline
+    cause: str
+    count: int
 
 
 class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -322,14 +390,14 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
 # --- encoding -------------------------------------------------------------------------------------
 
 
-Kept = Schedule | Edit | State | Firing | Backfill
-T = TypeVar("T", Schedule, Edit, State, Firing, Backfill)
+Kept = Schedule | Edit | State | Firing | Backfill | Deadline | MissedDeadline
+T = TypeVar("T", Schedule, Edit, State, Firing, Backfill, Deadline, MissedDeadline, RunOutcome)
 
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
 _DECODERS: dict[type, tuple[Any, Any]] = {
     kind: (msgspec.json.Decoder(kind), msgspec.msgpack.Decoder(kind))
-    for kind in (Schedule, Edit, State, Firing, Backfill)
+    for kind in (Schedule, Edit, State, Firing, Backfill, Deadline, MissedDeadline, RunOutcome)
 }
 
 

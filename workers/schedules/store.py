@@ -6,32 +6,45 @@ lost, the call raises MaybeDone. Repeating `set`, `pause`, `resume` and `remove`
 `undo` may go back one more version, and `run` may enqueue a second job if overlap is allowed.
 """
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Mapping
+from datetime import datetime
 from itertools import islice
 
 import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.model import EventKind
 from coord.protocol.requests import RangeReply
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.errors import UnknownSchedule
 from coord.workers.jobs.activity import ActivityLog, recorded
+from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import order_limit
+from coord.workers.jobs.run_info import local_time
 from coord.workers.pipelines.starting import check_gates
-from coord.workers.schedules import editing
+from coord.workers.schedules import manual_runs
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule, is_new_rule
 from coord.workers.schedules.editing import Desk, Signed, Version, read_history, there
-from coord.workers.schedules.firing import read_schedule, standing_job, started_id
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.firing import read_schedule, standing_job
+from coord.workers.schedules.keys import FIRINGS_KEPT, SchedulePlaces
+from coord.workers.schedules.manual_runs import BackfillRequest, Day, known_schedule
 from coord.workers.schedules.plan import wake_unix_ms
-from coord.workers.schedules.schedule import Firing, Schedule, StartedId, State, decode
+from coord.workers.schedules.runs import Fired as Fired
+from coord.workers.schedules.runs import RunRecord, decode_fired, read_firings, read_runs
+from coord.workers.schedules.schedule import (
+    KEEP_RUNS,
+    Backfill,
+    Schedule,
+    StartedId,
+    State,
+    decode,
+)
 from coord.workers.schedules.times import dues
 
 
@@ -51,15 +64,6 @@ class Listed:
     revision: int
     state: State
     next_unix_ms: int | None
-
-
-@frozen
-class Fired:
-    """A job or pipeline started by a schedule: its number, its id, and the due time."""
-
-    number: int
-    job_id: StartedId
-    firing: Firing
 
 
 class ScheduleStore:
@@ -117,6 +121,10 @@ class ScheduleStore:
         elif order_limit(schedule.job):
             features = Features(self.client, self.places.space)
             await features.require(Feature.ORDER, "a job with an order key")
+        has_run_times = schedule.pipeline is not None and schedule.pipeline.has_run_times
+        if schedule.params or schedule.deadlines or has_run_times:
+            what = "a schedule with parameters, deadlines or a RunTime"
+            await Features(self.client, self.places.space).require(Feature.RUNS, what)
         schedule = as_meant(schedule)
         if is_new_rule(schedule.rule):
             features = Features(self.client, self.places.space)
@@ -199,6 +207,8 @@ class ScheduleStore:
                 *map(ops.delete, (at.spec(name), at.state(name), at.backfill(name))),
                 ops.delete(at.history(name), prefix=True),
                 ops.delete(at.firings(name), prefix=True),
+                ops.delete(at.space.run_outcomes(name), prefix=True),
+                ops.delete(at.missed_deadline(name)),
             ]
         )
         edits = reply.replies[0]
@@ -206,13 +216,22 @@ class ScheduleStore:
         return edits.count
 
     @recorded("schedule")
-    async def run(self, name: str, *, overlap: bool = False) -> StartedId:
+    async def run(
+        self,
+        name: str,
+        *,
+        overlap: bool = False,
+        due: Day | None = None,
+        params: Mapping[str, object] | None = None,
+    ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change.
 
         Args:
             name: the name of the schedule.
             overlap: enqueue the job even if the previous one has not ended, whatever the overlap
                 policy is.
+            due: the past due time to run for, or its day if that has only one; None for now.
+            params: values for some of the schedule's parameters.
 
         Returns:
             The id of the job, or of the pipeline if the schedule starts one.
@@ -220,33 +239,129 @@ class ScheduleStore:
         Raises:
             UnknownSchedule: there is no schedule of this name.
             NotEnded: its previous job, `job_id`, has not ended.
+            Misuse: `due` is not one past due time, or a parameter is unknown or of another type.
         """
-        return await editing.run(self._desk, name, overlap=overlap)
+        return await manual_runs.run(self._desk, name, overlap=overlap, due=due, params=params)
 
-    @recorded("schedule", is_rare=True)
-    async def backfill(
-        self, name: str, after_unix_ms: int, until_unix_ms: int, *, by: str = ""
-    ) -> int:
-        """Enqueue a job for each due time of a past period, whether or not it has fired before.
+    async def plan_backfill(
+        self,
+        name: str,
+        first: Day,
+        last: Day | None = None,
+        *,
+        failed: bool = False,
+        missing: bool = False,
+    ) -> tuple[datetime, ...]:
+        """Return the due times that `start_backfill` would run; nothing is changed."""
+        known = await known_schedule(self._desk, name)
+        zone = known.schedule.rule.zone
+        period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
+        request = BackfillRequest(*period, failed, missing)
+        times = await manual_runs.select_dues(self._desk, known, request)
+        return tuple(local_time(due, zone) for due in times)
 
-        The steward does this, and enqueues each job exactly once, even if processes crash. The jobs
-        may overlap.
+    @recorded("schedule", "backfill", is_rare=True)
+    async def start_backfill(
+        self,
+        name: str,
+        first: Day,
+        last: Day | None = None,
+        *,
+        failed: bool = False,
+        missing: bool = False,
+        max_running: int | None = None,
+        params: Mapping[str, object] | None = None,
+        by: str = "",
+    ) -> tuple[datetime, ...]:
+        """Run the due times of a past period, oldest first, even if the schedule is paused.
+
+        The steward starts each exactly once, also if processes crash. A failed run does not stop
+        the others.
 
         Args:
             name: the name of the schedule.
-            after_unix_ms: the period starts after this time,
-            until_unix_ms: and includes this one, which must be in the past.
+            first: the first day or time, in the schedule's zone unless it has its own.
+            last: the last one, which is included; None for now.
+            failed: only due times whose last run has failed, was cancelled or has expired.
+            missing: only those that never had a run; together with `failed`, both kinds.
+            max_running: how many runs at once; 0 for all. By default 1, or all if the schedule
+                allows overlap.
+            params: values for some of the schedule's parameters.
             by: who requests it.
 
         Returns:
-            The number of jobs.
+            The due times, in the schedule's zone. If there is none, no backfill is started.
 
         Raises:
             UnknownSchedule: there is no schedule of this name.
             StillFilling: the previous backfill has not ended.
-            Misuse: the period is empty, has too many due times, or ends in the future.
+            Misuse: the period is empty, has more than 10,000 due times, or ends in the future.
+            Refused: the history is too short for `failed` or `missing`, or a worker of an older
+                version is running.
         """
-        return await editing.backfill(self._desk, name, after_unix_ms, until_unix_ms, by)
+        zone = (await self.find(name)).schedule.rule.zone
+        period = manual_runs.period(first, last, zone, self.timer.now_unix_ms())
+        request = BackfillRequest(*period, failed, missing, max_running, params or {}, by)
+        times = await manual_runs.start_backfill(self._desk, name, request)
+        return tuple(local_time(due, zone) for due in times)
+
+    @recorded("schedule", is_rare=True)
+    async def backfill(
+        self,
+        name: str,
+        after_unix_ms: int,
+        until_unix_ms: int,
+        *,
+        by: str = "",
+        max_running: int | None = None,
+    ) -> int:
+        """Like `start_backfill`, for the due times after one Unix time and up to another.
+
+        Returns:
+            The number of runs.
+        """
+        desk = self._desk
+        return await manual_runs.backfill(desk, name, after_unix_ms, until_unix_ms, by, max_running)
+
+    async def get_backfill(self, name: str) -> Backfill | None:
+        """Return the backfill of a schedule with its progress; None if none is in progress.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+        """
+        return (await known_schedule(self._desk, name)).backfill
+
+    @recorded("schedule", "pause backfill", is_rare=True)
+    async def pause_backfill(self, name: str) -> None:
+        """Let the backfill of a schedule start no further run; those that have started continue.
+
+        Raises:
+            NoBackfill: none is in progress.
+        """
+        await manual_runs.set_backfill_paused(self._desk, name, paused=True)
+
+    @recorded("schedule", "resume backfill", is_rare=True)
+    async def resume_backfill(self, name: str) -> None:
+        """Continue the backfill of a schedule where it was paused.
+
+        Raises:
+            NoBackfill: none is in progress.
+        """
+        await manual_runs.set_backfill_paused(self._desk, name, paused=False)
+
+    @recorded("schedule", "cancel backfill", is_rare=True)
+    async def cancel_backfill(self, name: str) -> int:
+        """Drop the rest of a schedule's backfill, and cancel its unfinished runs.
+
+        A call that fails may leave the backfill paused; repeat it.
+
+        Returns:
+            The number of cancelled runs.
+
+        Raises:
+            NoBackfill: none is in progress.
+        """
+        return await manual_runs.cancel_backfill(self._desk, name)
 
     async def find(self, name: str) -> Listed:
         """Return a schedule.
@@ -285,11 +400,18 @@ class ScheduleStore:
         return await read_history(self._desk.client, self._desk.places, name)
 
     async def firings(self, name: str) -> tuple[Fired, ...]:
-        """Return the last jobs a schedule enqueued, oldest first."""
-        check_name("schedule", name)
-        prefix = self._desk.places.firings(name)
-        kvs = (await self._desk.client.get(prefix, prefix=True)).kvs
-        return tuple(fired for kv in kvs if (fired := _fired(prefix, kv)) is not None)
+        """Return the last ten jobs a schedule enqueued, oldest first; see also `runs`."""
+        return await self._last_firings(check_name("schedule", name), FIRINGS_KEPT)
+
+    async def runs(self, name: str, limit: int = KEEP_RUNS) -> tuple[RunRecord, ...]:
+        """Return the last `limit` runs of a schedule with their states, in the order of starting.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+        """
+        check_whole("limit", limit, 1, 2**31)
+        schedule, firings = (await self.find(name)).schedule, await self._last_firings(name, limit)
+        return tuple(await read_runs(manual_runs.site_of(self._desk), schedule, firings))
 
     async def new_firings(self, name: str) -> AsyncGenerator[Fired, None]:
         """Yield each job that a schedule enqueues from now on."""
@@ -298,7 +420,7 @@ class ScheduleStore:
         async with Mirror(self._desk.client, prefix) as mirror:
             while True:
                 for event in await mirror.change():
-                    fired = _fired(prefix, event.kv) if event.kind is EventKind.PUT else None
+                    fired = decode_fired(prefix, event.kv) if event.kind is EventKind.PUT else None
                     if fired is not None:
                         yield fired
 
@@ -314,7 +436,7 @@ class ScheduleStore:
         Raises:
             UnknownSchedule: there is no schedule of this name.
         """
-        known = await editing.known_schedule(self._desk, name)
+        known = await known_schedule(self._desk, name)
         assert known.state is not None
         after = max(known.state.settled_unix_ms, self._desk.timer.now_unix_ms())
         return tuple(islice(dues(known.schedule.rule, after, 2**63), count))
@@ -337,12 +459,12 @@ class ScheduleStore:
 
         return await self._desk.edit(name, signed, change)
 
+    async def _last_firings(self, name: str, limit: int) -> tuple[Fired, ...]:
+        kv = only(await self.client.get(self.places.state(name)))
+        state = None if kv is None else decode(kv.value, State)
+        after = 0 if state is None else state.firings - limit
+        return tuple(await read_firings(self.client, self.places, name, after))[-limit:]
+
     def _listed(self, schedule: Schedule, revision: int, state: State | None) -> Listed:
         state = state or State(settled_unix_ms=self._desk.timer.now_unix_ms())
         return Listed(schedule, revision, state, wake_unix_ms(schedule, state))
-
-
-def _fired(prefix: bytes, kv: KeyValue) -> Fired | None:
-    number, _, job_id = kv.key.removeprefix(prefix).decode().partition("/")
-    firing = decode(kv.value, Firing)
-    return None if firing is None else Fired(int(number, 16), started_id(job_id), firing)

@@ -6,7 +6,7 @@ from coord.cli.jobs.confirming import YES, confirm
 from coord.cli.jobs.schedule_store import signed, this_person, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.errors import UnknownSchedule
-from coord.workers.schedules.editing import count_to_fill
+from coord.workers.schedules.manual_runs import count_to_fill
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.schedules.times import parse_time
 from coord.workers.views.schedule_text import zone_of

@@ -131,7 +131,9 @@ async def test_a_backfill_enqueues_each_due_time_of_its_span_once_even_while_pau
     await world.schedules.set(minutely(overlap=Overlap.SKIP))
     await world.schedules.pause("s")
     since = parse_time("2026-11-22T08:00") - 1
-    count = await world.schedules.backfill("s", since, parse_time("2026-11-22T10:00"))
+    count = await world.schedules.backfill(
+        "s", since, parse_time("2026-11-22T10:00"), max_running=0
+    )
     await settle()
     dues = await world.dues()
     assert (count, len(dues), len(set(dues))) == (121, 121, 121)

@@ -24,7 +24,9 @@ async def _prepare(world: ScheduleWorld, overlap: Overlap) -> None:
     await schedules.set(Schedule("b", Job("f"), minutely, queue="b", overlap=overlap))
     await schedules.set(Schedule("c", Job("f"), minutely, queue="c"))
     await schedules.pause("c")
-    await schedules.backfill("c", START_UNIX_MS - FILLED * MINUTE_MS, START_UNIX_MS)
+    await schedules.backfill(
+        "c", START_UNIX_MS - FILLED * MINUTE_MS, START_UNIX_MS, max_running=FILLED
+    )
 
 
 async def _with_a_fault_at(number: int, fault: Fault, overlap: Overlap) -> bool:

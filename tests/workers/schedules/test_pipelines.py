@@ -53,7 +53,7 @@ def test_it_is_run_and_backfilled_and_its_jobs_know_their_due_time() -> None:
         assert kit.schedules.standing("s") == made
         with pytest.raises(NotEnded, match=f"previous pipeline, {made}"):
             kit.schedules.run("s")
-        kit.schedules.backfill("s", kit.now_unix_ms - 180_000, kit.now_unix_ms - 1)
+        kit.schedules.backfill("s", kit.now_unix_ms - 180_000, kit.now_unix_ms - 1, max_running=0)
         kit.run()
         assert shop.ran == ["load"] * 3
         assert ("schedule:s", "due:2025-12-31T23:58:00Z") in {each.tags for each in kit.jobs()}

@@ -53,9 +53,19 @@ def test_a_paused_schedule_has_nothing_to_do_and_no_time() -> None:
 @pytest.mark.parametrize(
     ("overlap", "buffered", "expected"),
     [
-        (Overlap.SKIP, 0, State(6_000, skipped=1)),
+        (Overlap.SKIP, 0, State(6_000, skipped=1, skipped_in_a_row=1, last_skipped_unix_ms=6_000)),
         (Overlap.QUEUE, 0, State(6_000, buffered_unix_ms=6_000)),
-        (Overlap.QUEUE, 4_000, State(6_000, buffered_unix_ms=4_000, skipped=1)),
+        (
+            Overlap.QUEUE,
+            4_000,
+            State(
+                6_000,
+                buffered_unix_ms=4_000,
+                skipped=1,
+                skipped_in_a_row=1,
+                last_skipped_unix_ms=6_000,
+            ),
+        ),
         (
             Overlap.CANCEL_OLD,
             0,
@@ -64,7 +74,14 @@ def test_a_paused_schedule_has_nothing_to_do_and_no_time() -> None:
         (
             Overlap.CANCEL_OLD,
             4_000,
-            State(6_000, buffered_unix_ms=6_000, asked_to_end=str(STANDING), skipped=1),
+            State(
+                6_000,
+                buffered_unix_ms=6_000,
+                asked_to_end=str(STANDING),
+                skipped=1,
+                skipped_in_a_row=1,
+                last_skipped_unix_ms=4_000,
+            ),
         ),
     ],
 )
@@ -98,7 +115,7 @@ def test_a_backfill_goes_part_by_part_and_leaves_the_state_alone() -> None:
     backfill: Backfill | None = Backfill(0, 40_000)
     parts = []
     while backfill is not None:
-        made = plan(SECONDLY, State(90_000), None, backfill, 91_000)
+        made = plan(SECONDLY, State(90_000), None, backfill, 90_500)
         assert made is not None
         assert made.state == State(90_000)
         parts.append(len(made.fires))
@@ -172,7 +189,9 @@ def test_the_clock_of_an_editor_never_takes_back_what_is_settled() -> None:
 def test_what_is_buffered_is_skipped_where_nothing_may_wait_any_more(new: Schedule | None) -> None:
     old = _with(overlap=Overlap.QUEUE)
     state = State(5_000, buffered_unix_ms=4_000, asked_to_end="x")
-    assert after_edit(old, state, new, 5_000) == State(5_000, skipped=1)
+    assert after_edit(old, state, new, 5_000) == State(
+        5_000, skipped=1, skipped_in_a_row=1, last_skipped_unix_ms=4_000
+    )
 
 
 def test_what_a_clock_hours_ahead_has_settled_is_due_again_at_its_time() -> None:

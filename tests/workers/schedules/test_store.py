@@ -228,7 +228,8 @@ async def test_a_backfill_says_how_many_and_refuses_a_second_one_meanwhile(
 ) -> None:
     await world.schedules.set(_with(rule=Every(3_600_000)))
     day_ms = 24 * 3_600_000
-    assert await world.schedules.backfill("report", START_UNIX_MS - day_ms, START_UNIX_MS) == 24
+    period = (START_UNIX_MS - day_ms, START_UNIX_MS)
+    assert await world.schedules.backfill("report", *period, max_running=0) == 24
     with pytest.raises(StillFilling):
         await world.schedules.backfill("report", START_UNIX_MS - day_ms, START_UNIX_MS)
     await world.steward()

@@ -1,0 +1,184 @@
+"""The run that a job belongs to: its due time, interval and parameters, and how the run ended.
+
+Like the context of a trace, the run travels in a header, from a job to the jobs that it spawns.
+"""
+
+from datetime import UTC, date, datetime, timedelta
+from typing import Any, Literal, TypeAlias, TypeVar
+from zoneinfo import ZoneInfo
+
+import msgspec
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse
+from coord.protocol.requests import TxnOp
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.headers import RUN, SCHEDULE_RULE
+from coord.workers.jobs.job import Ending, Job, headline
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+
+PARAMS_BYTES_MAX = 4 * 1024  # every job of the run has a copy
+ERROR_CHARS_MAX = 200
+_EPOCH = datetime.fromtimestamp(0, UTC)
+
+T = TypeVar("T")
+RunStatus: TypeAlias = Literal[
+    "waiting", "running", "done", "failed", "cancelled", "expired", "unknown"
+]
+
+
+class RunInfo(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What one run of a schedule or pipeline is for. It is the same in all its jobs and attempts.
+
+    Attributes:
+        due_unix_ms: the due time, without jitter; see `due`.
+        previous_unix_ms: the due time before it; see `interval`.
+        zone: the time zone of the schedule.
+        params: the parameters by name, as JSON values; see `params_as`.
+        schedule: the name of the schedule; "" if the pipeline was started without one.
+        number: the position among the runs of the schedule, from 1.
+        cause: "due", "buffered" (it had to wait for the previous run), "run" (on request) or
+            "backfill".
+    """
+
+    due_unix_ms: int
+    previous_unix_ms: int
+    zone: str = "UTC"
+    params: dict[str, Any] = {}
+    schedule: str = ""
+    number: int = 0
+    cause: str = "run"
+
+    @property
+    def due(self) -> datetime:
+        """The due time, in the zone of the schedule."""
+        return local_time(self.due_unix_ms, self.zone)
+
+    @property
+    def day(self) -> date:
+        """The day of the due time, in the zone of the schedule."""
+        return self.due.date()
+
+    @property
+    def interval(self) -> tuple[datetime, datetime]:
+        """The previous due time and this one. The intervals of a rule have no gap or overlap."""
+        return local_time(self.previous_unix_ms, self.zone), self.due
+
+    def params_as(self, kind: type[T]) -> T:
+        """Return the parameters as a dataclass, attrs class, TypedDict or msgspec struct.
+
+        Raises:
+            Misuse: they do not match it; the message names the parameter.
+        """
+        try:
+            return msgspec.convert(self.params, kind)
+        except msgspec.ValidationError as error:
+            raise Misuse(f"params of the run: {error}", ErrorCode.INVALID_OPTION) from None
+
+    def __str__(self) -> str:
+        return due_text(self.due)
+
+
+class RunOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How the job or pipeline of a run has ended. It outlasts their own records."""
+
+    state: RunStatus
+    ended_unix_ms: int = 0
+    error: str = ""
+
+    @classmethod
+    def of_job(cls, ending: Ending) -> "RunOutcome":
+        """Return the outcome of a run whose job has this ending."""
+        error = headline(ending.cause)[:ERROR_CHARS_MAX]
+        return cls(_STATUSES.get(ending.state, "failed"), ending.ended_unix_ms, error)
+
+
+_STATUSES: dict[State, RunStatus] = {
+    State.DONE: "done",
+    State.CANCELLED: "cancelled",
+    State.EXPIRED: "expired",
+}
+_decoder = msgspec.json.Decoder(RunInfo)
+
+
+def local_time(unix_ms: int, zone: str) -> datetime:
+    """Return a moment as a time in a zone."""
+    return (_EPOCH + timedelta(milliseconds=unix_ms)).astimezone(ZoneInfo(zone))
+
+
+def due_text(due: datetime) -> str:
+    """Return a due time for people: "2026-03-29 03:00 CEST"."""
+    return due.strftime("%Y-%m-%d %H:%M:%S %Z" if due.second else "%Y-%m-%d %H:%M %Z")
+
+
+def plain_params(params: object) -> dict[str, Any]:
+    """Return parameters as jobs will see them.
+
+    Raises:
+        Misuse: they are not JSON values by name, or take more than PARAMS_BYTES_MAX.
+    """
+    try:
+        encoded = msgspec.json.encode(params)
+        plain = msgspec.json.decode(encoded, type=dict[str, Any])
+    except (msgspec.MsgspecError, TypeError, ValueError, RecursionError) as error:
+        detail = f"params must be JSON values by name: {error}"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+    if len(encoded) > PARAMS_BYTES_MAX:
+        detail = f"params take {len(encoded)} bytes; {PARAMS_BYTES_MAX} are allowed"
+        raise Misuse(detail, ErrorCode.VALUE_TOO_LARGE)
+    return plain
+
+
+def run_of(job: Job) -> RunInfo | None:
+    """Return the run that a job belongs to; None if there is none."""
+    if RUN not in job.headers:
+        return None
+    try:
+        return _decoder.decode(job.headers[RUN])
+    except UNREADABLE:
+        return None
+
+
+def run_headers(run: RunInfo | None) -> dict[str, str]:
+    """Return the headers of a job that belongs to a run."""
+    return {} if run is None else {RUN: msgspec.json.encode(run).decode()}
+
+
+def inherit_run(parent: Job, child: Job) -> Job:
+    """Return a job as a member of its parent's run, if there is one."""
+    if RUN not in parent.headers:
+        return child
+    tags = [tag for tag in parent.tags if tag.startswith(("schedule:", "due:"))]
+    return msgspec.structs.replace(
+        child,
+        tags=(*child.tags, *(tag for tag in tags if tag not in child.tags)),
+        headers=child.headers | {RUN: parent.headers[RUN]},
+    )
+
+
+def record_outcome(
+    places: Places, run: RunInfo | None, started: str, outcome: RunOutcome | None
+) -> list[TxnOp]:
+    """Return the operations that store the outcome of a run, while its schedule remembers it.
+
+    Args:
+        places: the keys of the space.
+        run: the run; None for none.
+        started: the id of the job or pipeline that the schedule has started for it.
+        outcome: None if it is being retried.
+    """
+    if run is None or not run.schedule:
+        return []
+    key = places.run_outcome(run.schedule, run.number)
+    step = ops.delete(key) if outcome is None else ops.put(key, msgspec.json.encode(outcome))
+    firing = places.firing(run.schedule, run.number) + started.encode()
+    return [ops.txn([ops.exists(firing)], [step])]
+
+
+def record_job_outcome(places: Places, job_id: str, job: Job, ending: Ending | None) -> list[TxnOp]:
+    """Do the same for a job that ends or is retried, if a schedule has enqueued it."""
+    if SCHEDULE_RULE not in job.headers:
+        return []
+    outcome = None if ending is None else RunOutcome.of_job(ending)
+    return record_outcome(places, run_of(job), job_id, outcome)

@@ -1,0 +1,351 @@
+"""Runs on request: one for now or for a chosen day, or a backfill of a past period.
+
+A backfill is one key, which the steward advances in the transaction that starts each of its runs.
+"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from datetime import date, datetime
+from itertools import islice
+from typing import Any, TypeAlias, cast
+
+import msgspec
+from attrs import evolve, field, frozen
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse, Refused
+from coord.protocol.requests import PutReply, RangeReply
+from coord.recipes.errors import Contended
+from coord.recipes.parts.expiry import ExpiryLeases
+from coord.recipes.parts.interfaces import only
+from coord.workers.errors import (
+    NoBackfill,
+    NotEnded,
+    PipelineEnded,
+    StillFilling,
+    UnknownJob,
+    UnknownPipeline,
+    UnknownSchedule,
+)
+from coord.workers.interfaces import JobClient, user_of
+from coord.workers.jobs.cancelling import cancel
+from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
+from coord.workers.jobs.features import Feature, Features
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.run_info import plain_params
+from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.editing import Desk
+from coord.workers.schedules.firing import Known, read_schedule, run_now, standing_job
+from coord.workers.schedules.runs import Fired, read_firings, read_runs
+from coord.workers.schedules.schedule import (
+    BACKFILL_MAX,
+    Backfill,
+    Cause,
+    Overlap,
+    Rule,
+    Schedule,
+    StartedId,
+    State,
+    encode,
+)
+from coord.workers.schedules.times import dues, iso, next_due, parse_time
+
+Day: TypeAlias = date | datetime | str
+"""A whole day or one time, also as ISO 8601 text; without an offset, in the schedule's zone."""
+
+
+async def known_schedule(desk: Desk, name: str) -> Known:
+    """Return a schedule with its state, which is a new one if it has none yet.
+
+    Raises:
+        UnknownSchedule: there is no schedule of this name.
+    """
+    check_name("schedule", name)
+    known = await read_schedule(desk.client, desk.places, name)
+    if known is None:
+        raise UnknownSchedule(name)
+    if known.state is None:
+        known = evolve(known, state=State(settled_unix_ms=desk.timer.now_unix_ms()))
+    return known
+
+
+def site_of(desk: Desk) -> Site:
+    """Return what is needed to read and cancel the jobs of schedules."""
+    client = cast(JobClient, desk.client)  # every client is one; edits alone need less
+    return Site(client, desk.places.space, desk.timer, ExpiryLeases(client, desk.timer))
+
+
+# --- one run --------------------------------------------------------------------------------------
+
+
+async def run(
+    desk: Desk,
+    name: str,
+    *,
+    overlap: bool,
+    due: Day | None = None,
+    params: Mapping[str, object] | None = None,
+) -> StartedId:
+    """Start one run of a schedule; see `ScheduleStore.run`."""
+    prefix = desk.places.standing(name)
+    for _ in range(TRIES_MAX):
+        known, now = await known_schedule(desk, name), desk.timer.now_unix_ms()
+        move = run_now(
+            desk.places,
+            known,
+            now,
+            overlap=overlap,
+            due_unix_ms=None if due is None else _only_due(known.schedule, due, now),
+            params=_overrides(known.schedule, params or {}),
+        )
+        previous = ops.get(prefix, prefix=True, limit=1)
+        reply = await desk.client.txn(move.compare, move.ops, [previous])
+        answer = reply.replies[0]
+        if isinstance(answer, PutReply):
+            made = answer.key.rpartition(b"/")[2].decode()
+            return JobId(known.schedule.queue, made) if known.schedule.pipeline is None else made
+        assert isinstance(answer, RangeReply)
+        standing = only(answer)
+        job_id = None if standing is None else standing_job(desk.places, name, standing)
+        if job_id is not None and not overlap:
+            raise NotEnded(name, job_id)
+    raise Contended
+
+
+def _span(day: Day, zone: str) -> tuple[int, int]:
+    """Return the first and the last millisecond of a day or time."""
+    text = day.isoformat() if isinstance(day, date) else str(day).strip()
+    first = parse_time(text, zone)
+    try:
+        following = date.fromordinal(date.fromisoformat(text).toordinal() + 1)
+    except ValueError:
+        return first, first
+    return first, parse_time(following.isoformat(), zone) - 1
+
+
+def _only_due(schedule: Schedule, day: Day, now_unix_ms: int) -> int:
+    rule, about = schedule.rule, f"schedule {schedule.name!r}"
+    first, last = _span(day, rule.zone)
+    found = list(islice(dues(rule, max(first - 1, 0), last), 2))
+    if not found:
+        following = next_due(rule, max(last, 0))
+        hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
+        raise _invalid(f"{about} is not due at {day}{hint}")
+    example = iso(found[0], rule.zone)
+    if len(found) > 1:
+        raise _invalid(
+            f"{about} is due several times on {day}: give one, such as {example}, or use a backfill"
+        )
+    if found[0] > now_unix_ms:
+        raise _invalid(f"{about}: the due time {example} is in the future")
+    return found[0]
+
+
+def _overrides(schedule: Schedule, params: Mapping[str, object]) -> dict[str, Any]:
+    """Return parameters for some runs, checked against the schedule's own."""
+    given = plain_params(dict(params))
+    for name, value in given.items():
+        if name not in schedule.params:
+            known = ", ".join(schedule.params) or "none"
+            raise _invalid(f"schedule {schedule.name!r} has no parameter {name!r}; it has: {known}")
+        default = schedule.params[name]
+        if default is not None:
+            try:
+                given[name] = msgspec.convert(value, type(default))
+            except msgspec.ValidationError as error:
+                raise _invalid(f"parameter {name!r}: {error}") from None
+    plain_params(schedule.params | given)
+    return given
+
+
+# --- backfills ------------------------------------------------------------------------------------
+
+
+@frozen
+class BackfillRequest:
+    """The due times after one time and up to another; see `ScheduleStore.start_backfill`."""
+
+    after_unix_ms: int
+    until_unix_ms: int
+    failed: bool = False
+    missing: bool = False
+    max_running: int | None = None
+    params: Mapping[str, object] = field(factory=dict)
+    by: str = ""
+
+
+def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[int, int]:
+    """Return the two times of a request that includes `first` and `last`; today ends now."""
+    start, end = (now_unix_ms, now_unix_ms) if last is None else _span(last, zone)
+    return max(_span(first, zone)[0] - 1, 0), max(start, min(end, now_unix_ms))
+
+
+async def select_dues(desk: Desk, known: Known, request: BackfillRequest) -> list[int]:
+    """Return the due times that a backfill would run, oldest first."""
+    after, until = request.after_unix_ms, request.until_unix_ms
+    check_whole("the start of a backfill, unix ms", after, 0, UNIX_MS_MAX)
+    check_whole("the end of a backfill, unix ms", until, 0, UNIX_MS_MAX)
+    if not after < until <= desk.timer.now_unix_ms():
+        raise _invalid("a backfill needs a start before its end, and an end in the past")
+    times = _all_dues(known.schedule.rule, after, until)
+    if not (request.failed or request.missing):
+        return times
+    wanted = {"failed", "cancelled", "expired"} if request.failed else set()
+    wanted |= {"missing"} if request.missing else set()
+    states = await _last_states(desk, known, times)
+    if unknown := [due for due in times if states[due] == "unknown"]:
+        raise Refused(
+            f"the history of schedule {known.schedule.name!r} does not tell what came of "
+            f"{iso(unknown[-1], known.schedule.rule.zone)}; begin after that, or run all due times"
+        )
+    return [due for due in times if states[due] in wanted]
+
+
+async def _last_states(desk: Desk, known: Known, times: Sequence[int]) -> dict[int, str]:
+    """Return the state of the last run of each due time; "missing" if it never had one."""
+    schedule, state = known.schedule, known.state
+    assert state is not None
+    firings = await read_firings(desk.client, desk.places, schedule.name)
+    complete_unix_ms = _complete_since(firings)
+    states = {due: "missing" if due > complete_unix_ms else "unknown" for due in times}
+    for due in times:
+        is_undecided = due > state.settled_unix_ms and not schedule.paused
+        if is_undecided or due == state.buffered_unix_ms:
+            states[due] = "waiting"  # the steward may still fire it
+    last = {each.firing.due_unix_ms: each for each in firings if each.firing.due_unix_ms in states}
+    runs = await read_runs(site_of(desk), schedule, list(last.values()))
+    return states | {each.due_unix_ms: each.state for each in runs}
+
+
+def _complete_since(firings: Sequence[Fired]) -> int:
+    """Return the time after which no forgotten run can have been due."""
+    numbers = {0, *(each.number for each in firings)}
+    after_gaps = (each for each in firings if each.number - 1 not in numbers)
+    return max((each.firing.fired_unix_ms for each in after_gaps), default=0)
+
+
+async def start_backfill(desk: Desk, name: str, request: BackfillRequest) -> list[int]:
+    """Store a backfill for the steward, and return its due times."""
+    key, user = desk.places.backfill(name), await user_of(desk.client)
+    for _ in range(TRIES_MAX):
+        known = await known_schedule(desk, name)
+        times = await select_dues(desk, known, request)
+        if known.backfill is not None:
+            raise StillFilling(f"the previous backfill of schedule {name!r} has not ended")
+        new = _new_backfill(known.schedule, request, times, user)
+        if not times:
+            return times
+        if new.max_running or new.only or new.params:
+            what = "a backfill that does not simply start all its runs at once"
+            await Features(desk.client, desk.places.space).require(Feature.RUNS, what)
+        # A removed schedule must not get a backfill.
+        guards = [ops.modified(desk.places.spec(name), "==", known.revision), ops.missing(key)]
+        if (await desk.client.txn(guards, [ops.put(key, encode(new))])).succeeded:
+            return times
+    raise Contended
+
+
+def _new_backfill(
+    schedule: Schedule, request: BackfillRequest, times: Sequence[int], user: str
+) -> Backfill:
+    max_running = request.max_running
+    if max_running is None:
+        max_running = 0 if schedule.overlap is Overlap.ALLOW else 1
+    check_whole("max_running of a backfill", max_running, 0, BACKFILL_MAX)
+    return Backfill(
+        request.after_unix_ms,
+        request.until_unix_ms,
+        request.by,
+        user,
+        rule=schedule.rule,
+        only=tuple(times) if request.failed or request.missing else None,
+        max_running=max_running,
+        params=_overrides(schedule, request.params),
+        total=len(times),
+    )
+
+
+async def backfill(
+    desk: Desk,
+    name: str,
+    after_unix_ms: int,
+    until_unix_ms: int,
+    by: str,
+    max_running: int | None = None,
+) -> int:
+    """Store a backfill of all due times of a period, and return their number."""
+    request = BackfillRequest(after_unix_ms, until_unix_ms, max_running=max_running, by=by)
+    return len(await start_backfill(desk, name, request))
+
+
+async def set_backfill_paused(desk: Desk, name: str, *, paused: bool) -> int:
+    """Pause or resume a backfill, and return the revision that did.
+
+    Raises:
+        NoBackfill: there is none.
+    """
+    key = desk.places.backfill(name)
+    for _ in range(TRIES_MAX):
+        known = await known_schedule(desk, name)
+        if known.backfill is None:
+            raise NoBackfill(name)
+        put = ops.put(key, encode(msgspec.structs.replace(known.backfill, paused=paused)))
+        reply = await desk.client.txn([ops.modified(key, "==", known.backfill_revision)], [put])
+        if reply.succeeded:
+            return reply.revision
+    raise Contended
+
+
+async def cancel_backfill(desk: Desk, name: str) -> int:
+    """Cancel a backfill; see `ScheduleStore.cancel_backfill`."""
+    key, site, cancelled = desk.places.backfill(name), site_of(desk), set[str]()
+    for _ in range(TRIES_MAX):
+        # Paused first and deleted last, so that an interrupted call leaves it stopped and visible.
+        try:
+            revision = await set_backfill_paused(desk, name, paused=True)
+        except NoBackfill:
+            revision = 0  # one without a limit is deleted as soon as all its runs are started
+        schedule = (await known_schedule(desk, name)).schedule
+        firings = await read_firings(desk.client, desk.places, name)
+        own = [each for each in firings if each.firing.cause is Cause.BACKFILL]
+        for each in await read_runs(site, schedule, own):
+            if not each.has_ended:
+                await _cancel_run(site, each.id)
+                cancelled.add(each.id)
+        if not revision and not cancelled:
+            raise NoBackfill(name)
+        reply = await desk.client.txn([ops.modified(key, "<", revision + 1)], [ops.delete(key)])
+        if reply.succeeded:
+            return len(cancelled)
+    raise Contended
+
+
+async def _cancel_run(site: Site, started: str) -> None:
+    reason = "its backfill was cancelled"
+    with suppress(UnknownJob, UnknownPipeline, PipelineEnded):  # it has just ended
+        if isinstance(started, JobId):
+            await cancel(site, started, reason)
+        else:
+            await PipelineStore(site.client, site.places, site.timer).cancel(started, reason)
+
+
+def count_to_fill(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> int:
+    """Return the number of due times in a period.
+
+    Raises:
+        Misuse: there are more than one backfill may have.
+    """
+    return len(_all_dues(rule, after_unix_ms, until_unix_ms))
+
+
+def _all_dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> list[int]:
+    times = list(islice(dues(rule, after_unix_ms, until_unix_ms), BACKFILL_MAX + 1))
+    if len(times) > BACKFILL_MAX:
+        raise _invalid(f"a backfill of more than {BACKFILL_MAX} due times; ask for less at a time")
+    return times
+
+
+def _invalid(detail: str) -> Misuse:
+    return Misuse(detail, ErrorCode.INVALID_OPTION)

@@ -1,0 +1,167 @@
+"""The history of a schedule's runs: for which due time each was started, and what came of it.
+
+The transaction that ends a run's job or pipeline stores the outcome. For a run without one, the
+job or pipeline itself is read: it has not ended, or an older version has ended it.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from datetime import datetime
+
+from attrs import frozen
+
+from coord.client import ops
+from coord.protocol.model import KeyValue
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.finding import Found, find
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.run_info import RunOutcome, RunStatus, local_time
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.run import RUN_ENDED, Run, decode_run
+from coord.workers.schedules.firing import started_id
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.schedule import Cause, Firing, Schedule, StartedId, decode
+from coord.workers.steward.reading import read_keys, read_neighbours
+
+PAGE_RUNS = 256
+JOBS_SAMPLED = 16  # the first of a stage, to tell whether it has begun
+_UNKNOWN = RunOutcome("unknown")
+
+
+@frozen
+class Fired:
+    """A job or pipeline started by a schedule: its number, its id, and the due time."""
+
+    number: int
+    job_id: StartedId
+    firing: Firing
+
+
+@frozen
+class RunRecord:
+    """One run in the history of a schedule.
+
+    Attributes:
+        number: its position among the runs of the schedule, from 1.
+        id: the id of its job or pipeline.
+        due_unix_ms, zone: see `due`.
+        cause: why it was started.
+        fired_unix_ms: when it was started.
+        state: "waiting" until a worker has taken a job of it, "running", "done", "failed",
+            "cancelled" or "expired"; "unknown" if an older version has ended it and kept no record.
+        ended_unix_ms: 0 if it has not ended.
+        error: why it did not succeed, in one line.
+    """
+
+    number: int
+    id: StartedId
+    due_unix_ms: int
+    zone: str
+    cause: Cause
+    fired_unix_ms: int
+    state: RunStatus
+    ended_unix_ms: int = 0
+    error: str = ""
+
+    @property
+    def due(self) -> datetime:
+        """The due time, in the zone of the schedule."""
+        return local_time(self.due_unix_ms, self.zone)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether it neither waits nor runs."""
+        return self.state not in ("waiting", "running")
+
+
+def decode_fired(prefix: bytes, kv: KeyValue) -> Fired | None:
+    """Return the firing in a key under the prefix of one schedule; None if it is unreadable."""
+    number, _, job_id = kv.key.removeprefix(prefix).decode().partition("/")
+    firing = decode(kv.value, Firing)
+    return None if firing is None else Fired(int(number, 16), started_id(job_id), firing)
+
+
+async def read_firings(
+    client: KeyStore, places: SchedulePlaces, name: str, after: int = 0
+) -> list[Fired]:
+    """Return the stored firings of a schedule whose numbers are above `after`, oldest first."""
+    prefix, start = places.firings(name), places.firing(name, max(after, 0) + 1)
+    found: list[Fired] = []
+    while True:
+        reply = await client.get(start, range_end=ops.prefix_end(prefix), limit=PAGE_RUNS)
+        found += (fired for kv in reply.kvs if (fired := decode_fired(prefix, kv)))
+        if not reply.more:
+            return found
+        start = ops.key_after(reply.kvs[-1].key)
+
+
+async def read_runs(site: Site, schedule: Schedule, firings: Sequence[Fired]) -> list[RunRecord]:
+    """Return what has come of some firings of a schedule, in their order."""
+    runs: list[RunRecord] = []
+    for first in range(0, len(firings), PAGE_RUNS):
+        page = firings[first : first + PAGE_RUNS]
+        keys = [site.places.run_outcome(schedule.name, each.number) for each in page]
+        stored = zip(page, await read_neighbours(site.client, keys), strict=True)
+        runs += await asyncio.gather(*(_record(site, schedule, *each) for each in stored))
+    return runs
+
+
+async def _record(site: Site, schedule: Schedule, fired: Fired, kv: KeyValue | None) -> RunRecord:
+    outcome = _stored(kv) or await _observed(site, fired.job_id)
+    if outcome is None:  # a job that keeps no ending may have ended between the two reads
+        key = site.places.run_outcome(schedule.name, fired.number)
+        outcome = _stored(only(await site.client.get(key))) or _UNKNOWN
+    return RunRecord(
+        number=fired.number,
+        id=fired.job_id,
+        due_unix_ms=fired.firing.due_unix_ms,
+        zone=schedule.rule.zone,
+        cause=fired.firing.cause,
+        fired_unix_ms=fired.firing.fired_unix_ms,
+        state=outcome.state,
+        ended_unix_ms=outcome.ended_unix_ms,
+        error=outcome.error,
+    )
+
+
+def _stored(kv: KeyValue | None) -> RunOutcome | None:
+    return None if kv is None else decode(kv.value, RunOutcome)
+
+
+async def _observed(site: Site, started: str) -> RunOutcome | None:
+    if isinstance(started, JobId):
+        found = await find(site, started)
+        if found is None:
+            return None
+        if found.ending is not None:
+            return RunOutcome.of_job(found.ending)
+        return RunOutcome("running" if _job_has_begun(found) else "waiting")
+    places = PipelinePlaces(site.places)
+    live, ended = await read_keys(site.client, [places.run(started), places.end(started)])
+    run = decode_run(kv.value) if (kv := live or ended) else None
+    if run is None:
+        return None
+    if run.state in RUN_ENDED:
+        return run.outcome
+    return RunOutcome("running" if await _pipeline_has_begun(site, started, run) else "waiting")
+
+
+def _job_has_begun(found: Found) -> bool:
+    was_started = found.job is not None and found.job.was_started
+    return found.state is State.HELD or found.attempt > 0 or was_started
+
+
+async def _pipeline_has_begun(site: Site, pipeline: str, run: Run) -> bool:
+    for group in (group_of(pipeline, name) for name, at in run.stages.items() if at.released):
+        prefix, endings = site.places.group_open(group), site.places.group_ended(group)
+        first = await site.client.get(prefix, prefix=True, limit=JOBS_SAMPLED)
+        for kv in first.kvs:
+            found = await find(site, JobId.parse(kv.key.removeprefix(prefix).decode()))
+            if found is not None and _job_has_begun(found):
+                return True
+        # Last, so that a job that ends meanwhile is seen.
+        if (await site.client.get(endings, prefix=True, count_only=True)).count:
+            return True
+    return False
