@@ -602,6 +602,11 @@ NEW is `module:name` for an object that has moved to another module. Deleted fol
 """
 
 _FOLDERS = {name.rpartition(".")[0] for name in MOVED}
+_LINKED = ("coord.recipes", "coord.transport", "coord.workers")
+_NO_LINK = (
+    "{} must be a symbolic link, but this copy of the source has none. Clone with "
+    "`git clone -c core.symlinks=true`, or run `pip install .` and import coord from another folder"
+)
 
 
 class SameModule:
@@ -656,6 +661,8 @@ class MovedModules:
             assert found is not None, f"{fullname} is not at {new}"
             loader: Any = SameModule(found, names)
             return ModuleSpec(fullname, loader, origin=found.origin)
+        if fullname in _LINKED:  # would pass for a deleted folder, and be empty
+            raise ImportError(_NO_LINK.format(fullname.replace(".", "/")), name=fullname)
         if fullname in _FOLDERS:
             return ModuleSpec(fullname, None, is_package=True)
         return None

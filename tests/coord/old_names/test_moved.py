@@ -108,3 +108,15 @@ def test_no_former_name_replaces_another_object_of_its_new_module() -> None:
 def test_a_moved_module_is_still_an_attribute_of_the_package() -> None:
     assert vars(coord)["__getattr__"]("model").KeyValue is coord.KeyValue
     assert not hasattr(coord, "nothing")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("name", ["recipes", "transport", "workers"])
+def test_a_clone_without_symbolic_links_says_so(name: str, tmp_path: Path) -> None:
+    (tmp_path / "coord").mkdir()
+    for part in ("__init__.py", "old_names"):
+        (tmp_path / "coord" / part).symlink_to(Path(coord.__file__).with_name(part))
+    (tmp_path / "coord" / name).write_text(f"../{name}")
+    command = [sys.executable, "-c", f"import coord.{name}"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert f"ImportError: coord/{name} must be a symbolic link" in done.stderr
