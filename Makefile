@@ -11,19 +11,23 @@ PYTEST = $(BIN)/python -m pytest -q -n $(TESTERS) --dist loadfile --no-loadscope
 LONG := tests/coord/simulation tests/coord/testing tests/workers/testing tests/integration
 LONG += tests/workers/worker tests/workers/console tests/coord/gateway tests/celery tests/examples
 LONG += tests/platforms tests/web
+TESTS = $(addprefix --ignore=,$(LONG) tests/house)
 PLANTED := tests/coord/simulation/cluster/test_planted_bugs.py tests/coord/simulation/cluster/test_planted_member_bugs.py
 PLANTED += tests/coord/simulation/recipes/test_planted_bugs.py
 MACOS := MASK=darwin PYTHONPATH=$(CURDIR)/tests/platforms/mask
 CHART := deploy/kubernetes/chart
 PATHS := $(wildcard coord tests examples benchmarks)
+NODE_BIN := .ci/console/node_modules/.bin
+BIOME = $(NODE_BIN)/biome check --config-path .ci/console --error-on-warnings workers/console/pages/*.js
+PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check
+# Older versions of pip know no dependency groups.
+INSTALL = $(PIP) 'pip>=25.1' && $(PIP)
 
 .DEFAULT_GOAL := help
-.PHONY: help bytecode proto demo test test-macos test-long test-planted check check-newest check-python check-oldest format sim sim-recipes sim-jobs sim-combinations bench bench-etcd test-etcd test-kubernetes bench-memory bench-ended bench-scale bench-profile
-.PHONY: image manifests test-chart test-web test-keyboard bench-outbox
-.PHONY: bench-first bench-faults bench-celery test-celery bench-growth bench-steady bench-jobs bench-flows bench-results bench-waiting bench-recipes bench-herd bench-holders bench-tls chaos chaos-jobs fuzz examples wheel api lock clean
+.PHONY: $(shell sed -nE 's/^([a-z-]+):.*/\1/p' Makefile)
 
-help: ## list all targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## */\t/' | expand -t 16
+help:
+	@awk -F ':.*## ' '/^##@/ {print "\n" substr($$0, 5)} /^[a-z-]+:.*## / {printf "  %-18s%s\n", $$1, $$2}' Makefile
 
 $(VENV)/.stamp: requirements-dev.lock pyproject.toml .ci/set-up
 	@VENV=$(VENV) PYTHON="$(PYTHON)" .ci/set-up
@@ -33,34 +37,89 @@ $(DEMO_VENV)/.stamp: requirements-dev.lock .ci/demo-packages .ci/set-up
 	@VENV=$(DEMO_VENV) PYTHON="$(PYTHON)" .ci/set-up demo
 	@touch $@
 
-# Its processes compile the modules that they import, and must be allowed to keep the result.
-demo: $(DEMO_VENV)/.stamp ## build a search index on a cluster while the leader and a worker are killed
-	PYTHONDONTWRITEBYTECODE= $(DEMO_VENV)/bin/python -m coord.cli demo index $(OPTIONS)
-
 # Tests start thousands of processes. Where PYTHONDONTWRITEBYTECODE is set, as in most containers,
 # each would compile coord anew, which takes longer than all else that it does.
 bytecode: $(VENV)/.stamp
 	@$(BIN)/python -m compileall -q coord transport recipes workers
 
+$(NODE_BIN)/.stamp: .ci/console/package-lock.json
+	@command -v npm >/dev/null || { echo "checking the console's scripts needs Node.js with npm" >&2; exit 1; }
+	npm ci --prefix .ci/console --no-audit --no-fund --loglevel error
+	@touch $@
+
+##@ Every day
+
+# Its processes compile the modules that they import, and must be allowed to keep the result.
+demo: $(DEMO_VENV)/.stamp ## build a search index on a cluster while the leader and a worker are killed
+	PYTHONDONTWRITEBYTECODE= $(DEMO_VENV)/bin/python -m coord.cli demo index $(OPTIONS)
+
 test: bytecode ## run the tests, except those of test-long and check
-	$(PYTEST) $(addprefix --ignore=,$(LONG) tests/house)
+	$(PYTEST) $(TESTS)
 
-test-macos: ## run `make test` under a mask that makes Linux look like macOS
-	$(MACOS) $(MAKE) test
-
-test-long: bytecode ## run the simulations, and the tests that start clusters, workers and browsers
-	$(PYTEST) --timeout 300 $(addprefix --ignore=,$(PLANTED)) $(LONG)
-
-test-planted: bytecode ## check that the simulators find mistakes planted in Raft, clients and recipes
-	$(PYTEST) --timeout 600 $(PLANTED)
-
-check: bytecode ## run linters, type checks, import contracts and house rules
+check: bytecode check-console ## run linters, type checks, import contracts and house rules
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
 	$(BIN)/mypy $(PATHS)
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin coord
 	$(BIN)/lint-imports --no-cache
 	$(BIN)/python -m pytest -q tests/house
+
+format: $(VENV)/.stamp ## format the code and fix what ruff can fix
+	$(BIN)/ruff check --fix
+	$(BIN)/ruff format
+
+examples: bytecode ## run all examples on a temporary cluster
+	@$(BIN)/python -m coord.testing.with_cluster --nodes 1 -- sh -ec \
+	    'for file in examples/*.py; do echo "== $$file"; timeout 120 $(BIN)/python $$file; done'
+
+clean: ## delete build results and the environment
+	rm -rf $(VENV) build dist .ci/console/node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis
+
+##@ More tests
+
+test-long: bytecode ## run the simulations, and the tests that start clusters, workers and browsers
+	$(PYTEST) --timeout 300 $(addprefix --ignore=,$(PLANTED)) $(LONG)
+
+coverage: bytecode ## print the branch coverage of `make test`, or of TESTS=tests/workers/flows
+	$(INSTALL) --group coverage
+	rm -rf build/coverage
+	$(BIN)/coverage run -m pytest -q -n $(TESTERS) --dist loadfile --timeout 600 $(TESTS); status=$$?; \
+	    $(BIN)/coverage combine --quiet && $(BIN)/coverage report && exit $$status
+
+test-macos: ## run `make test` under a mask that makes Linux look like macOS
+	$(MACOS) $(MAKE) test
+
+test-keyboard: bytecode ## do every action of the console by keyboard alone; needs Chromium
+	KEYBOARD=1 $(PYTEST) --timeout 300 -m "" $(addprefix tests/workers/console/test_,every_action.py pages.py understanding.py users.py)
+
+test-web: $(VENV)/.stamp ## test Django, FastAPI, Flask, Litestar, OpenTelemetry, Sentry and databases
+	$(INSTALL) --group web-tests --editable '.[django,opentelemetry,sentry]'
+	$(PYTEST) tests/web
+
+test-celery: $(VENV)/.stamp ## run the integration tests of kombu and Celery on coord and Redis (one hour)
+	$(INSTALL) --group bench pytest-subtests pydantic django $(if $(CELERY),'celery==$(CELERY).*' 'kombu==$(CELERY).*')
+	$(BIN)/python -m benchmarks.celery_suites
+
+test-etcd: $(VENV)/.stamp ## check that etcd's clients lose nothing in bursts and failovers
+	$(BIN)/python -m benchmarks.etcd_clients
+
+test-kubernetes: $(VENV)/.stamp ## run Kubernetes' control plane on coord while members are killed
+	$(BIN)/python -m benchmarks.kubernetes
+
+test-chart: $(VENV)/.stamp ## install the chart on a real control plane, and run its drills; needs root
+	$(INSTALL) kubernetes-validate
+	$(PYTEST) tests/house/test_chart.py
+	root=$$(mktemp -d) && chmod 755 $$root && OFFLINE=1 ROOT=$$root .ci/image && \
+	    $(BIN)/python -m benchmarks.chart $$root; code=$$?; rm -rf $$root; exit $$code
+
+##@ More checks
+
+check-console: $(NODE_BIN)/.stamp ## check format, lint and types of the console's scripts; needs npm
+	$(BIOME)
+	$(NODE_BIN)/tsc --project .ci/console
+
+format-console: $(NODE_BIN)/.stamp ## format the console's scripts; needs npm
+	$(BIOME) --write
 
 check-python: ## run the quick tests on another Python: make check-python PYTHON=python3.14
 	@PYTHON="$(PYTHON)" .ci/check-python
@@ -71,9 +130,7 @@ check-newest: ## run the quick tests on conda-forge's newest Python, as on macOS
 check-oldest: ## run the quick tests with the oldest libraries that pyproject.toml allows
 	@PYTHON="$(PYTHON)" OLDEST=1 .ci/check-python
 
-format: $(VENV)/.stamp ## format the code and fix what ruff can fix
-	$(BIN)/ruff check --fix
-	$(BIN)/ruff format
+##@ Simulations and faults
 
 sim: $(VENV)/.stamp ## simulate SEEDS (1000) clusters with faults
 	$(BIN)/python -m coord.simulation.cluster --seeds $(SEEDS)
@@ -90,61 +147,38 @@ sim-combinations: SEEDS = 3000
 sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job features with faults
 	$(BIN)/python -m coord.simulation.jobs.combinations --seeds $(SEEDS)
 
-bench: $(VENV)/.stamp ## measure throughput and latency of a local three-node cluster
-	$(BIN)/python -m benchmarks.coord_only
+test-planted: bytecode ## check that the simulators find mistakes planted in Raft, clients and recipes
+	$(PYTEST) --timeout 600 $(PLANTED)
 
-bench-etcd: $(VENV)/.stamp ## compare coord with etcd; fails below the required ratios
-	$(BIN)/python -m benchmarks.compare_etcd
-	$(BIN)/python -m benchmarks.compare_gateway
+chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60), and check the history
+	$(BIN)/python -m coord.simulation.chaos.cluster --seconds $(SECONDS)
 
-test-etcd: $(VENV)/.stamp ## check that etcd's clients lose nothing in bursts and failovers
-	$(BIN)/python -m benchmarks.etcd_clients
+chaos-jobs: $(VENV)/.stamp ## kill and pause workers, stewards and leader nodes for SECONDS (60), and check all jobs
+	$(BIN)/python -m coord.simulation.chaos.jobs --seconds $(SECONDS) --durable 0.04
 
-test-kubernetes: $(VENV)/.stamp ## run Kubernetes' control plane on coord while members are killed
-	$(BIN)/python -m benchmarks.kubernetes
+fuzz: $(VENV)/.stamp ## feed damaged input to all decoders for SECONDS (60), then run long property tests
+	$(BIN)/python tests/fuzz/fuzz_decoders.py --seconds $(SECONDS)
+	HYPOTHESIS_PROFILE=fuzz $(BIN)/python -m pytest -q -m hypothesis --timeout 1200
 
-image: ## build the container image with buildah, and check it; OFFLINE=1 needs no registry
-	.ci/image
-
-manifests: ## update the plain manifests for Kubernetes from the chart; needs helm
-	cp deploy/prometheus/coord-alerts.yml $(CHART)/files/
-	helm template coord $(CHART) --namespace coord --skip-tests > $(CHART)/../manifests.yaml
-
-test-chart: $(VENV)/.stamp ## install the chart on a real control plane, and run its drills; needs root
-	$(BIN)/python -m pip install --quiet kubernetes-validate
-	$(PYTEST) tests/house/test_chart.py
-	root=$$(mktemp -d) && chmod 755 $$root && OFFLINE=1 ROOT=$$root .ci/image && \
-	    $(BIN)/python -m benchmarks.chart $$root; code=$$?; rm -rf $$root; exit $$code
-
-test-web: $(VENV)/.stamp ## test Django, FastAPI, Flask, Litestar, OpenTelemetry, Sentry and databases
-	$(BIN)/python -m pip install --quiet --editable '.[web-tests]'
-	$(PYTEST) tests/web
-
-test-keyboard: bytecode ## do every action of the console by keyboard alone; needs Chromium
-	KEYBOARD=1 $(PYTEST) --timeout 300 -m "" $(addprefix tests/workers/console/test_,every_action.py pages.py understanding.py users.py)
-
-bench-outbox: $(VENV)/.stamp ## measure the outbox while its parts are killed; needs PostgreSQL
-	$(BIN)/python -m pip install --quiet --editable '.[web-tests]'
-	$(BIN)/python -m benchmarks.outbox
-
-bench-faults: $(VENV)/.stamp ## measure pauses under sick disks and links, beside etcd; needs root
-	$(BIN)/python -m benchmarks.sick_machines
-
-bench-recipes: $(VENV)/.stamp ## compare locks and queues with etcd's recipes
-	$(BIN)/python -m benchmarks.compare_recipes
-
-bench-herd: $(VENV)/.stamp ## count the clients woken by a released lock or a new item, with 1 to 1000 waiting
-	$(BIN)/python -m benchmarks.herd
-
-bench-holders: $(VENV)/.stamp ## measure how soon a lock is taken over after its holder fails
-	$(BIN)/python -m benchmarks.holder_faults
+##@ Benchmarks of jobs
 
 bench-jobs: $(VENV)/.stamp ## compare jobs with Celery, Dramatiq and Huey; fails below the required ratios
-	$(BIN)/python -m pip install --quiet --editable '.[bench]'
+	$(INSTALL) --group bench
 	$(BIN)/python -m benchmarks.compare_jobs
 
 bench-flows: $(VENV)/.stamp ## measure durable functions; with DBOS=python, beside the DBOS of that interpreter
 	$(BIN)/python -m benchmarks.flows $(if $(DBOS),--dbos $(DBOS))
+
+bench-celery: $(VENV)/.stamp ## compare Celery on coord, Redis and RabbitMQ, also with killed workers
+	$(INSTALL) --group bench flask
+	$(BIN)/python -m benchmarks.celery_brokers
+	$(BIN)/python -m benchmarks.celery_kills
+	$(BIN)/python -m benchmarks.celery_web
+	$(BIN)/python -m benchmarks.celery_sizes
+
+bench-outbox: $(VENV)/.stamp ## measure the outbox while its parts are killed; needs PostgreSQL
+	$(INSTALL) --group web-tests --editable '.[django,opentelemetry,sentry]'
+	$(BIN)/python -m benchmarks.outbox
 
 bench-results: $(VENV)/.stamp ## measure job queries with many other jobs in the store
 	$(BIN)/python -m benchmarks.job_results
@@ -152,29 +186,30 @@ bench-results: $(VENV)/.stamp ## measure job queries with many other jobs in the
 bench-waiting: $(VENV)/.stamp ## measure the cost and delay of delayed jobs and schedules
 	$(BIN)/python -m benchmarks.waiting
 
-bench-celery: $(VENV)/.stamp ## compare Celery on coord, Redis and RabbitMQ, also with killed workers
-	$(BIN)/python -m pip install --quiet --editable '.[bench,celery]' flask
-	$(BIN)/python -m benchmarks.celery_brokers
-	$(BIN)/python -m benchmarks.celery_kills
-	$(BIN)/python -m benchmarks.celery_web
-	$(BIN)/python -m benchmarks.celery_sizes
+bench-ended: $(VENV)/.stamp ## measure memory, snapshots, restart and queries with ten million ended jobs
+	$(BIN)/python -m benchmarks.ended_jobs
 
-test-celery: $(VENV)/.stamp ## run the integration tests of kombu and Celery on coord and Redis (one hour)
-	$(BIN)/python -m pip install --quiet --editable '.[bench,celery]' pytest-subtests pydantic django $(if $(CELERY),'celery==$(CELERY).*' 'kombu==$(CELERY).*')
-	$(BIN)/python -m benchmarks.celery_suites
+bench-first: $(VENV)/.stamp ## measure the time from installing to a first result; PYTHON may name several
+	$(BIN)/python -m benchmarks.first_result $(or $(PYTHON),python3)
+
+##@ Benchmarks of the cluster and recipes
+
+bench: $(VENV)/.stamp ## measure throughput and latency of a local three-node cluster
+	$(BIN)/python -m benchmarks.coord_only
+
+bench-etcd: $(VENV)/.stamp ## compare coord with etcd; fails below the required ratios
+	$(BIN)/python -m benchmarks.compare_etcd
+	$(BIN)/python -m benchmarks.compare_gateway
+
+bench-faults: $(VENV)/.stamp ## measure pauses under sick disks and links, beside etcd; needs root
+	$(BIN)/python -m benchmarks.sick_machines
 
 bench-tls: $(VENV)/.stamp ## compare connections with and without TLS
 	$(BIN)/python -m benchmarks.tls
 	$(BIN)/python -m benchmarks.tls_cluster
 
-bench-first: $(VENV)/.stamp ## measure the time from installing to a first result; PYTHON may name several
-	$(BIN)/python -m benchmarks.first_result $(or $(PYTHON),python3)
-
 bench-memory: $(VENV)/.stamp ## measure memory, restart and longest pause with a million keys
 	$(BIN)/python -m benchmarks.memory_restart
-
-bench-ended: $(VENV)/.stamp ## measure memory, snapshots, restart and queries with ten million ended jobs
-	$(BIN)/python -m benchmarks.ended_jobs
 
 bench-scale: $(VENV)/.stamp ## measure puts for several sizes of store and cluster
 	$(BIN)/python -m benchmarks.scale
@@ -189,31 +224,32 @@ bench-profile: $(VENV)/.stamp ## measure the stages of a put in leader, follower
 	for who in leader follower client; do \
 		$(BIN)/python -m benchmarks.profile_leader --who $$who || exit 1; done
 
-chaos: $(VENV)/.stamp ## kill, pause and disconnect real nodes for SECONDS (60), and check the history
-	$(BIN)/python -m coord.simulation.chaos.cluster --seconds $(SECONDS)
+bench-recipes: $(VENV)/.stamp ## compare locks and queues with etcd's recipes
+	$(BIN)/python -m benchmarks.compare_recipes
 
-chaos-jobs: $(VENV)/.stamp ## kill and pause workers, stewards and leader nodes for SECONDS (60), and check all jobs
-	$(BIN)/python -m coord.simulation.chaos.jobs --seconds $(SECONDS) --durable 0.04
+bench-herd: $(VENV)/.stamp ## count the clients woken by a released lock or a new item, with 1 to 1000 waiting
+	$(BIN)/python -m benchmarks.herd
 
-fuzz: $(VENV)/.stamp ## feed damaged input to all decoders for SECONDS (60), then run long property tests
-	$(BIN)/python tests/fuzz/fuzz_decoders.py --seconds $(SECONDS)
-	HYPOTHESIS_PROFILE=fuzz $(BIN)/python -m pytest -q -m hypothesis --timeout 1200
+bench-holders: $(VENV)/.stamp ## measure how soon a lock is taken over after its holder fails
+	$(BIN)/python -m benchmarks.holder_faults
 
-examples: bytecode ## run all examples on a temporary cluster
-	@$(BIN)/python -m coord.testing.with_cluster --nodes 1 -- sh -ec \
-	    'for file in examples/*.py; do echo "== $$file"; timeout 120 $(BIN)/python $$file; done'
+##@ Packages and generated files
 
-wheel: $(VENV)/.stamp ## build the wheel and check its contents
+wheel: $(VENV)/.stamp ## build the sdist, and the wheel from it, and check their contents
 	$(BIN)/python .ci/check_wheel.py
 
-proto: $(VENV)/.stamp ## generate the etcd gateway's messages from the .proto files
-	$(BIN)/python .ci/build_proto.py
+image: ## build the container image with buildah, and check it; OFFLINE=1 needs no registry
+	.ci/image
 
 api: $(VENV)/.stamp ## update the list of public names and the type stubs of blocking recipes
 	$(BIN)/python -m tests.house.test_public_api
 
+proto: $(VENV)/.stamp ## generate the etcd gateway's messages from the .proto files
+	$(BIN)/python .ci/build_proto.py
+
+manifests: ## update the plain manifests for Kubernetes from the chart; needs helm
+	cp deploy/prometheus/coord-alerts.yml $(CHART)/files/
+	helm template coord $(CHART) --namespace coord --skip-tests > $(CHART)/../manifests.yaml
+
 lock: ## update requirements-dev.lock to the newest versions
 	@.ci/lock
-
-clean: ## delete build results and the environment
-	rm -rf $(VENV) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis

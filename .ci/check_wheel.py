@@ -1,4 +1,4 @@
-"""Build the wheel and check that it holds the package coord and nothing else.
+"""Check that the sdist is whole, and that its wheel holds the package coord and nothing else.
 
 Users must not find `workers`, `tests` or any other common name among what they can import from
 here, and a type checker must find `py.typed`.
@@ -13,13 +13,19 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 
 
-def build(target: Path) -> Path:
-    """Build one wheel into `target` and return its path."""
-    command = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps"]
-    command += ["--no-build-isolation", "--wheel-dir", str(target), str(ROOT)]
-    subprocess.run(command, check=True)
-    (wheel,) = target.glob("*.whl")
-    return wheel
+def build(source: Path, kind: str, target: Path) -> Path:
+    """Build an "sdist" or a "wheel" below `target` and return its path."""
+    command = [sys.executable, "-m", "hatchling", "build", "-t", kind, "-d", str(target / kind)]
+    subprocess.run(command, cwd=source, check=True, stdout=subprocess.DEVNULL)
+    (archive,) = (target / kind).iterdir()
+    return archive
+
+
+def missing_sources(unpacked: Path) -> list[str]:
+    """Name the files of the repository that an sdist lacks; none outside a git checkout."""
+    listed = subprocess.run(["git", "ls-files"], cwd=ROOT, capture_output=True, text=True)
+    files = (name for name in listed.stdout.splitlines() if (ROOT / name).is_file())
+    return [f"its sdist lacks {name}" for name in files if not (unpacked / name).is_file()]
 
 
 def faults(names: list[str]) -> list[str]:
@@ -45,9 +51,12 @@ def faults(names: list[str]) -> list[str]:
 def main() -> int:
     """Return 0 if the wheel is as it should be."""
     with tempfile.TemporaryDirectory() as target:
-        wheel = build(Path(target))
+        sdist = build(ROOT, "sdist", Path(target))
+        subprocess.run(["tar", "-xzf", sdist], cwd=target, check=True)
+        unpacked = Path(target, sdist.name.removesuffix(".tar.gz"))
+        wheel = build(unpacked, "wheel", Path(target))
         names = zipfile.ZipFile(wheel).namelist()
-    wrong = faults(names)
+        wrong = missing_sources(unpacked) + faults(names)
     for fault in wrong:
         sys.stderr.write(f"{wheel.name}: {fault}\n")
     if not wrong:

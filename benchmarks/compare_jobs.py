@@ -138,7 +138,7 @@ def missing() -> str:
     """Say what this machine lacks for the comparison; empty if nothing."""
     lacks = [name for name in ("celery", "dramatiq", "huey", "redis")
              if importlib.util.find_spec(name) is None]  # fmt: skip
-    found = [f"Python's {', '.join(lacks)} (pip install '.[bench]')"] if lacks else []
+    found = [f"Python's {', '.join(lacks)} (pip install --group bench)"] if lacks else []
     if not is_installed():
         found.append("redis-server (apt-get install redis-server)")
     return " and ".join(found)

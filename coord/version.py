@@ -1,3 +1,3 @@
-"""The installed version of coord, from the package metadata."""
+"""The version of coord; a test compares it with the one in pyproject.toml."""
 
-VERSION = "0.2.0"
+VERSION = "0.4.0"

@@ -27,7 +27,7 @@ def check_installed() -> None:
     missing = [name for name in _MODULES if importlib.util.find_spec(name) is None]
     if missing:
         what = " and ".join(missing)
-        raise Misuse(f"the console needs {what}: pip install 'coord[console]'")
+        raise Misuse(f"the console needs {what}: pip install {' '.join(missing)}")
 
 
 class ConsoleProcess:

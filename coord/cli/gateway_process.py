@@ -14,7 +14,7 @@ from coord.config import NodeConfig
 from coord.errors import Misuse
 
 MODULES = ("google", "h11", "hpack", "wsproto")
-EXTRA = "the gateway needs h11, hpack, protobuf and wsproto: pip install 'coord[etcd]'"
+EXTRA = "the gateway needs more packages: pip install h11 hpack protobuf wsproto"
 
 _RESTART_S = 1.0  # pause before a restart, so that a permanent fault does not cause a busy loop
 _STOP_S = 5.0

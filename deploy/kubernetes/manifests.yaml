@@ -8,9 +8,9 @@ metadata:
     app.kubernetes.io/name: coord
     app.kubernetes.io/instance: coord
     app.kubernetes.io/component: member
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: coord-0.2.0
+    helm.sh/chart: coord-0.4.0
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -30,9 +30,9 @@ metadata:
     app.kubernetes.io/name: coord
     app.kubernetes.io/instance: coord
     app.kubernetes.io/component: console
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: coord-0.2.0
+    helm.sh/chart: coord-0.4.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -52,9 +52,9 @@ metadata:
     app.kubernetes.io/name: coord
     app.kubernetes.io/instance: coord
     app.kubernetes.io/component: members
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: coord-0.2.0
+    helm.sh/chart: coord-0.4.0
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -76,9 +76,9 @@ metadata:
     app.kubernetes.io/name: coord
     app.kubernetes.io/instance: coord
     app.kubernetes.io/component: member
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: coord-0.2.0
+    helm.sh/chart: coord-0.4.0
 spec:
   selector:
     app.kubernetes.io/name: coord
@@ -96,9 +96,9 @@ metadata:
     app.kubernetes.io/name: coord
     app.kubernetes.io/instance: coord
     app.kubernetes.io/component: console
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: coord-0.2.0
+    helm.sh/chart: coord-0.4.0
 spec:
   replicas: 1  # it keeps the sessions of people in memory
   selector:
@@ -125,7 +125,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: console
-          image: "coord:0.2.0"
+          image: "coord:0.4.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -166,9 +166,9 @@ metadata:
     app.kubernetes.io/name: coord
     app.kubernetes.io/instance: coord
     app.kubernetes.io/component: steward
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: coord-0.2.0
+    helm.sh/chart: coord-0.4.0
 spec:
   selector:
     matchLabels:
@@ -194,7 +194,7 @@ spec:
       automountServiceAccountToken: false
       containers:
         - name: steward
-          image: "coord:0.2.0"
+          image: "coord:0.4.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
@@ -244,9 +244,9 @@ metadata:
     app.kubernetes.io/name: coord
     app.kubernetes.io/instance: coord
     app.kubernetes.io/component: member
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.4.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: coord-0.2.0
+    helm.sh/chart: coord-0.4.0
 spec:
   serviceName: coord-members
   replicas: 3
@@ -294,7 +294,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: member
-          image: "coord:0.2.0"
+          image: "coord:0.4.0"
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:

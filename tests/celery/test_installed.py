@@ -4,7 +4,7 @@ import pytest
 
 
 def test_celery_finds_coord() -> None:
-    reason = "Celery is not installed, so nothing in tests/celery runs: pip install 'coord[celery]'"
+    reason = "Celery is not installed, so nothing in tests/celery runs: pip install celery"
     celery = pytest.importorskip("celery", reason=reason)
     with celery.Celery(broker="coord://", set_as_current=False) as app:
         assert app.connection().transport.driver_type == "coord"

@@ -25,3 +25,9 @@ def test_nothing_is_left_marked_as_unfinished(project_files: list[str]) -> None:
 
 def test_nothing_points_into_somebodys_home(project_files: list[str]) -> None:
     assert [where for where, line in _lines(project_files) if OF_ONE_MACHINE.search(line)] == []
+
+
+def test_nothing_advises_installing_coord_from_the_package_index(project_files: list[str]) -> None:
+    # The name there belongs to another project.
+    advice = re.compile(r"""\bcoord\[[\w,-]+\](?! @)|pip install ['"]?coord(?![\w\[])""")
+    assert [where for where, line in _lines(project_files) if advice.search(line)] == []

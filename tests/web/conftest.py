@@ -1,4 +1,4 @@
-"""A node and databases for the integrations. Without `coord[web-tests]`, these are skipped."""
+"""A node and databases for the integrations. Without the group `web-tests`, these are skipped."""
 
 import importlib.util
 import os

@@ -1,6 +1,6 @@
 """Python programs written for etcd, unchanged: a client, and Patroni's way to keep its state.
 
-`pip install '.[etcd-clients]'` brings both; where they are missing these tests skip.
+`pip install --group etcd-clients` brings both; where they are missing these tests skip.
 """
 
 import subprocess

@@ -24,5 +24,5 @@ def test_a_missing_extra_is_named(tmp_path: Path) -> None:
     )
     assert ran.returncode == 2
     assert ran.stderr == (
-        "coord: the gateway needs h11, hpack, protobuf and wsproto: pip install 'coord[etcd]'\n"
+        "coord: the gateway needs more packages: pip install h11 hpack protobuf wsproto\n"
     )

@@ -14,11 +14,11 @@ from coord.errors import Misuse, NotDone
 from coord.testing.local_cluster import started_cluster
 
 
-def test_without_its_libraries_the_command_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_its_libraries_the_command_names_them(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
     error = CliRunner().invoke(console, ["--endpoints", "tcp://127.0.0.1:1"]).exception
     assert isinstance(error, Misuse)
-    assert "coord[console]" in str(error)
+    assert "pip install starlette uvicorn" in str(error)
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0:7480", "[::]:0", "console.example:80"])

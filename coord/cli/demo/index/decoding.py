@@ -104,7 +104,7 @@ def _guessed(data: bytes) -> str:
     try:
         from chardetng_py import EncodingDetector
     except ImportError:
-        detail = "code pages are told apart by the package chardetng-py, of coord[demo]"
+        detail = "code pages are told apart by the package chardetng-py, which is not installed"
         raise NotText(Reason.UNKNOWN_ENCODING, detail) from None
     detector = EncodingDetector()
     first = _HIGH.search(data)  # all code pages agree on the text before it

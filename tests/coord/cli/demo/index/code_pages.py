@@ -4,4 +4,4 @@ from importlib.util import find_spec
 
 import pytest
 
-needs_detector = pytest.mark.skipif(not find_spec("chardetng_py"), reason="needs coord[demo]")
+needs_detector = pytest.mark.skipif(not find_spec("chardetng_py"), reason="needs chardetng-py")
