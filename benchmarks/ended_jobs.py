@@ -42,7 +42,7 @@ from coord.store.spans import prefix_end
 from coord.testing.local_cluster import wait_for
 from coord.workers.console.job_times import read_job_times
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.listing import search
+from coord.workers.jobs.search import search
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 

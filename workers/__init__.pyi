@@ -66,12 +66,12 @@ from coord.workers.gates.conditions import Waited as Waited
 from coord.workers.gates.gate import Gate as Gate
 from coord.workers.gates.gate import GateState as GateState
 from coord.workers.gates.store import GateStore as GateStore
-from coord.workers.jobs.finding import Found as Found
 from coord.workers.jobs.job import Backoff as Backoff
 from coord.workers.jobs.job import Ending as Ending
 from coord.workers.jobs.job import Job as Job
 from coord.workers.jobs.job import JobId as JobId
 from coord.workers.jobs.keys import Places as Places
+from coord.workers.jobs.lookup import Found as Found
 from coord.workers.jobs.new_job import NewJob as NewJob
 from coord.workers.jobs.new_job import WhenTaken as WhenTaken
 from coord.workers.jobs.options import Unique as Unique
@@ -84,7 +84,7 @@ from coord.workers.limits.store import LimitView as LimitView
 from coord.workers.outbox.outbox import Outbox as Outbox
 from coord.workers.outbox.outbox import Pending as Pending
 from coord.workers.outbox.relay import Relay as Relay
-from coord.workers.pipelines.job_explaining import explain_job as explain_job
+from coord.workers.pipelines.job_explanation import explain_job as explain_job
 from coord.workers.pipelines.progress import GroupProgress as GroupProgress
 from coord.workers.pipelines.progress import PipelineProgress as PipelineProgress
 from coord.workers.pipelines.results import Failure as Failure

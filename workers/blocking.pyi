@@ -9,27 +9,27 @@ from coord.recipes.face import Face as Face
 from coord.recipes.parts.timer import Timer
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.store import FlowView
-from coord.workers.gates.gate import Gate, GateState, Note
-from coord.workers.gates.reading import GateExplanation
+from coord.workers.gates.evaluation import GateExplanation
+from coord.workers.gates.gate import Gate, GateEvent, GateState
 from coord.workers.jobs.activity import Activity, Source
-from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import Ending, Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.listing import Page
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.jobs.waiting import Told
+from coord.workers.jobs.waits import Told
 from coord.workers.limits.rule import Limit
+from coord.workers.limits.store import LimitStatus as LimitsStanding
 from coord.workers.limits.store import LimitView
-from coord.workers.limits.store import Standing as LimitsStanding
-from coord.workers.pipelines.explaining import PipelineExplanation
+from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.editing import Version
+from coord.workers.schedules.edits import Version
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Schedule, StartedId
 from coord.workers.schedules.store import Fired, Listed
@@ -74,7 +74,7 @@ class GateStore:
         """Return all gates and their states, by name."""
     def explain(self, name: str) -> GateExplanation:
         """Return the state of a gate and what it waits for, in two round trips."""
-    def history(self, name: str) -> tuple[Note, ...]:
+    def history(self, name: str) -> tuple[GateEvent, ...]:
         """Return the history of a gate, oldest event first."""
     def signal(self, name: str, signal: str, message: str = ..., by: str = ...) -> None:
         """Give a signal to a gate; it remains until the gate has used it or is redefined."""

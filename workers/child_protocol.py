@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
+from coord.old_names.renamed import add_old_names
 from coord.workers.jobs.functions import Batching, Parameters
 from coord.workers.jobs.new_job import WhenTaken
 
@@ -25,7 +26,7 @@ _CONTINUES = range(0x80, 0xC0)  # bytes of UTF-8 that do not start a character
 # --- to the child -------------------------------------------------------------------------------
 
 
-class Begin(msgspec.Struct, frozen=True, array_like=True, tag=1):
+class Configure(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Sent once the application is loaded: how the child has to run jobs.
 
     Attributes:
@@ -39,7 +40,7 @@ class Begin(msgspec.Struct, frozen=True, array_like=True, tag=1):
     tell_rss: bool = False
 
 
-class Run(msgspec.Struct, frozen=True, array_like=True, tag=2):
+class RunJob(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """Run this job; `value` is the job as stored, `position` a newer checkpoint than that has.
 
     With `members` it is one call of a batch function for those jobs, and `value` has only their
@@ -52,7 +53,7 @@ class Run(msgspec.Struct, frozen=True, array_like=True, tag=2):
     attempt: int
     value: bytes
     position: str = ""
-    members: "tuple[Run, ...]" = ()
+    members: "tuple[RunJob, ...]" = ()
 
     def includes(self, run: int) -> bool:
         """Tell whether a number is that of this run, or of one of its members."""
@@ -70,7 +71,7 @@ class Recall(msgspec.Struct, frozen=True, array_like=True, tag=4):
     """Return the jobs that have not been started; the answer is Recalled."""
 
 
-class TellLog(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class RequestLog(msgspec.Struct, frozen=True, array_like=True, tag=5):
     """Send a job's output after byte `beyond` of its log as soon as there is any: one Said."""
 
     run: int
@@ -92,7 +93,7 @@ class Probe(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """Tell whether the event loop is blocked; the answer is Probed."""
 
 
-class Told(msgspec.Struct, frozen=True, array_like=True, tag=9):
+class ToFlow(msgspec.Struct, frozen=True, array_like=True, tag=9):
     """A message to a durable function; see `flows.messages`."""
 
     run: int
@@ -150,7 +151,7 @@ class Started(msgspec.Struct, frozen=True, array_like=True, tag=40):
     run: int
 
 
-class Report(msgspec.Struct, frozen=True, array_like=True, tag=12):
+class ProgressReport(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """The progress of a job."""
 
     run: int
@@ -217,7 +218,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     had_company: bool = False
 
 
-class PutOff(msgspec.Struct, frozen=True, array_like=True, tag=15):
+class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):
     """A job that asked to be run later; this is not a failure."""
 
     run: int
@@ -244,7 +245,7 @@ class Checkpoint(msgspec.Struct, frozen=True, array_like=True, tag=20):
     position: str
 
 
-class Asked(msgspec.Struct, frozen=True, array_like=True, tag=22):
+class FromFlow(msgspec.Struct, frozen=True, array_like=True, tag=22):
     """A message of a durable function; see `flows.messages`."""
 
     run: int
@@ -272,7 +273,7 @@ class Recalled(msgspec.Struct, frozen=True, array_like=True, tag=16):
     last: int = 0
 
 
-class Said(msgspec.Struct, frozen=True, array_like=True, tag=17):
+class LogChunk(msgspec.Struct, frozen=True, array_like=True, tag=17):
     """Output of a job, from byte `start` of its log on; all the rest if the job has ended."""
 
     run: int
@@ -281,17 +282,19 @@ class Said(msgspec.Struct, frozen=True, array_like=True, tag=17):
     is_last: bool = False
 
 
-ToChild = Begin | Run | Cancel | Recall | TellLog | Stopping | Interrupt | Probe | Told | Lost
-Outcome = Finished | Failed | PutOff | Stopped
-News = Started | Report | Checkpoint | Said | Asked
-FromChild = Loaded | NotLoaded | News | Outcome | Recalled | Probed
+ToChild = (
+    Configure | RunJob | Cancel | Recall | RequestLog | Stopping | Interrupt | Probe | ToFlow | Lost
+)
+Outcome = Finished | Failed | Snoozed | Stopped
+JobEvent = Started | ProgressReport | Checkpoint | LogChunk | FromFlow
+FromChild = Loaded | NotLoaded | JobEvent | Outcome | Recalled | Probed
 
 _encoder = msgspec.msgpack.Encoder()
 to_child: msgspec.msgpack.Decoder[ToChild] = msgspec.msgpack.Decoder(ToChild)
 from_child: msgspec.msgpack.Decoder[FromChild] = msgspec.msgpack.Decoder(FromChild)
 
 
-class NotOurs(Exception):
+class FramingError(Exception):
     """The data in a pipe was not written by the other end of this protocol."""
 
 
@@ -317,7 +320,7 @@ class Frames:
         """Yield the messages that this data completes.
 
         Raises:
-            NotOurs: a length above the limit.
+            FramingError: a length above the limit.
         """
         self._buffer += data
         at, end = 0, len(self._buffer)
@@ -325,7 +328,7 @@ class Frames:
         while end - at >= _LENGTH.size:
             (size_bytes,) = _LENGTH.unpack_from(self._buffer, at)
             if size_bytes > MESSAGE_BYTES_MAX:
-                raise NotOurs(f"{size_bytes} bytes; {MESSAGE_BYTES_MAX} are allowed")
+                raise FramingError(f"{size_bytes} bytes; {MESSAGE_BYTES_MAX} are allowed")
             if end - at - _LENGTH.size < size_bytes:
                 break
             at += _LENGTH.size
@@ -342,7 +345,7 @@ def sendable(text: str) -> str:
 
 # --- the output of jobs ---------------------------------------------------------------------------
 
-Listen = Callable[[int, bytes, bool], None]
+LogListener = Callable[[int, bytes, bool], None]
 """Receives a part of a log: the number of its first byte, the bytes, whether they are the last."""
 
 
@@ -363,9 +366,9 @@ class Tail:
         self._kept = bytearray()
         self._dropped = 0
         self._shortening = threading.RLock()
-        self._listen: Listen | None = None
+        self._listen: LogListener | None = None
         self._asked: int | None = None
-        self._heard = 0
+        self._delivered = 0
 
     @property
     def written(self) -> int:
@@ -391,15 +394,15 @@ class Tail:
             return _read(kept)
         return "…" + _read(_from_character(kept))
 
-    def ask(self, beyond: int, listen: Listen) -> None:
+    def ask(self, beyond: int, listen: LogListener) -> None:
         """Call `listen` with the output after byte `beyond`, as soon as there is any.
 
         It is called once more, with the rest, when the log is closed.
         """
         self._listen, self._asked = listen, beyond
-        self.tell()
+        self.notify()
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         """Call the listener if there is new output."""
         if self._asked is not None:
             with self._shortening:
@@ -410,7 +413,7 @@ class Tail:
         if self._listen is not None:
             with self._shortening:
                 self._asked = None
-                self._say(self._heard, is_last=True)
+                self._deliver(self._delivered, is_last=True)
                 self._listen = None
 
     def forget(self) -> None:
@@ -426,16 +429,16 @@ class Tail:
         asked = self._asked
         if asked is not None and self.written > asked:
             self._asked = None
-            self._say(asked, is_last=False)
+            self._deliver(asked, is_last=False)
 
-    def _say(self, beyond: int, *, is_last: bool) -> None:
+    def _deliver(self, beyond: int, *, is_last: bool) -> None:
         assert self._listen is not None
         self._shorten()
         data = bytes(self._kept[max(0, beyond - self._dropped) :])
         if beyond < self._dropped:
             data = _from_character(data)
-        self._heard = self.written
-        self._listen(self._heard - len(data), data, is_last)
+        self._delivered = self.written
+        self._listen(self._delivered - len(data), data, is_last)
 
     def _shorten(self) -> None:
         beyond = len(self._kept) - self._bytes_max
@@ -454,3 +457,6 @@ def _from_character(data: bytes) -> bytes:
 
 def _read(data: bytes) -> str:
     return data.decode(errors="backslashreplace")
+
+
+add_old_names(__name__)

@@ -1,12 +1,12 @@
 """The exceptions of the job framework, each a subclass of an exception of `coord.errors`."""
 
 from coord.errors import CoordError, Misuse, Refused
+from coord.workers.jobs.bad_arguments import BadArguments as BadArguments
 from coord.workers.jobs.errors import DuplicateJob as DuplicateJob
 from coord.workers.jobs.errors import JobFailed as JobFailed
 from coord.workers.jobs.errors import NotKept as NotKept
 from coord.workers.jobs.errors import NotReplayable as NotReplayable
 from coord.workers.jobs.errors import UnknownJob as UnknownJob
-from coord.workers.jobs.job import BadArguments as BadArguments
 from coord.workers.jobs.job import JobId
 
 

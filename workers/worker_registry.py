@@ -7,6 +7,7 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
+from coord.old_names.renamed import add_old_names
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
@@ -21,7 +22,7 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queue_patterns import best_match
 
-JOBS_TOLD_MAX = 50
+JOBS_LISTED_MAX = 50
 KINDS_MAX = 16  # kinds of left jobs read per queue
 ITEMS_MAX = 1000  # jobs read per kind
 
@@ -52,7 +53,7 @@ class WorkerEntry(msgspec.Struct, frozen=True):
         ending: how it was told to stop; "" if it was not.
         children: process ids of its child processes.
         held: number of jobs it holds.
-        jobs: the first of those, at most JOBS_TOLD_MAX.
+        jobs: the first of those, at most JOBS_LISTED_MAX.
         done: number of jobs that succeeded.
         failed: number of failed attempts.
         clock_ahead_ms: how far its clock is ahead of the members' clocks, in whole seconds;
@@ -92,7 +93,7 @@ class WorkerEntry(msgspec.Struct, frozen=True):
         return best_match(self.given_queues, queue) is not None
 
 
-class Order(Enum):
+class WorkerCommand(Enum):
     """Orders to a worker."""
 
     DRAIN = "drain"  #: claim no more jobs, let running ones finish, then exit
@@ -107,7 +108,7 @@ async def living_workers(client: KeyStore, places: Places) -> list[WorkerEntry]:
     return [entry for entry in entries if entry is not None]
 
 
-async def give_order(client: KeyStore, places: Places, worker: str, order: Order) -> int:
+async def send_command(client: KeyStore, places: Places, worker: str, order: WorkerCommand) -> int:
     """Give an order to a worker; if it ends before it receives the order, that is deleted.
 
     Returns:
@@ -132,16 +133,16 @@ def read_entry(value: bytes) -> WorkerEntry | None:
         return None
 
 
-def read_order(value: bytes) -> Order | None:
+def read_command(value: bytes) -> WorkerCommand | None:
     """Return a decoded order; None if the value is not one."""
     try:
-        return Order(value.decode(errors="replace"))
+        return WorkerCommand(value.decode(errors="replace"))
     except ValueError:
         return None
 
 
 @frozen
-class Knowing:
+class WorkerFunctions:
     """A living worker and its job functions; None if it does not publish them."""
 
     worker: WorkerEntry
@@ -160,7 +161,7 @@ class Knowing:
 
 async def knowing_workers(
     client: KeyStore, places: Places, workers: Sequence[WorkerEntry] | None = None
-) -> list[Knowing]:
+) -> list[WorkerFunctions]:
     """Return the living workers, by name, with their job functions.
 
     Args:
@@ -175,10 +176,10 @@ async def knowing_workers(
             record = await client.get(places.functions_of(each.functions), prefix=True, limit=1)
             found = only(record)
             known[each.functions] = decode_functions(found.value) if found else None
-    return [Knowing(each, known[each.functions]) for each in living]
+    return [WorkerFunctions(each, known[each.functions]) for each in living]
 
 
-def nobody_runs(living: Iterable[Knowing], queue: str, wanted: Wanted) -> bool:
+def nobody_runs(living: Iterable[WorkerFunctions], queue: str, wanted: Wanted) -> bool:
     """Tell whether none of these workers runs such jobs of a queue."""
     return all(each.fault(queue, wanted) for each in living)
 
@@ -228,7 +229,7 @@ async def why_unrun(
 
 
 async def unrun_in(
-    client: KeyStore, places: Places, queue: str, living: Iterable[Knowing]
+    client: KeyStore, places: Places, queue: str, living: Iterable[WorkerFunctions]
 ) -> list[Wanted]:
     """Return the requirements of left jobs in a queue that no living worker meets."""
     kinds = await wanted_in(client, places, queue)
@@ -236,7 +237,7 @@ async def unrun_in(
 
 
 async def left_unrun(
-    client: KeyStore, places: Places, queue: str, living: Iterable[Knowing]
+    client: KeyStore, places: Places, queue: str, living: Iterable[WorkerFunctions]
 ) -> list[tuple[Wanted, frozenset[str]]]:
     """Return the left jobs of a queue that no living worker can run: requirements and first items.
 
@@ -252,3 +253,6 @@ async def left_unrun(
         items = frozenset(kv.key.rpartition(b"/")[2].decode() for kv in reply.kvs)
         found.append((wanted, items))
     return found
+
+
+add_old_names(__name__)

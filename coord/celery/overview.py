@@ -19,7 +19,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.steward.reading import read_keys
+from coord.workers.steward.bulk_reads import read_keys
 
 SPACES_MAX = 1000
 COUNTED_MAX = 10_000

@@ -13,7 +13,7 @@ from coord.client.racing import first_of
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch
-from coord.workers.steward.reading import read_keys
+from coord.workers.steward.bulk_reads import read_keys
 
 SINGLE_MAX = 100
 RETRY_S = 0.2

@@ -13,9 +13,9 @@ from django.urls import path, reverse
 from coord.django import framework
 from coord.django.backend import Backend
 from coord.errors import CoordError
-from coord.workers.jobs.job import headline
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.tracebacks import headline
 
 STATES = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
 DEAD_SHOWN = 5  # of each queue

@@ -25,8 +25,8 @@ from coord.errors import Misuse
 from coord.workers.app.call import Call
 from coord.workers.facade.app import App
 from coord.workers.facade.django_setup import DjangoConnections
-from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.options import JobOptions
 

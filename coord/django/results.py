@@ -13,9 +13,10 @@ from msgspec.structs import replace
 from coord.django.framework import base
 from coord.workers.app.handle import result_of
 from coord.workers.codecs.chain import Codecs
-from coord.workers.jobs.finding import Found
-from coord.workers.jobs.job import Attempt, headline
+from coord.workers.jobs.job import Attempt
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.states import State
+from coord.workers.jobs.tracebacks import headline
 from coord.workers.views.job_text import attempts_of
 
 _STATUS = {

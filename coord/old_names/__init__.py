@@ -1,7 +1,7 @@
 """Keeps every import path of a released version working.
 
-`moved` has the table of all modules that have moved. `top_level` lets programs import `workers`,
-`recipes` and `transport` without `coord.` in front.
+`moved` has the table of all modules that have moved, `renamed` that of the objects in them.
+`top_level` lets programs import `workers`, `recipes` and `transport` without `coord.` in front.
 """
 
 from coord.old_names.top_level import SUBMODULES, stand_in

@@ -10,6 +10,8 @@ from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 from typing import Any
 
+from coord.old_names.renamed import add_old_names
+
 MOVED = {
     "coord.celery.command": "coord.cli.celery",
     "coord.celery.joint": "coord.celery.batch",
@@ -332,13 +334,23 @@ MOVED = {
     "coord.workers.demo.texts_command": "coord.cli.demo.texts_command",
     "coord.workers.gates.blocking": "coord.workers.blocking",
     "coord.workers.gates.errors": "coord.workers.errors",
-    "coord.workers.gates.explaining": "coord.workers.gates.reading",
+    "coord.workers.gates.explaining": "coord.workers.gates.evaluation",
     "coord.workers.gates.given": "coord.workers.gates.conditions",
     "coord.workers.gates.history": "coord.workers.gates.chore",
     "coord.workers.gates.keeper": "coord.workers.gates.chore",
-    "coord.workers.gates.looking": "coord.workers.gates.reading Sight=GateReading look=read_gate",
-    "coord.workers.limits.bucket": "coord.workers.limits.rule",
+    "coord.workers.gates.looking": (
+        "coord.workers.gates.evaluation Sight=GateReading look=read_gate"
+    ),
+    "coord.workers.gates.reading": "coord.workers.gates.evaluation",
+    "coord.workers.jobs.cancelling": "coord.workers.jobs.cancellation",
+    "coord.workers.jobs.enqueueing": "coord.workers.jobs.enqueue",
+    "coord.workers.jobs.finding": "coord.workers.jobs.lookup",
+    "coord.workers.jobs.sending": "coord.workers.jobs.index_fallback",
+    "coord.workers.jobs.waiting": "coord.workers.jobs.waits",
+    "coord.workers.jobs.waking": "coord.workers.jobs.wakeup",
+    "coord.workers.limits.deciding": "coord.workers.limits.fifo",
     "coord.workers.limits.reading": "coord.workers.limits.store",
+    "coord.workers.limits.revoking": "coord.workers.limits.revoker",
     "coord.workers.living.knowing": "coord.workers.worker_registry",
     "coord.workers.living.roll": "coord.workers.worker_registry",
     "coord.workers.model.bad_arguments": "coord.workers.jobs.job",
@@ -354,6 +366,8 @@ MOVED = {
     "coord.workers.model.states": (
         "coord.workers.jobs.states Move=coord.workers.jobs.transitions:Move"
     ),
+    "coord.workers.monitoring.counting": "coord.workers.monitoring.job_counts",
+    "coord.workers.monitoring.serving": "coord.workers.monitoring.server",
     "coord.workers.overview.cluster_facts": "coord.diagnostics.cluster_facts",
     "coord.workers.overview.cluster_findings": "coord.diagnostics.cluster_findings",
     "coord.workers.overview.finding": "coord.diagnostics.finding",
@@ -366,15 +380,21 @@ MOVED = {
     ),
     "coord.workers.overview.network_findings": "coord.diagnostics.network_findings",
     "coord.workers.pipelines.blocking": "coord.workers.blocking",
+    "coord.workers.pipelines.cancelling": "coord.workers.pipelines.cancellation",
     "coord.workers.pipelines.codec": "coord.workers.pipelines.run",
     "coord.workers.pipelines.errors": "coord.workers.errors",
+    "coord.workers.pipelines.explaining": "coord.workers.pipelines.explanation",
+    "coord.workers.pipelines.forgetting": "coord.workers.pipelines.cleanup",
     "coord.workers.pipelines.from_app": "coord.workers.app.stages",
-    "coord.workers.pipelines.job_ends": "coord.workers.pipelines.stepping",
+    "coord.workers.pipelines.job_ends": "coord.workers.pipelines.stepper",
+    "coord.workers.pipelines.job_explaining": "coord.workers.pipelines.job_explanation",
     "coord.workers.pipelines.pages": "coord.workers.pipelines.release",
     "coord.workers.pipelines.places": "coord.workers.pipelines.keys",
     "coord.workers.pipelines.retrying": "coord.workers.pipelines.store",
-    "coord.workers.pipelines.tally": "coord.workers.pipelines.plan",
-    "coord.workers.pipelines.view": "coord.workers.pipelines.stepping",
+    "coord.workers.pipelines.spawning": "coord.workers.pipelines.spawns",
+    "coord.workers.pipelines.starting": "coord.workers.pipelines.start",
+    "coord.workers.pipelines.stepping": "coord.workers.pipelines.stepper",
+    "coord.workers.pipelines.view": "coord.workers.pipelines.stepper",
     "coord.workers.port": "coord.workers.interfaces",
     "coord.workers.result_leases": (
         "coord.recipes.parts.expiry ENDINGS_MAX=KEYS_MAX ResultLeases=ExpiryLeases"
@@ -447,32 +467,35 @@ MOVED = {
     "coord.workers.running.wire": "coord.workers.child_protocol",
     "coord.workers.running.worker": "coord.workers.worker.worker LUCK=RANDOM",
     "coord.workers.schedules.agenda": "coord.workers.schedules.chore",
-    "coord.workers.schedules.asking": "coord.workers.schedules.editing",
+    "coord.workers.schedules.asking": "coord.workers.schedules.edits",
     "coord.workers.schedules.author": "coord.process.user",
     "coord.workers.schedules.blocking": "coord.workers.blocking",
     "coord.workers.schedules.cache": "coord.workers.schedules.chore",
     "coord.workers.schedules.cancelling": "coord.workers.schedules.chore",
     "coord.workers.schedules.codec": "coord.workers.schedules.schedule",
     "coord.workers.schedules.due": "coord.workers.schedules.times",
+    "coord.workers.schedules.editing": "coord.workers.schedules.edits",
     "coord.workers.schedules.errors": "coord.workers.errors",
-    "coord.workers.schedules.history": "coord.workers.schedules.editing",
+    "coord.workers.schedules.history": "coord.workers.schedules.edits",
     "coord.workers.schedules.intent": "coord.workers.schedules.checks",
     "coord.workers.schedules.making": "coord.workers.schedules.schedule",
-    "coord.workers.schedules.manual_runs": "coord.workers.schedules.editing",
+    "coord.workers.schedules.manual_runs": "coord.workers.schedules.edits",
     "coord.workers.schedules.pitfalls": "coord.workers.schedules.checks",
     "coord.workers.schedules.places": "coord.workers.schedules.keys",
     "coord.workers.schedules.reading": "coord.workers.schedules.firing",
     "coord.workers.schedules.seen": "coord.workers.schedules.chore Seen=ScheduleCache",
     "coord.workers.schedules.values": "coord.workers.schedules.schedule",
     "coord.workers.schedules.zones": "coord.workers.schedules.times",
+    "coord.workers.statistics.reading": "coord.workers.statistics.reader",
+    "coord.workers.statistics.writing": "coord.workers.statistics.writer",
     "coord.workers.steps.cancel": "coord.workers.jobs.transitions",
     "coord.workers.steps.due": "coord.workers.jobs.transitions",
     "coord.workers.steps.enqueue": "coord.workers.jobs.transitions",
     "coord.workers.steps.hand": (
-        "coord.workers.jobs.transitions hand=assign handed=coord.workers.worker.fetcher:handed "
-        "note_of=coord.workers.worker.fetcher:note_of "
-        "slot_key=coord.workers.worker.fetcher:slot_key "
-        "NUMBER_BYTES=coord.workers.worker.fetcher:NUMBER_BYTES"
+        "coord.workers.jobs.transitions hand=assign handed=coord.workers.worker.offers:handed "
+        "note_of=coord.workers.worker.offers:assignment_key "
+        "slot_key=coord.workers.worker.offers:slot_key "
+        "NUMBER_BYTES=coord.workers.worker.offers:NUMBER_BYTES"
     ),
     "coord.workers.steps.held": "coord.workers.jobs.transitions",
     "coord.workers.steps.leave": "coord.workers.jobs.transitions",
@@ -484,27 +507,28 @@ MOVED = {
     "coord.workers.steward.moving": "coord.workers.steward.chore",
     "coord.workers.steward.news": "coord.workers.steward.chore",
     "coord.workers.steward.parking": "coord.workers.limits.chore",
+    "coord.workers.steward.reading": "coord.workers.steward.bulk_reads",
     "coord.workers.steward.together": "coord.recipes.parts.waiting together=first_of",
-    "coord.workers.store.cancelling": "coord.workers.jobs.cancelling",
-    "coord.workers.store.collecting": "coord.workers.jobs.waiting",
-    "coord.workers.store.enqueueing": "coord.workers.jobs.enqueueing",
-    "coord.workers.store.finding": "coord.workers.jobs.finding",
-    "coord.workers.store.found": "coord.workers.jobs.finding",
-    "coord.workers.store.holding": "coord.workers.jobs.finding",
+    "coord.workers.store.cancelling": "coord.workers.jobs.cancellation",
+    "coord.workers.store.collecting": "coord.workers.jobs.waits",
+    "coord.workers.store.enqueueing": "coord.workers.jobs.enqueue",
+    "coord.workers.store.finding": "coord.workers.jobs.lookup",
+    "coord.workers.store.found": "coord.workers.jobs.lookup",
+    "coord.workers.store.holding": "coord.workers.jobs.lookup",
     "coord.workers.store.jobs": "coord.workers.jobs.store",
     "coord.workers.store.listing": "coord.workers.jobs.listing",
     "coord.workers.store.log_following": "coord.workers.jobs.logs",
-    "coord.workers.store.many": "coord.workers.jobs.enqueueing",
+    "coord.workers.store.many": "coord.workers.jobs.enqueue",
     "coord.workers.store.new": "coord.workers.jobs.new_job",
     "coord.workers.store.new_job": "coord.workers.jobs.new_job",
-    "coord.workers.store.purging": "coord.workers.jobs.cancelling",
+    "coord.workers.store.purging": "coord.workers.jobs.cancellation",
     "coord.workers.store.queues": "coord.workers.jobs.queues",
-    "coord.workers.store.replaying": "coord.workers.jobs.enqueueing",
+    "coord.workers.store.replaying": "coord.workers.jobs.enqueue",
     "coord.workers.store.searching": "coord.workers.jobs.listing",
-    "coord.workers.store.shared_waiting": "coord.workers.jobs.waiting",
+    "coord.workers.store.shared_waiting": "coord.workers.jobs.waits",
     "coord.workers.store.site": "coord.workers.jobs.site",
     "coord.workers.store.slots": "coord.workers.jobs.site",
-    "coord.workers.store.waiting": "coord.workers.jobs.waiting",
+    "coord.workers.store.waiting": "coord.workers.jobs.waits",
     "coord.workers.testing.at_hand": "coord.simulation.jobs.harness.samples",
     "coord.workers.testing.at_work": "coord.workers.testing.running_worker",
     "coord.workers.testing.endings": "coord.workers.testing.running_worker",
@@ -580,7 +604,7 @@ MOVED = {
     "coord.workers.testing.slow_client": "coord.simulation.jobs.harness.slow_client",
     "coord.workers.testing.spots": "coord.simulation.jobs.job_keys",
     "coord.workers.testing.steward_term": "coord.simulation.jobs.harness.steward_term",
-    "coord.workers.time_limit": "coord.workers.jobs.waiting",
+    "coord.workers.time_limit": "coord.workers.jobs.waits",
     "coord.workers.timer": (
         "coord.recipes.parts.timer until_told=coord.recipes.parts.waiting:until_told"
     ),
@@ -588,11 +612,12 @@ MOVED = {
     "coord.workers.wire.messages": "coord.workers.child_protocol",
     "coord.workers.worker.cancels": "coord.workers.worker.job_requests",
     "coord.workers.worker.echo": "coord.process.echo",
+    "coord.workers.worker.gathering": "coord.workers.worker.pending_batches",
     "coord.workers.worker.joining": "coord.client.racing",
     "coord.workers.worker.log_feeds": "coord.workers.worker.job_requests",
-    "coord.workers.worker.offers": "coord.workers.worker.fetcher",
     "coord.workers.worker.processors": "coord.workers.worker.settings",
     "coord.workers.worker.reload": "coord.cli.jobs.reload",
+    "coord.workers.worker.spawning": "coord.workers.worker.spawns",
     "coord.workers.worker.tally": "coord.workers.worker.telemetry",
     "coord.workers.worker.verdict": "coord.workers.worker.held_job",
 }
@@ -632,6 +657,7 @@ class SameModule:
     def exec_module(self, module: ModuleType) -> None:
         """Put the module with the new name into `sys.modules`, where `import` looks."""
         sys.modules[module.__name__] = found = importlib.import_module(self._spec.name)
+        add_old_names(found.__name__)
         for name in self._names:
             old, _, new = name.partition("=")
             home, _, attribute = new.rpartition(":")

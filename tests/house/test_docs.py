@@ -12,7 +12,7 @@ import pytest
 from coord import recipes
 from coord.cli.access import ACCESS_PARAMETERS
 from coord.cli.main import main
-from coord.workers.jobs.states import STEPS
+from coord.workers.jobs.states import TRANSITIONS
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = ROOT / "docs" / "commands"
@@ -178,7 +178,7 @@ def test_the_page_of_jobs_has_every_change_of_state() -> None:
     shown = dict(re.findall(r"^\| (\w+) \|.*\|(.*)\|$", page, re.MULTILINE))
     missing = [
         (state.value, after.value)
-        for (state, _), afters in STEPS.items()
+        for (state, _), afters in TRANSITIONS.items()
         for after in afters
         if after.value not in shown[state.value]
     ]

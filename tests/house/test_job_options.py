@@ -8,7 +8,7 @@ import pytest
 from coord.aliases import alias_of, unit_of
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.options import OPTIONS, STORED, JobOptions
-from coord.workers.pipelines.spec import Call
+from coord.workers.pipelines.spec import JobTemplate
 from tests.house.blocking_types import ROOT, tidied
 
 TYPES = ROOT / "workers" / "jobs" / "option_types.py"
@@ -48,11 +48,11 @@ def test_the_types_and_the_docs_are_those_of_the_table() -> None:
 
 @pytest.mark.parametrize("name", STORED)
 def test_both_stored_forms_have_an_option_with_its_default(name: str) -> None:
-    assert getattr(Job("f"), name) == getattr(Call("f"), name) == getattr(JobOptions(), name)
+    assert getattr(Job("f"), name) == getattr(JobTemplate("f"), name) == getattr(JobOptions(), name)
 
 
 def test_a_pipeline_stores_nothing_but_options() -> None:
-    assert set(Call.__struct_fields__) - set(OPTIONS) == {"name", "args"}
+    assert set(JobTemplate.__struct_fields__) - set(OPTIONS) == {"name", "args"}
 
 
 def write_options() -> None:

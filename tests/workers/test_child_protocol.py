@@ -6,19 +6,19 @@ import pytest
 
 from coord.workers.child_protocol import (
     MESSAGE_BYTES_MAX,
-    Begin,
     Cancel,
+    Configure,
     Failed,
     Finished,
     Frames,
+    FramingError,
     FromChild,
     Loaded,
-    NotOurs,
-    PutOff,
+    ProgressReport,
     Recall,
     Recalled,
-    Report,
-    Run,
+    RunJob,
+    Snoozed,
     Spawned,
     ToChild,
     from_child,
@@ -27,17 +27,17 @@ from coord.workers.child_protocol import (
 )
 
 TO: list[ToChild] = [
-    Begin(True, 4, True),
-    Run(1, "q:5", 2, b"value"),
+    Configure(True, 4, True),
+    RunJob(1, "q:5", 2, b"value"),
     Cancel(1, "why"),
     Recall(),
 ]
 FROM: list[FromChild] = [
     Loaded({"f": "child"}),
-    Report(1, 2, 3, "half"),
+    ProgressReport(1, 2, 3, "half"),
     Finished(1, 10, b"1", b"", "log", (Spawned("q", 4, b"job"),), 5),
     Failed(1, 10, "why", False, 5, "log", 7),
-    PutOff(1, 10, 250),
+    Snoozed(1, 10, 250),
     Recalled((1, 2)),
 ]
 
@@ -64,5 +64,5 @@ def test_messages_cut_into_pieces_are_put_together(step: int) -> None:
 
 
 def test_a_length_beyond_the_bound_is_not_waited_for() -> None:
-    with pytest.raises(NotOurs, match="are allowed"):
+    with pytest.raises(FramingError, match="are allowed"):
         Frames().feed(struct.pack(">I", MESSAGE_BYTES_MAX + 1))

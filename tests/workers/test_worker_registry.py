@@ -18,19 +18,19 @@ from coord.workers.testing.running_worker import DEADLINE_S, ended, shows, worki
 from coord.workers.worker.registration import Registration
 from coord.workers.worker.shutdown import Shutdown, Urgency
 from coord.workers.worker_registry import (
-    Order,
+    WorkerCommand,
     WorkerEntry,
-    give_order,
     living_workers,
+    read_command,
     read_entry,
-    read_order,
+    send_command,
 )
 
 PLACES = Places()
 ENTRY = WorkerEntry("w", "host", 1, "1.0", ("default",), 2)
 
 
-def obey_nothing(order: Order) -> None:
+def obey_nothing(order: WorkerCommand) -> None:
     raise AssertionError(order)
 
 
@@ -61,18 +61,18 @@ async def test_a_second_worker_of_a_name_waits_until_the_first_is_gone() -> None
 @in_loop
 async def test_orders_reach_a_living_worker_once_and_old_ones_do_not() -> None:
     client = LocalCluster().client()
-    obeyed: list[Order] = []
-    assert await give_order(client, PLACES, "w", Order.STOP) == 0
-    await client.put(PLACES.order("w"), Order.STOP.value)
+    obeyed: list[WorkerCommand] = []
+    assert await send_command(client, PLACES, "w", WorkerCommand.STOP) == 0
+    await client.put(PLACES.order("w"), WorkerCommand.STOP.value)
     async with client.session() as session:
         registration = Registration(client, session, PLACES, lambda: ENTRY, obeyed.append)
         await registration.enter()
-        following = asyncio.create_task(registration.follow_orders())
-        assert await give_order(client, PLACES, "w", Order.DRAIN) > 0
+        following = asyncio.create_task(registration.follow_commands())
+        assert await send_command(client, PLACES, "w", WorkerCommand.DRAIN) > 0
         await client.put(PLACES.order("w"), "nonsense")
         await settle()
         following.cancel()
-    assert obeyed == [Order.DRAIN]
+    assert obeyed == [WorkerCommand.DRAIN]
     assert not (await client.get(PLACES.order("w"))).kvs
 
 
@@ -81,15 +81,15 @@ async def test_an_order_that_a_worker_did_not_hear_goes_with_it() -> None:
     client = LocalCluster().client()
     async with client.session() as session:
         await Registration(client, session, PLACES, lambda: ENTRY, obey_nothing).enter()
-        assert await give_order(client, PLACES, "w", Order.DRAIN) > 0
+        assert await send_command(client, PLACES, "w", WorkerCommand.DRAIN) > 0
         assert (await client.get(PLACES.order("w"))).kvs
     assert not (await client.get(PLACES.order("w"))).kvs
 
 
 def test_values_that_are_neither_entry_nor_order_are_passed_over() -> None:
     assert read_entry(b"no entry") is None
-    assert read_order(b"no order") is None
-    assert read_order(b"\xff") is None
+    assert read_command(b"no order") is None
+    assert read_command(b"\xff") is None
 
 
 @in_loop

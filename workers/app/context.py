@@ -20,7 +20,7 @@ from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.run_info import RunInfo, run_of
-from coord.workers.jobs.waiting import Told
+from coord.workers.jobs.waits import Told
 
 
 class Retry(Exception):

@@ -18,11 +18,11 @@ from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.app.context import body_here, said_to_wait
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
-from coord.workers.jobs.finding import Found, find, find_surely
 from coord.workers.jobs.job import Ending, JobId
+from coord.workers.jobs.lookup import Found, find, find_surely
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.waiting import Told, time_limit
+from coord.workers.jobs.waits import Told, time_limit
 
 R = TypeVar("R")
 T = TypeVar("T")

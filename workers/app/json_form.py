@@ -9,8 +9,8 @@ import attrs
 import msgspec
 
 from coord.workers.app.handle import JobResult
-from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import Ending
+from coord.workers.jobs.lookup import Found
 
 
 def as_json(value: Any) -> Any:

@@ -22,10 +22,10 @@ from coord.workers.jobs.headers import tags_apart
 from coord.workers.jobs.options import JobOptions, options_like
 from coord.workers.jobs.templates import named_early, without
 from coord.workers.pipelines.checks import check
-from coord.workers.pipelines.spec import Call, CheckedCall, Pipeline, Stage
+from coord.workers.pipelines.spec import CheckedCall, JobTemplate, Pipeline, Stage
 
 
-def listed(*calls: AppCall[Any]) -> tuple[Call, ...]:
+def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
     """Return checked calls as jobs of a stage; see `template` about their unique keys.
 
     Raises:
@@ -37,7 +37,7 @@ def listed(*calls: AppCall[Any]) -> tuple[Call, ...]:
     )
 
 
-def template(job: JobType[..., Any], **args: object) -> Call:
+def template(job: JobType[..., Any], **args: object) -> JobTemplate:
     """Return a job that gets its other arguments when its stage opens.
 
     Limits named after such an argument are determined then. The job has no unique key. A pipeline
@@ -89,7 +89,7 @@ def with_codecs(pipeline: Pipeline, codecs: Codecs, plain_results: Container[str
     return changed_calls(pipeline, partial(_encoded, codecs=codecs))
 
 
-def _encoded(call: Call, stage: Stage, codecs: Codecs) -> Call:
+def _encoded(call: JobTemplate, stage: Stage, codecs: Codecs) -> JobTemplate:
     args = codecs.encode_args(call.name, call.args)
     limits = named_early(call.name, call.all_limits, call.args)
     if without(limits, [name for name in call.args if args[name] is not call.args[name]]) != limits:
@@ -98,13 +98,15 @@ def _encoded(call: Call, stage: Stage, codecs: Codecs) -> Call:
     return replace(call, args=args).with_all_limits(limits)
 
 
-def changed_calls(pipeline: Pipeline, change: Callable[[Call, Stage], Call]) -> Pipeline:
+def changed_calls(
+    pipeline: Pipeline, change: Callable[[JobTemplate, Stage], JobTemplate]
+) -> Pipeline:
     """Return a pipeline in which each listed job and template is changed."""
     stages = (_with_calls(each, [change(c, each) for c in each.calls]) for each in pipeline.stages)
     return replace(pipeline, stages=tuple(stages))
 
 
-def _with_calls(stage: Stage, calls: list[Call]) -> Stage:
+def _with_calls(stage: Stage, calls: list[JobTemplate]) -> Stage:
     if stage.for_each is not None:
         return replace(stage, for_each=replace(stage.for_each, call=calls[0]))
     if stage.collect is not None:
@@ -112,7 +114,7 @@ def _with_calls(stage: Stage, calls: list[Call]) -> Stage:
     return replace(stage, jobs=tuple(calls))
 
 
-def _hooked(call: Call, stage: Stage, hooks: Sequence[Hooks]) -> Call:
+def _hooked(call: JobTemplate, stage: Stage, hooks: Sequence[Hooks]) -> JobTemplate:
     checked = isinstance(call, CheckedCall)
     tags, headers = tags_apart(call.tags)
     options = options_like(call, tags=tags, headers=headers)
@@ -127,11 +129,11 @@ def _hooked(call: Call, stage: Stage, hooks: Sequence[Hooks]) -> Call:
     return listed(shown)[0]
 
 
-def _call(name: str, options: JobOptions, args: dict[str, object]) -> Call:
+def _call(name: str, options: JobOptions, args: dict[str, object]) -> JobTemplate:
     if options.delay_ms or options.at is not None:
         detail = f"{name}: a job of a pipeline has no delay or time of its own"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     new = new_job(name, attrs.evolve(options, unique=None, order=None, limits=()), args, 0)
-    call = Call.of(new.queue, new.priority, new.job)
+    call = JobTemplate.of(new.queue, new.priority, new.job)
     call = replace(call, limits=options.limits, order=options.order)
     return call.with_all_limits(named_early(name, call.all_limits, args))

@@ -24,18 +24,18 @@ from coord.workers.app.hooks import enter_process
 from coord.workers.child.attempt import loaded
 from coord.workers.child.capture import JobLogs, StandardStreams
 from coord.workers.child.channel import Channel
-from coord.workers.child.concurrent import serve_beside_each_other
+from coord.workers.child.concurrent import serve_concurrently
 from coord.workers.child.exception_text import import_failure
 from coord.workers.child.log_lines import JobLogHandler
 from coord.workers.child.process import (
     ProcessState,
     address_space_bytes,
-    lead_group,
-    mind_signals_in_forks,
+    reset_signals_in_forks,
     rss_bytes,
 )
-from coord.workers.child.sequential import KeptLoop, SequentialRunner
-from coord.workers.child_protocol import Begin, NotLoaded, sendable
+from coord.workers.child.programs import lead_group
+from coord.workers.child.sequential import ReusedLoop, SequentialRunner
+from coord.workers.child_protocol import Configure, NotLoaded, sendable
 from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
 
@@ -53,7 +53,7 @@ def main(arguments: list[str]) -> None:
     # An alarm may be left over from an earlier job.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGALRM):
         signal.signal(number, _pass_over)
-    mind_signals_in_forks()
+    reset_signals_in_forks()
     channel = Channel(os.dup(sys.stdin.fileno()), os.dup(sys.stdout.fileno()))
     logs = JobLogs(as_json="--json" in arguments)
     streams = _part_from_worker(logs)
@@ -61,7 +61,7 @@ def main(arguments: list[str]) -> None:
     if not logging.getLogger().handlers:
         handler = JobLogHandler(logs.fields, logs.write, as_json=logs.as_json)
         logging.basicConfig(level=logging.INFO, handlers=[handler])
-    with closing(KeptLoop()) as loop, _started(functions, loop, channel):
+    with closing(ReusedLoop()) as loop, _started(functions, loop, channel):
         if memory:
             _limit_memory(int(memory[0]), app, channel)
         found = loaded(functions)
@@ -69,10 +69,10 @@ def main(arguments: list[str]) -> None:
         gc.freeze()  # imported modules stay, so the garbage collector need not scan them
         channel.send(msgspec.structs.replace(found, rss_bytes=rss_bytes()))
         wanted = channel.first()
-        if isinstance(wanted, Begin):
+        if isinstance(wanted, Configure):
             state = ProcessState(logs, streams)
             if wanted.concurrent:
-                serve_beside_each_other(functions, channel, wanted, state, loop.get())
+                serve_concurrently(functions, channel, wanted, state, loop.get())
             else:
                 SequentialRunner(functions, channel, wanted, state, loop).serve()
     sys.stdout.flush()
@@ -108,7 +108,7 @@ def _load(app: str, include: str, channel: Channel) -> App:
         _give_up(channel, *import_failure(error))
 
 
-def _started(app: App, loop: KeptLoop, channel: Channel) -> ExitStack:
+def _started(app: App, loop: ReusedLoop, channel: Channel) -> ExitStack:
     try:
         return enter_process(app.hooks, loop.run)
     except Exception as error:  # noqa: BLE001 - hooks may raise anything

@@ -20,6 +20,7 @@ from attrs import define, field
 
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
+from coord.old_names.renamed import add_old_names
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.batching import BatchFunction
 from coord.workers.app.context import NoRetry, Retry, Snooze
@@ -35,23 +36,23 @@ from coord.workers.child.exception_text import (
 )
 from coord.workers.child.process import end_copy, rss_bytes
 from coord.workers.child_protocol import (
-    Asked,
     Cancel,
     Checkpoint,
     Failed,
     Finished,
+    FromFlow,
     Interrupt,
     Loaded,
+    LogChunk,
     Outcome,
-    PutOff,
-    Report,
-    Run,
-    Said,
+    ProgressReport,
+    RequestLog,
+    RunJob,
+    Snoozed,
     Spawned,
     Started,
     Stopped,
     Tail,
-    TellLog,
     sendable,
 )
 from coord.workers.codecs.chain import OUTPUT, Codecs
@@ -71,7 +72,7 @@ from coord.workers.jobs.job import (
 from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.spawns import spawn_bytes
 from coord.workers.pipelines.result_pages import Page, paginate
-from coord.workers.pipelines.spawning import joined
+from coord.workers.pipelines.spawns import joined
 
 CAUSE_CHARS_MAX = 8000
 REPORTS_APART_S = 0.02  # minimum interval; of more frequent reports only the last is sent
@@ -84,7 +85,7 @@ _PLAIN = (type(None), bool, int, str)
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
 
-Send = Callable[[Started | Report | Checkpoint | Asked | Outcome], None]
+Send = Callable[[Started | ProgressReport | Checkpoint | FromFlow | Outcome], None]
 
 
 class CancelFlag(threading.Event):
@@ -129,7 +130,7 @@ class FlowLink:
 
     def __init__(self, context: "JobContext", run: int, job: Job, send: Send) -> None:
         self.id, self.attempt, self.job = context.id, context.attempt, job
-        self.hear: Callable[[bytes], None] | None = None
+        self.request_stop: Callable[[bytes], None] | None = None
         self.is_over = False
         self._context = context
         self._run = run
@@ -146,7 +147,7 @@ class FlowLink:
         """See Link."""
         pipe = self._context.pipe
         with nullcontext() if pipe is None else pipe.guarded():
-            self._send(Asked(self._run, body))
+            self._send(FromFlow(self._run, body))
 
     def wait(self, answered: threading.Event) -> None:
         """See Link."""
@@ -161,9 +162,9 @@ class FlowLink:
         if (tail := current.get()) is not None:
             tail.forget()
 
-    def tell(self, body: bytes) -> None:
+    def deliver(self, body: bytes) -> None:
         """Pass a message of the worker to the function, if that still runs."""
-        if (hear := self.hear) is not None:
+        if (hear := self.request_stop) is not None:
             hear(body)
 
     def cut(self) -> None:
@@ -197,7 +198,9 @@ class JobContext:
     is_called_off = is_overdue = False
     no_retry_for: tuple[type[BaseException], ...] = ()
 
-    def __init__(self, run: Run, job: Job, send: Send, stopping: CancelFlag | None = None) -> None:
+    def __init__(
+        self, run: RunJob, job: Job, send: Send, stopping: CancelFlag | None = None
+    ) -> None:
         self.id = run.id
         self.name = job.name
         self.queue = run.id.partition(":")[0]
@@ -344,19 +347,19 @@ def _too_much(detail: str, code: ErrorCode) -> Exception:
 class Reports:
     """Sends the reports of one attempt at a limited rate; the last is sent if the job runs on."""
 
-    last: Report | None = None
+    last: ProgressReport | None = None
 
     def __init__(self, run: int, send: Send) -> None:
         self._run = run
         self._send = send
         self._lock = threading.Lock()
         self._next_s = 0.0
-        self._unsent: Report | None = None
+        self._unsent: ProgressReport | None = None
         self._timer: threading.Timer | None = None
 
     def report(self, done: int, total: int, message: str) -> None:
         """Send this report now, or the newest one a little later."""
-        report = self.last = Report(self._run, done, total, message)
+        report = self.last = ProgressReport(self._run, done, total, message)
         now_s = time.monotonic()
         with self._lock:
             if now_s < self._next_s:
@@ -467,10 +470,10 @@ class NotRunnable(Exception):
 
 
 @define
-class Attempt:
+class Execution:
     """A call of a job function, before or while it runs."""
 
-    run: Run
+    run: RunJob
     job: Job
     function: JobFunction
     context: JobContext
@@ -487,7 +490,7 @@ class Attempt:
     variables: contextvars.Context = field(factory=contextvars.copy_context)
     """Of a function that is not a coroutine, and of one that it returns; they end with the job."""
 
-    def hear(self, asked: Cancel | Interrupt) -> None:
+    def request_stop(self, asked: Cancel | Interrupt) -> None:
         """Tell the job through its context that it has to end."""
         if isinstance(asked, Cancel):
             self.context.cancel_reason = asked.reason
@@ -611,18 +614,18 @@ class Attempt:
             is_lost,
         )
 
-    def put_off(self, after_ms: int) -> PutOff:
+    def put_off(self, after_ms: int) -> Snoozed:
         """Return the outcome of a job that asked to be run later."""
         log, progress = self._log(), self.context.last_report
-        return PutOff(self.run.run, self._took_us(), after_ms, log, self._rss_bytes(), progress)
+        return Snoozed(self.run.run, self._took_us(), after_ms, log, self._rss_bytes(), progress)
 
-    def tell_log(self, asked: TellLog, send: Callable[[Said], None]) -> None:
-        """Send the output of the job once there is any beyond `asked.beyond`; see `TellLog`."""
+    def request_log(self, asked: RequestLog, send: Callable[[LogChunk], None]) -> None:
+        """Send the output of the job once there is any beyond `asked.beyond`; see `RequestLog`."""
         if self._covering is not None:
             return  # it would pass through the cluster as it is
         self.tail.ask(
             asked.beyond,
-            lambda start, data, is_last: send(Said(self.run.run, start, data, is_last)),
+            lambda start, data, is_last: send(LogChunk(self.run.run, start, data, is_last)),
         )
 
     def _close(self) -> None:
@@ -639,12 +642,12 @@ class Attempt:
 
 def begin(
     functions: Functions,
-    run: Run,
+    run: RunJob,
     send: Send,
     *,
     tell_rss: bool = False,
     stopping: CancelFlag | None = None,
-) -> Attempt:
+) -> Execution:
     """Return the attempt that the worker requested.
 
     Raises:
@@ -661,10 +664,10 @@ def begin(
         raise NotRunnable(why, is_misfit=True)
     context, tail = JobContext(run, job, send, stopping), Tail()
     context.no_retry_for, tail.fields = function.no_retry_for, context.get_log_fields
-    return Attempt(run, job, function, context, tail, tell_rss)
+    return Execution(run, job, function, context, tail, tell_rss)
 
 
-def not_runnable(run: Run, error: NotRunnable) -> Outcome:
+def not_runnable(run: RunJob, error: NotRunnable) -> Outcome:
     """Return the outcome of an attempt that could not start."""
     if error.is_outdated:
         return Stopped(run.run, 0, str(error))
@@ -758,3 +761,6 @@ def encode_result(result: object) -> tuple[bytes, bytes]:
     if size_bytes > RESULT_BYTES_MAX:
         raise _TooLarge(plain, size_bytes)
     return encoded
+
+
+add_old_names(__name__)

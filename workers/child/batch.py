@@ -17,8 +17,8 @@ from attrs import define
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.batching import BatchFunction, Seat, Steps, seat_here
 from coord.workers.child.attempt import (
-    Attempt,
     CancelFlag,
+    Execution,
     Functions,
     JobContext,
     NotRunnable,
@@ -31,11 +31,11 @@ from coord.workers.child_protocol import (
     Cancel,
     Finished,
     Interrupt,
+    LogChunk,
     Outcome,
-    Run,
-    Said,
+    RequestLog,
+    RunJob,
     Tail,
-    TellLog,
     log_bytes_max,
 )
 from coord.workers.errors import SoftLimitExceeded, WorkerStopping
@@ -64,10 +64,10 @@ class SharedTail(Tail):
             for each in self._followed.values():
                 each.add(data)
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         """See Tail."""
         for each in self._followed.values():
-            each.tell()
+            each.notify()
 
     def close(self) -> None:
         """See Tail."""
@@ -106,7 +106,7 @@ class _CallContext(JobContext):
 class _Member:
     """One job of a call, and what it has ended with."""
 
-    attempt: Attempt
+    attempt: Execution
     has_ended: bool = False
     result: object = None
     error: BaseException | None = None
@@ -124,11 +124,11 @@ class _Member:
         return self.attempt.raised(self.error.with_traceback(self.trace))
 
 
-class BatchAttempt(Attempt):
+class BatchExecution(Execution):
     """A call of a batch function. The outcomes of its jobs are sent ahead of its own."""
 
     def __init__(
-        self, whole: Attempt, batch: BatchFunction, jobs: Sequence[Attempt], send: Send
+        self, whole: Execution, batch: BatchFunction, jobs: Sequence[Execution], send: Send
     ) -> None:
         """Join the attempts of some jobs; `whole` is made of the run of the call."""
         context = _CallContext(whole.run, whole.job, send, whole.context.stopping)
@@ -144,25 +144,25 @@ class BatchAttempt(Attempt):
         self._send = send
         self._members = {each.run.run: _Member(each) for each in jobs}
 
-    def hear(self, asked: Cancel | Interrupt) -> None:
+    def request_stop(self, asked: Cancel | Interrupt) -> None:
         """Tell one job, or the call and all its jobs, that it has to end."""
         if asked.run in self._members:
-            self._members[asked.run].attempt.hear(asked)
+            self._members[asked.run].attempt.request_stop(asked)
             return
         for member in self._members.values():
             if not member.attempt.context.cancelled.is_raised:
-                member.attempt.hear(asked)
-        super().hear(asked)
+                member.attempt.request_stop(asked)
+        super().request_stop(asked)
 
-    def tell_log(self, asked: TellLog, send: Callable[[Said], None]) -> None:
-        """See Attempt."""
+    def request_log(self, asked: RequestLog, send: Callable[[LogChunk], None]) -> None:
+        """See Execution."""
         if self._covering is None:
             self._tail.copy_for(asked.run).ask(
-                asked.beyond, lambda *said: send(Said(asked.run, *said))
+                asked.beyond, lambda *said: send(LogChunk(asked.run, *said))
             )
 
     def call_function(self) -> object:
-        """See Attempt."""
+        """See Execution."""
         for member in self._members.values():
             member.attempt.variables = contextvars.copy_context()
         return self._call_async() if self._batch.is_async else self._call_blocking()
@@ -317,8 +317,8 @@ async def _awaited(
 
 
 def begin_any(
-    functions: Functions, run: Run, send: Send, *, tell_rss: bool, stopping: CancelFlag
-) -> Attempt:
+    functions: Functions, run: RunJob, send: Send, *, tell_rss: bool, stopping: CancelFlag
+) -> Execution:
     """Return the attempt or the call that the worker requested.
 
     Raises:
@@ -332,4 +332,4 @@ def begin_any(
     if batch is None:
         return attempt
     jobs = [begin(functions, each, send, stopping=stopping) for each in run.members]
-    return BatchAttempt(attempt, batch, jobs, send)
+    return BatchExecution(attempt, batch, jobs, send)

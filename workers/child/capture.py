@@ -61,13 +61,13 @@ class JobLogs:
             for_worker = self._lines.setdefault(writer, lines).add(data)
         self._pass_on(data if for_worker is None else for_worker)
         if log is not None and b"\n" in data:
-            log.tell()
+            log.notify()
 
     def flush(self) -> None:
         """Flush `beyond`, and send new output to those who follow the caller's log."""
         self.beyond.flush()
         if (log := self.of_caller()) is not None:
-            log.tell()
+            log.notify()
 
     def _pass_on(self, data: bytes) -> None:
         self.beyond.write(data)

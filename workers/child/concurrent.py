@@ -1,24 +1,24 @@
-"""A child that runs jobs concurrently: coroutines in its event loop, other functions in threads."""
+"""A child that runs jobs concurrently: coroutines in its event loop, other functions in threads.
+
+The child is a separate process, so that no job can delay the renewal of leases. A coroutine that is
+cancelled, interrupted or at its soft limit gets CancelledError. A thread cannot be interrupted:
+`cancelled` is set in its context, and the hard limit ends the process.
+"""
 
 import asyncio
 import contextvars
-import inspect
 import os
-import sys
-import threading
-import time
 import traceback
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from operator import attrgetter
-from types import FrameType
 from typing import Any, NoReturn
 
 from coord.client.loop_caller import LoopCaller
+from coord.old_names.renamed import add_old_names
 from coord.workers.child.attempt import (
-    Attempt,
     CancelFlag,
+    Execution,
     Functions,
     NotRunnable,
     is_coroutine,
@@ -27,11 +27,13 @@ from coord.workers.child.attempt import (
 from coord.workers.child.batch import begin_any
 from coord.workers.child.capture import JobLogs, current
 from coord.workers.child.channel import Channel
-from coord.workers.child.losses import finish_telling, tell_loss
-from coord.workers.child.process import ProcessState, ending_programs
+from coord.workers.child.loop_probe import LoopProbe, blocking_line, context_of
+from coord.workers.child.losses import await_loss_hooks, report_loss
+from coord.workers.child.process import ProcessState
+from coord.workers.child.programs import ending_programs
 from coord.workers.child_protocol import (
-    Begin,
     Cancel,
+    Configure,
     Interrupt,
     Lost,
     Outcome,
@@ -39,61 +41,14 @@ from coord.workers.child_protocol import (
     Probed,
     Recall,
     Recalled,
-    Run,
+    RequestLog,
+    RunJob,
     Stopping,
     Tail,
-    TellLog,
     ToChild,
-    Told,
+    ToFlow,
     sendable,
 )
-
-BLOCKED_S = 0.9  # two intervals of the worker's probes, which may arrive a little early
-_CALLBACK = asyncio.Handle._run.__code__
-_ASYNC = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
-
-
-class LoopProbe:
-    """Probes the event loop in which it is created."""
-
-    def __init__(self, caller: LoopCaller) -> None:
-        self._caller = caller
-        self._thread = threading.get_ident()
-        self._answered = threading.Event()
-        self._answered.set()
-        self._asked_s = 0.0
-
-    def blocking_frames(self) -> list[FrameType]:
-        """Return the stack of the loop, innermost first, if it has long ignored an earlier call."""
-        if self._answered.is_set():
-            self._answered.clear()
-            self._asked_s = time.monotonic()
-            if not self._caller.call_soon(self._answered.set):
-                self._answered.set()
-            return []
-        if time.monotonic() - self._asked_s < BLOCKED_S:
-            return []
-        return [frame for frame, _ in traceback.walk_stack(sys._current_frames()[self._thread])]
-
-
-def blocking_line(frames: list[FrameType]) -> str:
-    """Return the line to change: that of the innermost coroutine, not of the library it calls."""
-    frame = next((each for each in frames if each.f_code.co_flags & _ASYNC), frames[0])
-    return f"{frame.f_code.co_filename}:{frame.f_lineno} in {frame.f_code.co_name}"
-
-
-def context_of(frames: Iterable[FrameType]) -> contextvars.Context:
-    """Return the context in which an event loop runs these frames; an empty one if none does."""
-    for frame in frames:
-        if frame.f_code is _CALLBACK:
-            context: contextvars.Context = attrgetter("_context")(frame.f_locals["self"])
-            return context  # public since 3.12
-    return contextvars.Context()
-
-
-# It is a separate process, so that no job can delay the renewal of leases. A coroutine that is
-# cancelled, interrupted or at its soft limit gets CancelledError. A thread cannot be interrupted:
-# `cancelled` is set in its context, and the hard limit ends the process.
 
 
 class ConcurrentRunner:
@@ -103,7 +58,7 @@ class ConcurrentRunner:
         self,
         functions: Functions,
         channel: Channel,
-        wanted: Begin,
+        wanted: Configure,
         logs: JobLogs | None = None,
         restore: Callable[[], None] = lambda: None,
     ) -> None:
@@ -123,7 +78,7 @@ class ConcurrentRunner:
         self._last = 0
         self._tell_rss = wanted.tell_rss
         self._threads = ThreadPoolExecutor(wanted.threads, thread_name_prefix="job")
-        self._running: dict[int, tuple[Attempt, asyncio.Task[None]]] = {}
+        self._running: dict[int, tuple[Execution, asyncio.Task[None]]] = {}
         self._telling: set[asyncio.Task[None]] = set()
         self._closed = asyncio.Event()
         self._stopping = CancelFlag()
@@ -163,24 +118,26 @@ class ConcurrentRunner:
         if messages is None:
             self._closed.set()
         for message in messages or ():
-            if isinstance(message, Run):
+            if isinstance(message, RunJob):
                 self._start(message)
-            elif isinstance(message, Told):
+            elif isinstance(message, ToFlow):
                 if message.run in self._running:
-                    self._running[message.run][0].context.link.tell(message.body)
+                    self._running[message.run][0].context.link.deliver(message.body)
             elif isinstance(message, Cancel | Interrupt):
                 self._cancel(message)
-            elif isinstance(message, TellLog):
+            elif isinstance(message, RequestLog):
                 if (attempt := self._including(message.run)) is not None:
-                    attempt.tell_log(message, self._channel.send)
+                    attempt.request_log(message, self._channel.send)
             elif isinstance(message, Lost):
-                telling = asyncio.create_task(finish_telling(tell_loss(self._functions, message)))
+                telling = asyncio.create_task(
+                    await_loss_hooks(report_loss(self._functions, message))
+                )
                 self._telling.add(telling)
                 telling.add_done_callback(self._telling.discard)
             elif isinstance(message, Recall):
                 self._channel.send(Recalled((), tuple(self._running), self._last))
 
-    def _start(self, run: Run) -> None:
+    def _start(self, run: RunJob) -> None:
         self._last = run.run
         self._restore()
         try:
@@ -198,7 +155,7 @@ class ConcurrentRunner:
         self._running[run.run] = (attempt, task)
         task.add_done_callback(lambda task: self._answer_for(attempt, task))
 
-    def _answer_for(self, attempt: Attempt, task: asyncio.Task[None]) -> None:
+    def _answer_for(self, attempt: Execution, task: asyncio.Task[None]) -> None:
         """Send the outcome of a task that ended without sending one.
 
         This happens with GeneratorExit, which bypasses whoever awaits the coroutine that raised it.
@@ -207,17 +164,17 @@ class ConcurrentRunner:
             error = asyncio.CancelledError() if task.cancelled() else task.exception()
             self._answer(attempt, attempt.raised(error or RuntimeError("its task gave no answer")))
 
-    def _answer(self, attempt: Attempt, outcome: Outcome) -> None:
+    def _answer(self, attempt: Execution, outcome: Outcome) -> None:
         self._channel.answer(outcome)
         del self._running[attempt.run.run]
 
     def _cancel(self, asked: Cancel | Interrupt) -> None:
         if (attempt := self._including(asked.run)) is not None:
-            attempt.hear(asked)
+            attempt.request_stop(asked)
             if asked.run == attempt.run.run:  # a call goes on for its other jobs
                 self._interrupt(asked.run)
 
-    def _including(self, run: int) -> Attempt | None:
+    def _including(self, run: int) -> Execution | None:
         if run in self._running:
             return self._running[run][0]
         return next((each for each, _ in self._running.values() if each.run.includes(run)), None)
@@ -235,14 +192,14 @@ class ConcurrentRunner:
             attempt.context.cancelled.was_seen = True
             task.cancel()
 
-    async def _run(self, attempt: Attempt) -> None:
+    async def _run(self, attempt: Execution) -> None:
         soft_limit_ms = attempt.job.soft_limit_ms
         loop, run = asyncio.get_running_loop(), attempt.run.run
         if soft_limit_ms:
             loop.call_later(soft_limit_ms / 1000, self._reach_soft_limit, run)
         self._answer(attempt, await self._outcome(attempt))
 
-    async def _outcome(self, attempt: Attempt) -> Outcome:
+    async def _outcome(self, attempt: Execution) -> Outcome:
         current.set(attempt.tail)
         self._logs.begin(attempt.tail)
         try:
@@ -264,13 +221,13 @@ class ConcurrentRunner:
         finally:
             self._logs.end(attempt.tail)
 
-    def _after_error(self, attempt: Attempt, outcome: Outcome) -> Outcome:
+    def _after_error(self, attempt: Execution, outcome: Outcome) -> Outcome:
         # A young program may also be that of another job, so an ordinary failure beside other jobs
         # does not cost the process.
         is_suspect = attempt.context.cancelled or len(self._running) == 1
         return ending_programs(outcome) if is_suspect else outcome
 
-    async def _in_thread(self, attempt: Attempt) -> object:
+    async def _in_thread(self, attempt: Execution) -> object:
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._threads, attempt.variables.run, attempt.call)
 
@@ -295,15 +252,15 @@ class ConcurrentRunner:
             others = tuple(run for run in self._running if run != guilty.run.run)
             self._channel.send(Recalled(others))
 
-    def _of_log(self, log: Tail | None) -> tuple[Attempt, asyncio.Task[None]] | None:
+    def _of_log(self, log: Tail | None) -> tuple[Execution, asyncio.Task[None]] | None:
         running = self._running.values()
         return next((each for each in running if each[0].tail is log), None)
 
 
-def serve_beside_each_other(
+def serve_concurrently(
     functions: Functions,
     channel: Channel,
-    wanted: Begin,
+    wanted: Configure,
     state: ProcessState,
     loop: asyncio.AbstractEventLoop | None = None,
 ) -> None:
@@ -330,3 +287,6 @@ def _announce_exits(host: ConcurrentRunner) -> None:
         end_process(status)
 
     os._exit = leave
+
+
+add_old_names(__name__)

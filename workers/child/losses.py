@@ -10,7 +10,7 @@ from coord.workers.jobs.job import JobId, decode_job
 log = logging.getLogger("coord.workers")
 
 
-def tell_loss(functions: object, lost: Lost) -> list[Awaitable[None]]:
+def report_loss(functions: object, lost: Lost) -> list[Awaitable[None]]:
     """Call `after_loss` of all hooks, and return what has to be awaited. Exceptions are logged."""
     job, job_id = decode_job(lost.value), JobId.parse(lost.id)
     assert job is not None, "the worker has decoded it"
@@ -24,7 +24,7 @@ def tell_loss(functions: object, lost: Lost) -> list[Awaitable[None]]:
     return [each for each in returned if isinstance(each, Awaitable)]
 
 
-async def finish_telling(returned: list[Awaitable[None]]) -> None:
+async def await_loss_hooks(returned: list[Awaitable[None]]) -> None:
     """Await the hooks that are coroutines."""
     for each in returned:
         try:

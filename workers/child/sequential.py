@@ -18,9 +18,10 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import Any, TypeVar
 
+from coord.old_names.renamed import add_old_names
 from coord.workers.child.attempt import (
-    Attempt,
     CancelFlag,
+    Execution,
     Functions,
     NotRunnable,
     is_coroutine,
@@ -29,21 +30,22 @@ from coord.workers.child.attempt import (
 from coord.workers.child.batch import begin_any
 from coord.workers.child.capture import current
 from coord.workers.child.channel import Channel, Listener
-from coord.workers.child.losses import finish_telling, tell_loss
-from coord.workers.child.process import INTERRUPT, ProcessState, ending_programs
+from coord.workers.child.losses import await_loss_hooks, report_loss
+from coord.workers.child.process import INTERRUPT, ProcessState
+from coord.workers.child.programs import ending_programs
 from coord.workers.child_protocol import (
-    Begin,
     Cancel,
+    Configure,
     Interrupt,
     Lost,
     Outcome,
     Recall,
     Recalled,
-    Run,
+    RequestLog,
+    RunJob,
     Stopping,
-    TellLog,
     ToChild,
-    Told,
+    ToFlow,
 )
 from coord.workers.errors import SoftLimitExceeded
 
@@ -58,27 +60,27 @@ class SequentialRunner:
         self,
         functions: Functions,
         channel: Channel,
-        wanted: Begin,
+        wanted: Configure,
         state: ProcessState,
-        loop: "KeptLoop | None" = None,
+        loop: "ReusedLoop | None" = None,
     ) -> None:
         self._functions = functions
         self._channel = channel
         self._state = state
-        self._loop = loop or KeptLoop()
+        self._loop = loop or ReusedLoop()
         self._tell_rss = wanted.tell_rss
-        self._waiting: deque[Run] = deque()
+        self._waiting: deque[RunJob] = deque()
         self._arrivals_s: deque[float] = deque()  # of those that wait
         self._losses: deque[Lost] = deque()
         self._closed = False
         self._guard = threading.Lock()
         self._listener = Listener(channel, self._take)
-        self._running: Attempt | None = None
-        self._in_hand: Run | None = None
+        self._running: Execution | None = None
+        self._in_hand: RunJob | None = None
         """The run that was started and whose outcome has not been sent."""
         self._last = 0
         self._asked: dict[int, Cancel | Interrupt] = {}
-        self._log_asked: dict[int, TellLog] = {}
+        self._log_asked: dict[int, RequestLog] = {}
         self._alarm_armed = False
         self._stopping = CancelFlag()
         self._is_in_job = False
@@ -97,15 +99,15 @@ class SequentialRunner:
             # would take its outcome for lost.
             self._in_hand = None
             self._state.restore()
-            self._tell_losses()
+            self._report_losses()
             if self._has_waited_too_long():
                 # The worker stands still, and would not hear that these jobs are cancelled.
                 self._take([Recall()])
 
-    def _tell_losses(self) -> None:
+    def _report_losses(self) -> None:
         while self._losses:
-            if returned := tell_loss(self._functions, self._losses.popleft()):
-                self._loop.run(finish_telling(returned))
+            if returned := report_loss(self._functions, self._losses.popleft()):
+                self._loop.run(await_loss_hooks(returned))
 
     def _has_waited_too_long(self) -> bool:
         with self._guard:
@@ -117,20 +119,20 @@ class SequentialRunner:
             if messages is None:
                 self._closed = True
             for message in messages or ():
-                if isinstance(message, Run):
+                if isinstance(message, RunJob):
                     self._waiting.append(message)
                     self._arrivals_s.append(time.monotonic())
                     self._last = message.run
                 elif isinstance(message, Cancel | Interrupt):
                     self._cancel(message)
-                elif isinstance(message, Told):
-                    self._tell(message)
+                elif isinstance(message, ToFlow):
+                    self._deliver_to_flow(message)
                 elif isinstance(message, Lost):
                     self._losses.append(message)
                 elif isinstance(message, Stopping):
                     self._stopping.set()
-                elif isinstance(message, TellLog):
-                    self._tell_log(message)
+                elif isinstance(message, RequestLog):
+                    self._request_log(message)
                 elif isinstance(message, Recall):
                     in_hand = self._in_hand  # the main thread clears it without the lock
                     left = () if in_hand is None else (in_hand.run,)
@@ -144,10 +146,10 @@ class SequentialRunner:
         for answer in answers:
             self._channel.send(answer)
 
-    def _tell(self, told: Told) -> None:
+    def _deliver_to_flow(self, told: ToFlow) -> None:
         running = self._running
         if running is not None and running.run.run == told.run:
-            running.context.link.tell(told.body)
+            running.context.link.deliver(told.body)
 
     def wait(self, answered: threading.Event) -> None:
         """See Pipe. This thread reads, as the listener would start too late."""
@@ -174,10 +176,10 @@ class SequentialRunner:
         for handle in deferred:
             handle(0, None)
 
-    def _tell_log(self, asked: TellLog) -> None:
+    def _request_log(self, asked: RequestLog) -> None:
         running = self._running
         if running is not None and running.run.includes(asked.run):
-            running.tell_log(asked, self._channel.send)
+            running.request_log(asked, self._channel.send)
         elif self._is_to_come(asked.run):
             self._log_asked[asked.run] = asked
 
@@ -187,16 +189,16 @@ class SequentialRunner:
     def _cancel(self, asked: Cancel | Interrupt) -> None:
         running = self._running
         if running is not None and running.run.includes(asked.run):
-            running.hear(asked)
+            running.request_stop(asked)
             if isinstance(asked, Interrupt) and asked.run == running.run.run:
                 signal.pthread_kill(self._thread, INTERRUPT)
         elif self._is_to_come(asked.run):
             self._asked[asked.run] = asked
 
-    def _next(self) -> Run | None:
+    def _next(self) -> RunJob | None:
         self._running = None
         while (run := self._start_next()) is None:
-            self._tell_losses()
+            self._report_losses()
             if self._closed:
                 return None
             self._listener.end()
@@ -206,7 +208,7 @@ class SequentialRunner:
         self._listener.begin()
         return run
 
-    def _start_next(self) -> Run | None:
+    def _start_next(self) -> RunJob | None:
         with self._guard:
             if not self._waiting:
                 return None
@@ -215,7 +217,7 @@ class SequentialRunner:
             self._in_hand = run
             return run
 
-    def _run(self, run: Run) -> Outcome:
+    def _run(self, run: RunJob) -> Outcome:
         try:
             attempt = begin_any(
                 self._functions,
@@ -231,9 +233,9 @@ class SequentialRunner:
             self._running = attempt
             asked, logs_asked = _taken(self._asked, run), _taken(self._log_asked, run)
         for each in asked:
-            attempt.hear(each)
+            attempt.request_stop(each)
         for log_asked in logs_asked:
-            attempt.tell_log(log_asked, self._channel.send)
+            attempt.request_log(log_asked, self._channel.send)
         self._state.logs.begin(attempt.tail)
         attempt.variables.run(current.set, attempt.tail)
         try:
@@ -243,7 +245,7 @@ class SequentialRunner:
         finally:
             self._state.logs.end(attempt.tail)
 
-    def _call(self, attempt: Attempt) -> object:
+    def _call(self, attempt: Execution) -> object:
         soft_limit_s = attempt.job.soft_limit_ms / 1000
         if not soft_limit_s:
             return self._result(attempt)
@@ -256,7 +258,7 @@ class SequentialRunner:
             self._alarm_armed = False
             signal.setitimer(signal.ITIMER_REAL, 0)
 
-    def _result(self, attempt: Attempt) -> object:
+    def _result(self, attempt: Execution) -> object:
         try:
             self._is_in_job = True
             found: Any = attempt.variables.run(attempt.call)
@@ -278,7 +280,7 @@ class SequentialRunner:
             raise SoftLimitExceeded
 
 
-def _taken(asked: dict[int, T], run: Run) -> list[T]:
+def _taken(asked: dict[int, T], run: RunJob) -> list[T]:
     """Remove and return what was asked about a run or its members."""
     if not asked:
         return []
@@ -289,7 +291,7 @@ def _taken(asked: dict[int, T], run: Run) -> list[T]:
 #
 # All coroutines of a process run in the same loop, so that connections kept between jobs continue
 # to work.
-class KeptLoop:
+class ReusedLoop:
     """An event loop that is kept between jobs."""
 
     def __init__(self) -> None:
@@ -313,3 +315,6 @@ class KeptLoop:
     def close(self) -> None:
         """Cancel the remaining tasks and close the loop, if it was ever used."""
         self._runner.close()
+
+
+add_old_names(__name__)

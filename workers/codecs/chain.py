@@ -12,6 +12,7 @@ import msgspec
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.codecs.codec import Codec, Undecodable
+from coord.workers.jobs.bad_arguments import not_kept
 from coord.workers.jobs.encoded import (
     ENCODED,
     MARK,
@@ -20,7 +21,7 @@ from coord.workers.jobs.encoded import (
     is_encoded,
     is_marked,
 )
-from coord.workers.jobs.job import is_json, not_kept
+from coord.workers.jobs.job import is_json
 
 R = TypeVar("R")
 RESULT, OUTPUT = "the result", "the output"

@@ -16,7 +16,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.statistics.reading import StatisticsReader
+from coord.workers.statistics.reader import StatisticsReader
 
 
 @frozen

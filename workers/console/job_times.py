@@ -8,8 +8,8 @@ import msgspec
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import SortOrder, SortTarget, TxnOp
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.job import PRIORITY_MAX, decode_ending, decode_job, rank
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore

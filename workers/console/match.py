@@ -9,7 +9,7 @@ import msgspec
 from coord.protocol.model import KeyValue
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.error_kinds import kind_of
-from coord.workers.jobs.finding import Found
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.states import State
 
 

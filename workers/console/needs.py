@@ -16,7 +16,7 @@ from coord.workers.jobs.states import State
 from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import findings
 from coord.workers.overview.values import Overview
-from coord.workers.pipelines.job_explaining import GATE
+from coord.workers.pipelines.job_explanation import GATE
 from coord.workers.pipelines.run import RUN_ENDED
 from coord.workers.views.pipeline_text import at_work
 

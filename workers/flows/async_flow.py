@@ -29,7 +29,7 @@ from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_optio
 from coord.workers.flows.tasks import Scheduler
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob
-from coord.workers.jobs.waiting import Told
+from coord.workers.jobs.waits import Told
 
 P = ParamSpec("P")
 R = TypeVar("R")

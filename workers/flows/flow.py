@@ -37,7 +37,7 @@ from coord.workers.flows.replay.steps import too_long
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob
-from coord.workers.jobs.waiting import Told
+from coord.workers.jobs.waits import Told
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -44,12 +44,12 @@ from coord.workers.flows.messages import (
     encode,
 )
 from coord.workers.jobs.durable import NOTES, FlowKeys, Mark, decode_act, marked, to_undo
-from coord.workers.jobs.finding import Found, find_all
 from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job, encode_job
 from coord.workers.jobs.job import encode_ending as encode_whole
+from coord.workers.jobs.lookup import Found, find_all
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.store import JobStore
-from coord.workers.steward.reading import read_keys
+from coord.workers.steward.bulk_reads import read_keys
 
 UNDER_WAY_MAX = 2  # transactions; see the committer
 WRITES_MAX = 128  # in one transaction

@@ -10,7 +10,8 @@ from enum import IntEnum
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.job import JournalLine, headline
+from coord.workers.jobs.job import JournalLine
+from coord.workers.jobs.tracebacks import headline
 
 RECORDS_MAX = 100_000  # per job; every member keeps them in memory
 JOURNAL_BYTES_MAX = 64 * 1024 * 1024

@@ -31,16 +31,16 @@ from coord.workers.flows.records import (
 from coord.workers.flows.steps import BadValue, decode_value, encode_value
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
-from coord.workers.jobs.durable import ACTS, RECORDS, Act, FlowKeys, decode_act, mark_of
-from coord.workers.jobs.finding import Found, find_surely
+from coord.workers.jobs.durable import ACTS, RECORDS, FlowKeys, UserAction, decode_act, mark_of
+from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.sending import send
+from coord.workers.jobs.lookup import Found, find_surely
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import Move
-from coord.workers.jobs.waking import act, author, resuming
+from coord.workers.jobs.wakeup import act, author, resuming
 
 FORGOTTEN_AT_ONCE = 900  # records per transaction
 RECORDS_PAGES = RECORDS_MAX // FORGOTTEN_AT_ONCE + 1
@@ -63,9 +63,9 @@ class FlowView:
 
     found: Found
     records: dict[str, Record]
-    acts: tuple[Act, ...]
+    acts: tuple[UserAction, ...]
     signals: dict[str, int]
-    cancel: Act | None
+    cancel: UserAction | None
     size_bytes: int
 
     @property

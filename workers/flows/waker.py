@@ -20,13 +20,13 @@ from coord.recipes.parts.paging import ask
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of
 from coord.workers.jobs.durable import FlowKeys, decode_awaited
-from coord.workers.jobs.finding import find_all
 from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.lookup import find_all
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import Move, wake
+from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import Tenure, make_moves
-from coord.workers.steward.reading import read_keys
 
 PAGE_KEYS = 1_000
 JOBS_AT_ONCE = 125

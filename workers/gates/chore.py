@@ -19,8 +19,8 @@ from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
-from coord.workers.gates.gate import Gate, GatePlaces, GateState, Note, decode, encode
-from coord.workers.gates.reading import GateReading, read_gate, watched
+from coord.workers.gates.evaluation import GateReading, read_gate, watched
+from coord.workers.gates.gate import Gate, GateEvent, GatePlaces, GateState, decode, encode
 from coord.workers.gates.released import (
     is_held_back,
     lets_released_pass,
@@ -64,7 +64,7 @@ class GateChore:
                 if change.done():
                     for event in change.result():
                         gone = event.kind is EventKind.DELETE
-                        await keepers.tell(event.kv, gone=gone)
+                        await keepers.on_change(event.kv, gone=gone)
                     change = asyncio.ensure_future(gates.change())
         finally:
             change.cancel()
@@ -87,7 +87,7 @@ class _Keepers:
         """The tasks of the keepers."""
         return tuple(self._tasks.values())
 
-    async def tell(self, kv: KeyValue, *, gone: bool) -> None:
+    async def on_change(self, kv: KeyValue, *, gone: bool) -> None:
         """Handle a change of one of a gate's keys."""
         name, _, part = self._parse(kv.key)
         if part == "spec":
@@ -167,7 +167,7 @@ class Keeper:
         follows = [self._follow(key, is_prefix, revision) for key, is_prefix in keys.items()]
         if self.gate.rearm == "empty":
             follows += [self._follow_deaths(revision), self._pass_released()]
-        await first_of(self._keep(), *follows)
+        await first_of(self._maintain(), *follows)
 
     async def _follow_deaths(self, revision: int) -> None:
         """Look again when a job of any queue dies or is deleted: it may block an order key."""
@@ -199,7 +199,7 @@ class Keeper:
                 await next_batch(watch)
                 self.news.set()
 
-    async def _keep(self) -> None:
+    async def _maintain(self) -> None:
         while True:
             # Before the read, so that a change during it causes another one.
             self.news.clear()
@@ -265,7 +265,7 @@ def changing(places: GatePlaces, gate: Gate, after: GateState, user: str = "") -
     what = "opened" if after.is_open else "shut"
     steps: list[TxnOp] = [
         ops.put(places.state(gate.name), encode(after)),
-        noting(places, gate.name, Note(after.since_unix_ms, what, after.by, user)),
+        noting(places, gate.name, GateEvent(after.since_unix_ms, what, after.by, user)),
     ]
     if gate.queue:
         shut = places.shut(gate)
@@ -273,7 +273,7 @@ def changing(places: GatePlaces, gate: Gate, after: GateState, user: str = "") -
     return steps
 
 
-def noting(places: GatePlaces, name: str, note: Note) -> Put:
+def noting(places: GatePlaces, name: str, note: GateEvent) -> Put:
     """Return the operation that adds an event to a gate's history."""
     return ops.put(places.history(name), encode(note), sequence=True)
 

@@ -27,9 +27,9 @@ from coord.workers.gates.conditions import (
     duration_text,
     time_text,
 )
-from coord.workers.jobs.finding import held_keys, held_reads, range_replies
 from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job
 from coord.workers.jobs.keys import Places, is_pipeline_id
+from coord.workers.jobs.lookup import held_keys, held_reads, range_replies
 
 _UNFINISHED = ("ready", "parked", "running", "delayed or awaiting a retry")
 

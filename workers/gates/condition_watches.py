@@ -25,9 +25,9 @@ from coord.workers.gates.conditions import (
     StoreLeaf,
     Waited,
 )
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places, is_pipeline_id
+from coord.workers.jobs.lookup import range_replies
 
 
 @frozen

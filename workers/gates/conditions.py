@@ -13,6 +13,7 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from coord.errors import ErrorCode, error_from
+from coord.old_names.renamed import add_old_names
 from coord.recipes.gates.condition_tree import DEPTH_MAX as DEPTH_MAX
 from coord.recipes.gates.condition_tree import Combination, shape_error
 from coord.recipes.gates.condition_tree import leaves as leaves
@@ -136,7 +137,7 @@ Leaf: TypeAlias = Ended | Size | StoreLeaf | Signal | Time | RunTime
 Condition: TypeAlias = Leaf | AnyOf | AllOf
 
 
-def words(condition: Condition) -> str:
+def condition_text(condition: Condition) -> str:
     """Return a condition as text."""
     match condition:
         case Ended(stage):
@@ -228,7 +229,7 @@ def check(what: str, condition: Condition, allowed: tuple[type, ...]) -> None:
     found: tuple[Leaf, ...] = leaves(condition)
     for leaf in found:
         if not isinstance(leaf, allowed):
-            raise _wrong(what, f"{words(leaf)!r} has no meaning here")
+            raise _wrong(what, f"{condition_text(leaf)!r} has no meaning here")
         _check_leaf(what, leaf)
     for drained in (leaf for leaf in found if isinstance(leaf, Drained)):
         _check_drained(what, condition, drained)
@@ -257,7 +258,7 @@ def _needs_job_in(leaf: Leaf) -> str:
 def _check_leaf(what: str, leaf: Leaf) -> None:
     match leaf:
         case Size(at_least=at_least) | QueueSize(at_least=at_least) if at_least < 1:
-            raise _wrong(what, f"{words(leaf)!r} asks for nothing; at least 1 is")
+            raise _wrong(what, f"{condition_text(leaf)!r} asks for nothing; at least 1 is")
         case Waited(for_ms=for_ms) if not 1 <= for_ms <= TIME_MS_MAX:
             raise _wrong(what, f"for_ms {for_ms}; 1 to {TIME_MS_MAX}")
         case PipelineDone(within_ms=within_ms) if not 0 <= within_ms <= TIME_MS_MAX:
@@ -283,7 +284,7 @@ def _wrong(what: str, detail: str) -> Exception:
 # --- signals, as they are stored ------------------------------------------------------------------
 
 
-class Given(msgspec.Struct, frozen=True, omit_defaults=True):
+class SignalRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     """A signal: when and by whom it was given, its message, and the user ("" if unknown)."""
 
     unix_ms: int
@@ -296,20 +297,20 @@ class Given(msgspec.Struct, frozen=True, omit_defaults=True):
         return f"{who}: {self.message}" if who and self.message else who or self.message
 
 
-_decoder = msgspec.json.Decoder(Given)
+_decoder = msgspec.json.Decoder(SignalRecord)
 
 
-def encode_given(given: Given) -> bytes:
+def encode_given(given: SignalRecord) -> bytes:
     """Return a signal as stored."""
     return msgspec.json.encode(given)
 
 
-def decode_given(value: bytes) -> Given:
+def decode_given(value: bytes) -> SignalRecord:
     """Return a decoded signal; any other value, such as one put by hand, becomes its message."""
     try:
         return _decoder.decode(value)
     except UNREADABLE:
-        return Given(0, message=value.decode(errors="replace"))
+        return SignalRecord(0, message=value.decode(errors="replace"))
 
 
 # --- evaluation -----------------------------------------------------------------------------------
@@ -408,15 +409,22 @@ def evaluate(condition: Condition, look: Callable[[Leaf], LeafState]) -> Evaluat
     if not isinstance(condition, Combination):
         found = look(condition)
         return Evaluation(
-            words(condition), found.holds, found.value, found.target, found.since_unix_ms, found.by
+            condition_text(condition),
+            found.holds,
+            found.value,
+            found.target,
+            found.since_unix_ms,
+            found.by,
         )
     parts = tuple(evaluate(part, look) for part in condition.of)
     since = sorted(part.since_unix_ms for part in parts if part.holds)
     count, needed, since_unix_ms = len(since), condition.needed, condition.met_at(since) or 0
-    return Evaluation(words(condition), count >= needed, count, needed, since_unix_ms, parts=parts)
+    return Evaluation(
+        condition_text(condition), count >= needed, count, needed, since_unix_ms, parts=parts
+    )
 
 
-def signal_state(given: Given | None) -> LeafState:
+def signal_state(given: SignalRecord | None) -> LeafState:
     """Return the state of a Signal that was given, or not."""
     return LeafState(0, 1) if given is None else LeafState(1, 1, given.unix_ms, str(given))
 
@@ -440,3 +448,6 @@ def time_text(unix_ms: int) -> str:
     except (OverflowError, ValueError, OSError):
         return f"unix time {unix_ms} ms"
     return f"{at:%Y-%m-%d %H:%M:%S}Z"
+
+
+add_old_names(__name__)

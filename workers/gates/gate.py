@@ -13,6 +13,7 @@ import msgspec
 from attrs import frozen
 
 from coord.errors import ErrorCode, error_from
+from coord.old_names.renamed import add_old_names
 from coord.recipes.gates.condition_tree import refuse_namesakes
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.gates.conditions import (
@@ -79,7 +80,7 @@ class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
         return "open" if self.is_open else "shut"
 
 
-class Note(msgspec.Struct, frozen=True, omit_defaults=True):
+class GateEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     """An event in the history of a gate: "set", "signal", "opened", "shut".
 
     `user` is the user who caused it; "" if it was none or is unknown.
@@ -155,7 +156,7 @@ class GatePlaces:
         return self.space.queue(gate.queue).shut + b"gate-" + gate.name.encode()
 
 
-def encode(value: Gate | GateState | Note) -> bytes:
+def encode(value: Gate | GateState | GateEvent) -> bytes:
     """Return a value as stored."""
     return msgspec.json.encode(value)
 
@@ -179,3 +180,6 @@ def parse_condition(text: str | bytes) -> Condition:
     except (msgspec.MsgspecError, RecursionError) as error:
         raise error_from(ErrorCode.INVALID_OPTION, f"no condition: {error}") from None
     return found
+
+
+add_old_names(__name__)

@@ -17,14 +17,14 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.workers.gates.gate import Gate, GatePlaces, GateState, decode
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import PRIORITY_MAX, Job, decode_job, enqueued_revision
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.order import dead_heads, order_limit
 from coord.workers.jobs.transitions import IN_READY, Move, unchanged_since
+from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import Tenure, make_moves
-from coord.workers.steward.reading import read_keys
 
 PAGE_JOBS = 256
 FIRST_PAGE_JOBS = 4  # the first job usually decides

@@ -7,6 +7,7 @@ no harm, except that `open` and `shut` are then recorded twice.
 from attrs import frozen
 
 from coord.client import ops
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import Contended
@@ -15,20 +16,34 @@ from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.errors import UnknownGate
 from coord.workers.gates.chore import changing, forgetting, noting
 from coord.workers.gates.condition_reads import check_pipelines_exist
-from coord.workers.gates.conditions import Given, encode_given, is_new, leaves, signal_names_of
-from coord.workers.gates.gate import Gate, GatePlaces, GateState, Note, check_gate, decode, encode
-from coord.workers.gates.reading import GateExplanation, explain
+from coord.workers.gates.conditions import (
+    SignalRecord,
+    encode_given,
+    is_new,
+    leaves,
+    signal_names_of,
+)
+from coord.workers.gates.evaluation import GateExplanation, explain
+from coord.workers.gates.gate import (
+    Gate,
+    GateEvent,
+    GatePlaces,
+    GateState,
+    check_gate,
+    decode,
+    encode,
+)
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import TRIES_MAX
-from coord.workers.jobs.waiting import time_limit
+from coord.workers.jobs.waits import time_limit
 
 
 @frozen
-class Standing:
+class GateStatus:
     """A gate with its keys, as read at `revision`."""
 
     gate: Gate
@@ -99,7 +114,7 @@ class GateStore:
                 ops.put(places.spec(gate.name), encode(gate)),
                 ops.put(places.state(gate.name), encode(state)),
                 *gone,
-                noting(places, gate.name, Note(now_unix_ms, "set", _who(by), user)),
+                noting(places, gate.name, GateEvent(now_unix_ms, "set", _who(by), user)),
             ]
             if before is not None and before.gate.queue not in ("", gate.queue):
                 steps.append(ops.delete(places.shut(before.gate)))
@@ -118,7 +133,7 @@ class GateStore:
         names = [key.removeprefix(prefix).split(b"/")[0].decode() for key in kvs]
         found = []
         for name in dict.fromkeys(names):
-            standing = self._standing(
+            standing = self._status(
                 kvs.get(self._places.spec(name)), kvs.get(self._places.state(name)), reply.revision
             )
             if standing is not None:
@@ -135,10 +150,10 @@ class GateStore:
         now_unix_ms = self._timer.now_unix_ms()
         return await explain(self._client, self._places, found.gate, found.state, now_unix_ms)
 
-    async def history(self, name: str) -> tuple[Note, ...]:
+    async def history(self, name: str) -> tuple[GateEvent, ...]:
         """Return the history of a gate, oldest event first."""
         reply = await self._client.get(self._places.history(check_name("gate", name)), prefix=True)
-        notes = (decode(kv.value, Note) for kv in reply.kvs)
+        notes = (decode(kv.value, GateEvent) for kv in reply.kvs)
         return tuple(note for note in notes if note is not None)
 
     @recorded("gate", is_rare=True)
@@ -159,11 +174,11 @@ class GateStore:
         key = self._places.signals(name) + check_name("signal", signal).encode()
         user = await user_of(self._client)
         said = (*_who(by), *((message,) if message else ()))
-        note = Note(now_unix_ms, f"signal {signal}", said, user)
+        note = GateEvent(now_unix_ms, f"signal {signal}", said, user)
         reply = await self._client.txn(
             [ops.exists(self._places.spec(check_name("gate", name)))],
             [
-                ops.put(key, encode_given(Given(now_unix_ms, by, message, user))),
+                ops.put(key, encode_given(SignalRecord(now_unix_ms, by, message, user))),
                 noting(self._places, name, note),
             ],
         )
@@ -271,13 +286,13 @@ class GateStore:
                 return
         raise Contended
 
-    async def _find_surely(self, name: str) -> Standing:
+    async def _find_surely(self, name: str) -> GateStatus:
         found = await self._find(name)
         if found is None:
             raise UnknownGate(f"no gate {name!r}")
         return found
 
-    async def _find(self, name: str) -> Standing | None:
+    async def _find(self, name: str) -> GateStatus | None:
         places = self._places
         reply = await self._client.txn(
             success=[
@@ -286,16 +301,19 @@ class GateStore:
             ]
         )
         spec, state = map(only, reply.replies)
-        return self._standing(spec, state, reply.revision)
+        return self._status(spec, state, reply.revision)
 
-    def _standing(
+    def _status(
         self, spec: KeyValue | None, state: KeyValue | None, revision: int
-    ) -> Standing | None:
+    ) -> GateStatus | None:
         if spec is None or state is None:
             return None
         gate, at = decode(spec.value, Gate), decode(state.value, GateState)
-        return None if gate is None or at is None else Standing(gate, at, spec, state, revision)
+        return None if gate is None or at is None else GateStatus(gate, at, spec, state, revision)
 
 
 def _who(by: str) -> tuple[str, ...]:
     return (f"by {by}",) if by else ()
+
+
+add_old_names(__name__)

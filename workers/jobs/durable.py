@@ -73,7 +73,7 @@ class SentSignal(msgspec.Struct, frozen=True, array_like=True):
     unix_ms: int = 0
 
 
-class Act(msgspec.Struct, frozen=True):
+class UserAction(msgspec.Struct, frozen=True):
     """What a user has done to a job; for a request to cancel it, `what` is the reason."""
 
     what: str
@@ -96,10 +96,10 @@ def decode_signal(value: bytes) -> SentSignal | None:
     return signal
 
 
-def decode_act(value: bytes) -> Act | None:
+def decode_act(value: bytes) -> UserAction | None:
     """Return a decoded act; None if the value is not one."""
     try:
-        return msgspec.json.decode(value, type=Act)
+        return msgspec.json.decode(value, type=UserAction)
     except UNREADABLE:
         return None
 
@@ -168,11 +168,11 @@ class FlowKeys:
         unchanged = ops.modified(self.prefix, "<", revision + 1)
         return msgspec.structs.replace(unchanged, range_end=ops.prefix_end(self.prefix))
 
-    def noting(self, act: Act) -> Put:
+    def noting(self, act: UserAction) -> Put:
         """Return the operation that records an act."""
         return ops.put(self.prefix + ACTS.encode(), msgspec.json.encode(act), sequence=True)
 
-    def asking_to_undo(self, act: Act) -> TxnOp:
+    def asking_to_undo(self, act: UserAction) -> TxnOp:
         """Return the operation that requests its cancellation, unless that was done."""
         return ops.txn([ops.missing(self.undo)], [ops.put(self.undo, msgspec.json.encode(act))])
 
@@ -209,7 +209,7 @@ SIGNAL_BYTES_MAX = 1022 * 1024  # its record must also fit
 def to_undo(keys: FlowKeys, reason: str, now_unix_ms: int) -> TxnOp:
     """Return the operation that turns a request to end a running job into one to undo its work."""
     plain = keys.places.cancel(keys.id)
-    asking = keys.asking_to_undo(Act(reason, unix_ms=now_unix_ms))
+    asking = keys.asking_to_undo(UserAction(reason, unix_ms=now_unix_ms))
     return ops.txn([ops.value(plain, "==", reason)], [ops.delete(plain), asking])
 
 

@@ -15,9 +15,9 @@ from coord.protocol.requests import SortOrder, TxnOp
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.error_kinds import ErrorKind, error_entry, is_retrying
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import every_job
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State

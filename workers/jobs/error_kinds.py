@@ -12,9 +12,10 @@ import msgspec
 
 from coord.client import ops
 from coord.protocol.requests import DeleteRange, Put
-from coord.workers.jobs.job import Attempt, Job, JobId, headline
+from coord.workers.jobs.job import Attempt, Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
+from coord.workers.jobs.tracebacks import headline
 
 TEXT_CHARS_MAX = 200
 _EXCEPTION = re.compile(r"[A-Za-z_][\w.]*(: |$)")

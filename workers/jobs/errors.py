@@ -3,7 +3,8 @@
 from typing import Self
 
 from coord.errors import CoordError, NotDone, Refused
-from coord.workers.jobs.job import Ending, JobId, headline
+from coord.workers.jobs.job import Ending, JobId
+from coord.workers.jobs.tracebacks import headline
 
 
 class UnknownJob(Refused):

@@ -1,91 +1,24 @@
-"""A job as stored: its id, function, arguments and options, its failed attempts, and its ending."""
+"""A job as stored: its id, function, arguments and options, its failed attempts, and its ending.
+
+A job is the value of one key, and the place of that key is the job's state. Values are JSON, or
+msgpack if they contain bytes; the first byte distinguishes them.
+"""
 
 import math
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Set
+from collections.abc import Callable, Iterable, Iterator, Set
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 
 from coord.aliases import ALIAS, AliasedMeta, Duration
-from coord.errors import ErrorCode, Misuse, error_from
+from coord.errors import ErrorCode, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.encoded import described
+from coord.workers.jobs.bad_arguments import not_kept
 from coord.workers.jobs.names import FLOW_GROUPS, PIPELINE_GROUPS, check_name
 from coord.workers.jobs.states import State
-
-
-class BadArguments(Misuse):
-    """Arguments that do not match the job function; the message names one. Nothing was enqueued."""
-
-    def __init__(self, message: str) -> None:
-        super().__init__(message, ErrorCode.INVALID_OPTION)
-
-
-def not_kept(
-    job: str, args: Mapping[str, object], encode: Callable[[object], bytes], error: Exception
-) -> BadArguments:
-    """Return the error for arguments that cannot be encoded; it names the first of them.
-
-    Args:
-        job: the name of the job function.
-        args: its arguments.
-        encode: encodes one value, or raises an exception.
-        error: what encoding all of them raised.
-    """
-    for name, value in args.items():
-        try:
-            encode(value)
-        except (TypeError, ValueError, OverflowError, RecursionError) as reason:
-            return BadArguments(f"{job}: argument {name!r} cannot be kept: {reason}")
-    return BadArguments(f"{job}: its arguments cannot be kept: {error}")
-
-
-_AFTER_ANOTHER = (
-    "During handling of the above exception, another exception occurred:",
-    "The above exception was the direct cause of the following exception:",
-)
-_GROUP = "  + Exception Group Traceback"
-_GROUP_MARGIN = "  | "
-
-
-def headline(cause: str) -> str:
-    """Return the line with the exception; without a traceback, the first line.
-
-    Further lines of the message and notes are left out. For a group of exceptions, it is the line
-    of the group. An empty cause returns "".
-    """
-    lines = [line for line in described(cause).strip("\n").splitlines() if line.strip()]
-    if not lines:
-        return ""
-    if lines[1:] and _opens(lines[1]) and not _opens(lines[0]):
-        return lines[0].strip()  # a description added by the worker comes first
-    starts = [at + 1 for at, line in enumerate(lines) if line in _AFTER_ANOTHER]
-    last = lines[starts[-1] :] if starts and starts[-1] < len(lines) else lines
-    group = next((at for at, line in enumerate(last) if line.startswith(_GROUP)), None)
-    if group is not None:
-        margin = [line for line in last[group + 1 :] if line.startswith(_GROUP_MARGIN)]
-        last = [line.removeprefix(_GROUP_MARGIN) for line in margin]
-    frames = [at for at, line in enumerate(last) if line.startswith('  File "')]
-    raised = last[frames[-1] + 1 :] if frames else last
-    return next(
-        (line for line in raised if line[:1] != " " and not _opens(line)), lines[-1]
-    ).strip()
-
-
-def _opens(line: str) -> bool:
-    return line.startswith(("Traceback", _GROUP))
-
-
-# A job is the value of one key, and the place of that key is the job's state. Values are JSON, or
-# msgpack if they contain bytes; the first byte distinguishes them.
-# An id consists of the queue and the item, such as "emails:5000000000000012a0000". The item is the
-# last part of the job's key in every place: a rank (one digit for the priority), and the 20
-# hexadecimal digits that the store assigned when the job was enqueued. Items thus sort by priority,
-# then by time of arrival.
-
 
 PRIORITY_MAX = 9
 PRIORITY_DEFAULT = 4
@@ -103,6 +36,11 @@ GROUP_TTL_MS = DAY_MS  # how long a job without a stored ending remains counted 
 
 class JobId(str):
     """The id of a job: a text, so that it can be sent and stored like any other.
+
+    An id consists of the queue and the item, such as "emails:5000000000000012a0000". The item is
+    the last part of the job's key in every place: a rank (one digit for the priority), and the 20
+    hexadecimal digits that the store assigned when the job was enqueued. Items thus sort by
+    priority, then by time of arrival.
 
     Attributes:
         queue: the queue of the job.

@@ -1,4 +1,4 @@
-"""Lists the jobs of a queue, and searches those of several, in pages of bounded cost."""
+"""Lists the jobs of a queue, in pages of bounded size."""
 
 from collections.abc import AsyncIterator, Callable, Iterable, Set
 from itertools import groupby
@@ -8,13 +8,12 @@ from attrs import frozen
 from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import SortOrder
 from coord.recipes.parts.paging import read_page
-from coord.workers.jobs.finding import Found, ended, holder_of, standing
 from coord.workers.jobs.job import JobId, ending_prefix, is_done
+from coord.workers.jobs.lookup import Found, ended, holder_of, status_from_key
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.states import ENDED, State
+from coord.workers.jobs.states import State
 
 PAGE_JOBS = 500  # per read; jobs can be large
 PAGE_JOBS_MAX = 4_000  # per read, if earlier pages had no matching job
@@ -130,96 +129,4 @@ def found_at(queue: str, states: Set[State], prefix: bytes, kv: KeyValue) -> Fou
         return found if found.state in states else None
     (state,) = states
     worker = holder_of(prefix, kv.key) if state is State.HELD else ""
-    return standing(JobId(queue, kv.key.rpartition(b"/")[2].decode()), state, kv, worker)
-
-
-# After that many jobs, the search returns with the position to continue from. A page without
-# results may therefore be followed by others.
-
-
-LOOKED_AT_MAX = 2_000  # jobs read per search
-READ_AT_ONCE = 200
-PLACES: tuple[frozenset[State], ...] = (
-    frozenset({State.HELD}),
-    frozenset({State.READY}),
-    frozenset({State.PARKED}),
-    frozenset({State.LATER}),
-    frozenset({State.DEAD}),
-    frozenset({State.DONE, State.CANCELLED, State.EXPIRED}),
-)
-"""States that share one place, in the order in which they are searched."""
-
-
-async def search(
-    site: Site,
-    queues: Iterable[str],
-    states: Set[State],
-    wanted: Callable[[Found], bool],
-    limit: int,
-    after: str = "",
-) -> Page:
-    """Return a page of matching jobs: queue by queue, running jobs first, ended ones last.
-
-    Waiting jobs are in the order in which they will run, ended ones newest first.
-
-    Args:
-        site: the store to search.
-        queues: the names of the queues, in ascending order.
-        states: the states to search.
-        wanted: returns whether a job matches.
-        limit: maximum number of jobs per page.
-        after: `after` of the previous page. A page with a non-empty `after` is not the last, even
-            if it has no jobs.
-
-    Raises:
-        Misuse: `after` is not from a page, or the name of a queue is invalid.
-    """
-    begin = _read_mark(after)
-    jobs: list[Found] = []
-    looked_at = 0
-    for queue in queues:
-        for number, place in enumerate(PLACES):
-            if (queue, number) < begin[:2] or not states & place:
-                continue
-            start = begin[2] if (queue, number) == begin[:2] else ""
-            value_prefix = ending_prefix(states & place)
-            async for found, at in _standing(site, queue, place, start, value_prefix):
-                looked_at += 1
-                if found.state in states and wanted(found):
-                    jobs.append(found)
-                if len(jobs) == limit or looked_at == LOOKED_AT_MAX:
-                    return Page(tuple(jobs), f"{queue}/{number}/{at}")
-    return Page(tuple(jobs), "")
-
-
-async def _standing(
-    site: Site, queue: str, states: frozenset[State], after: str, value_prefix: bytes
-) -> AsyncIterator[tuple[Found, str]]:
-    """Yield the jobs of one place, each with the position to continue after it."""
-    prefix = place_of(site, queue, next(iter(states)))
-    first, end = prefix, ops.prefix_end(prefix)
-    newest_first = states <= ENDED
-    order = SortOrder.DESCEND if newest_first else SortOrder.NONE
-    limit, last, more = READ_AT_ONCE, prefix + after.encode() if after else b"", True
-    while more:
-        if last and newest_first:
-            end = last
-        elif last:
-            first = last + b"\0"
-        reply, limit = await read_page(site.client, first, end, limit, order, value_prefix)
-        for kv in reply.kvs:
-            found = found_at(queue, states, prefix, kv)
-            if found is not None:
-                yield found, kv.key.removeprefix(prefix).decode()
-        more = reply.more
-        last = reply.kvs[-1].key if reply.kvs else last
-
-
-def _read_mark(after: str) -> tuple[str, int, str]:
-    if not after:
-        return "", 0, ""
-    queue, _, rest = after.partition("/")
-    number, _, place = rest.partition("/")
-    if not number.isdecimal() or not place:
-        raise error_from(ErrorCode.INVALID_OPTION, f"after {after!r:.200}: not from a page")
-    return queue, int(number), place
+    return status_from_key(JobId(queue, kv.key.rpartition(b"/")[2].decode()), state, kv, worker)

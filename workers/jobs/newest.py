@@ -17,20 +17,21 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import SortOrder
 from coord.recipes.parts.interfaces import UntilCompacted
 from coord.recipes.parts.paging import read_page
-from coord.workers.jobs.finding import Found, range_replies
 from coord.workers.jobs.job import PRIORITY_MAX, ending_prefix
-from coord.workers.jobs.listing import PLACES, found_at, place_of
+from coord.workers.jobs.listing import found_at, place_of
+from coord.workers.jobs.lookup import Found, range_replies
+from coord.workers.jobs.search import PLACES
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 
-LOOKED_AT_MAX = 20_000  # jobs per call, roughly
+SCANNED_MAX = 20_000  # jobs per call, roughly
 FIRST_READ, READ_MAX = 64, 4_096  # jobs from one range; more with each read
 _DIGITS = 20
 _NEWEST = "8" + "0" * (_DIGITS - 1)
 
 
 @frozen
-class Searched:
+class SearchPage:
     """Some jobs, `after` for the next call ("" after the last), and the number left to look at."""
 
     jobs: tuple[Found, ...]
@@ -78,8 +79,8 @@ async def search_newest(
     limit: int,
     after: str = "",
     may_match: Callable[[KeyValue], bool] = lambda kv: True,
-) -> Searched:
-    """Return up to `limit` matching jobs; fewer, or none, after looking at LOOKED_AT_MAX.
+) -> SearchPage:
+    """Return up to `limit` matching jobs; fewer, or none, after looking at SCANNED_MAX.
 
     Args:
         site: the store to search.
@@ -113,7 +114,7 @@ async def _merge(
     wanted: Callable[[Found], bool],
     may_match: Callable[[KeyValue], bool],
     limit: int,
-) -> Searched:
+) -> SearchPage:
     """Look at the jobs of the ranges, `left` in all, from the newest on."""
     jobs: list[Found] = []
     looked_at = 0
@@ -129,13 +130,13 @@ async def _merge(
             if len(jobs) == limit:
                 last = _age(jobs[-1].kv)
                 looked_at += sum(_age(other) >= last for other, _ in taken)
-                return Searched(tuple(jobs), last.decode(), left - looked_at)
+                return SearchPage(tuple(jobs), last.decode(), left - looked_at)
             found = found_at(each.queue, each.states, each.place, kv)
             if found is not None and wanted(found):
                 jobs.append(found)
         looked_at += len(taken)
-        if not oldest or len(jobs) == limit or looked_at >= LOOKED_AT_MAX:
-            return Searched(tuple(jobs), oldest.decode(), left - looked_at if oldest else 0)
+        if not oldest or len(jobs) == limit or looked_at >= SCANNED_MAX:
+            return SearchPage(tuple(jobs), oldest.decode(), left - looked_at if oldest else 0)
 
 
 async def _ranges(

@@ -6,7 +6,7 @@ from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.finding import range_replies
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State

@@ -14,9 +14,10 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.headers import RUN, SCHEDULE_RULE
-from coord.workers.jobs.job import Ending, Job, headline
+from coord.workers.jobs.job import Ending, Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
+from coord.workers.jobs.tracebacks import headline
 
 PARAMS_BYTES_MAX = 4 * 1024  # every job of the run has a copy
 ERROR_CHARS_MAX = 200

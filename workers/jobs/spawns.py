@@ -20,7 +20,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs import order
 from coord.workers.jobs.debounce import can_stand_for
-from coord.workers.jobs.enqueueing import placing
+from coord.workers.jobs.enqueue import placing
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.new_job import NewJob, Origin, WhenTaken

@@ -20,7 +20,7 @@ class State(Enum):
     EXPIRED = "expired"  #: was not started in time
 
 
-class Step(Enum):
+class Transition(Enum):
     """The steps between states."""
 
     FALL_DUE = "fall due"  #: its due time has come, or it is woken
@@ -41,36 +41,41 @@ class Step(Enum):
 
 ENDED = frozenset({State.DONE, State.DEAD, State.CANCELLED, State.EXPIRED})
 
-STEPS: dict[tuple[State, Step], tuple[State, ...]] = {
-    (State.LATER, Step.FALL_DUE): (State.READY, State.PARKED),
-    (State.PARKED, Step.ADMIT): (State.READY,),
-    (State.READY, Step.PARK): (State.PARKED,),
-    (State.HELD, Step.PARK): (State.PARKED,),
-    (State.READY, Step.CLAIM): (State.HELD,),
-    (State.PARKED, Step.CLAIM): (State.HELD,),  # a left job, claimed by a worker that can run it
-    (State.HELD, Step.COMPLETE): (State.DONE,),
-    (State.HELD, Step.RETRY): (State.LATER,),
-    (State.HELD, Step.SNOOZE): (State.LATER,),
-    (State.HELD, Step.GIVE_BACK): (State.READY,),
-    (State.HELD, Step.LEAVE): (State.PARKED, State.LATER),
-    (State.HELD, Step.LOSE): (State.READY, State.PARKED),  # back to its place before the claim
-    (State.HELD, Step.BURY): (State.DEAD,),
-    (State.HELD, Step.CANCEL): (State.CANCELLED,),
-    (State.HELD, Step.EXPIRE): (State.EXPIRED,),
-    (State.LATER, Step.CANCEL): (State.CANCELLED,),
-    (State.PARKED, Step.CANCEL): (State.CANCELLED,),
-    (State.READY, Step.CANCEL): (State.CANCELLED,),
-    (State.LATER, Step.EXPIRE): (State.EXPIRED,),
-    (State.PARKED, Step.EXPIRE): (State.EXPIRED,),
-    (State.READY, Step.EXPIRE): (State.EXPIRED,),
-    (State.DEAD, Step.REPLAY): (State.READY, State.PARKED),
+TRANSITIONS: dict[tuple[State, Transition], tuple[State, ...]] = {
+    (State.LATER, Transition.FALL_DUE): (State.READY, State.PARKED),
+    (State.PARKED, Transition.ADMIT): (State.READY,),
+    (State.READY, Transition.PARK): (State.PARKED,),
+    (State.HELD, Transition.PARK): (State.PARKED,),
+    (State.READY, Transition.CLAIM): (State.HELD,),
+    (State.PARKED, Transition.CLAIM): (
+        State.HELD,
+    ),  # a left job, claimed by a worker that can run it
+    (State.HELD, Transition.COMPLETE): (State.DONE,),
+    (State.HELD, Transition.RETRY): (State.LATER,),
+    (State.HELD, Transition.SNOOZE): (State.LATER,),
+    (State.HELD, Transition.GIVE_BACK): (State.READY,),
+    (State.HELD, Transition.LEAVE): (State.PARKED, State.LATER),
+    (State.HELD, Transition.LOSE): (
+        State.READY,
+        State.PARKED,
+    ),  # back to its place before the claim
+    (State.HELD, Transition.BURY): (State.DEAD,),
+    (State.HELD, Transition.CANCEL): (State.CANCELLED,),
+    (State.HELD, Transition.EXPIRE): (State.EXPIRED,),
+    (State.LATER, Transition.CANCEL): (State.CANCELLED,),
+    (State.PARKED, Transition.CANCEL): (State.CANCELLED,),
+    (State.READY, Transition.CANCEL): (State.CANCELLED,),
+    (State.LATER, Transition.EXPIRE): (State.EXPIRED,),
+    (State.PARKED, Transition.EXPIRE): (State.EXPIRED,),
+    (State.READY, Transition.EXPIRE): (State.EXPIRED,),
+    (State.DEAD, Transition.REPLAY): (State.READY, State.PARKED),
     # Only for jobs of a group, which stores cancelled and expired ones; see `keys`.
-    (State.CANCELLED, Step.REPLAY): (State.READY, State.PARKED),
-    (State.EXPIRED, Step.REPLAY): (State.READY, State.PARKED),
+    (State.CANCELLED, Transition.REPLAY): (State.READY, State.PARKED),
+    (State.EXPIRED, Transition.REPLAY): (State.READY, State.PARKED),
 }
 """All possible steps, with the states they can lead to."""
 
 
-def after(state: State, step: Step) -> tuple[State, ...]:
+def after(state: State, step: Transition) -> tuple[State, ...]:
     """Return the states that `step` can lead to; none if it is not possible."""
-    return STEPS.get((state, step), ())
+    return TRANSITIONS.get((state, step), ())

@@ -12,18 +12,17 @@ from functools import cache, partial
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs import cancelling, enqueueing, finding, listing, queues, waiting, waking
-from coord.workers.jobs import cancelling as purging
+from coord.workers.jobs import cancellation, enqueue, listing, lookup, purge, queues, waits, wakeup
 from coord.workers.jobs.activity import ActivityLog, recorded
-from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Ending, Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.listing import Page
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.jobs.waiting import SharedWaits, Told, collect
+from coord.workers.jobs.waits import SharedWaits, Told, collect
 
 LIST_JOBS = 100
 ALONE_MAX = 16  # up to so many waits per queue have a watch each
@@ -80,7 +79,7 @@ class JobStore:
             MaybeDone: the job may have been enqueued; see the module.
         """
         new = NewJob(queue, job, priority, when_taken, wait_max_ms)
-        job_id = await enqueueing.enqueue(self.site, new)
+        job_id = await enqueue.enqueue(self.site, new)
         if when_taken not in (WhenTaken.KEEP, WhenTaken.DEBOUNCE):  # it may be an old one
             self._newest = job_id, self.site.timer.now_unix_ms()
         return job_id
@@ -99,11 +98,11 @@ class JobStore:
                 same transaction was enqueued.
             Misuse, MaybeDone: as for `enqueue`.
         """
-        return await enqueueing.enqueue_many(self.site, news)
+        return await enqueue.enqueue_many(self.site, news)
 
     async def find(self, job_id: JobId | str) -> Found | None:
         """Return a job as it is now; None if it is unknown, or no longer known."""
-        return await finding.find(self.site, _parsed(job_id))
+        return await lookup.find(self.site, _parsed(job_id))
 
     async def wait(self, job_id: JobId | str) -> Ending:
         """Wait until a job has ended, with a watch, and return its ending.
@@ -116,13 +115,13 @@ class JobStore:
         """
         job_id = _parsed(job_id)
         shared = self._waits(job_id.queue)
-        with shared.counted() as waits:
-            if waits > ALONE_MAX:
+        with shared.counted() as waiters:
+            if waiters > ALONE_MAX:
                 return await shared.ending(job_id)
             newest, since_ms = self._newest
             if job_id == newest and self.site.timer.now_unix_ms() - since_ms < NEW_MS:
-                return await waiting.wait_for_new(self.site, job_id)
-            return await waiting.wait(self.site, job_id)
+                return await waits.wait_for_new(self.site, job_id)
+            return await waits.wait(self.site, job_id)
 
     def endings(
         self, job_ids: Iterable[JobId | str], timeout_s: float | None = None
@@ -167,7 +166,7 @@ class JobStore:
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
-        return await cancelling.cancel(self.site, _parsed(job_id), reason, now, by)
+        return await cancellation.cancel(self.site, _parsed(job_id), reason, now, by)
 
     @recorded("job")
     async def wake(self, job_id: JobId | str, *, by: str = "") -> State:
@@ -181,7 +180,7 @@ class JobStore:
         Raises:
             UnknownJob: the job is unknown, or no longer known.
         """
-        return await waking.wake(self.site, _parsed(job_id), by)
+        return await wakeup.wake(self.site, _parsed(job_id), by)
 
     @recorded("job")
     async def signal(
@@ -197,7 +196,7 @@ class JobStore:
             Misuse: the name is invalid, or the value cannot be kept.
             MaybeDone: it may have been sent; a repetition would be a second signal.
         """
-        await waking.signal(self.site, _parsed(job_id), name, value, by)
+        await wakeup.signal(self.site, _parsed(job_id), name, value, by)
 
     @recorded("job", "retry")
     async def replay(self, job_id: JobId | str, *, by: str = "") -> None:
@@ -209,7 +208,7 @@ class JobStore:
             UnknownJob: the job is unknown, or no longer known.
             NotReplayable: it is not dead.
         """
-        await enqueueing.replay(self.site, _parsed(job_id), by)
+        await enqueue.replay(self.site, _parsed(job_id), by)
 
     async def list(self, queue: str, state: State, limit: int = LIST_JOBS, after: str = "") -> Page:
         """Return a page of a queue's jobs of one state, by priority and time of arrival.
@@ -269,7 +268,7 @@ class JobStore:
         Raises:
             Misuse: the state is HELD; cancel running jobs instead.
         """
-        return await purging.purge(self.site, queue, state)
+        return await purge.purge(self.site, queue, state)
 
     @recorded("job")
     async def delete(self, job_id: JobId | str, *, only_dead: bool = False) -> None:
@@ -279,7 +278,7 @@ class JobStore:
             Refused: it is unknown or running, has changed meanwhile, or is not dead with
                 `only_dead`. Nothing was done.
         """
-        await purging.delete(self.site, _parsed(job_id), only_dead=only_dead)
+        await purge.delete(self.site, _parsed(job_id), only_dead=only_dead)
 
 
 def _parsed(job_id: JobId | str) -> JobId:

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from string import Formatter
 
 from coord.errors import ErrorCode, error_from
-from coord.workers.jobs.job import BadArguments
+from coord.workers.jobs.bad_arguments import BadArguments
 from coord.workers.jobs.limit_names import limit_name, name_of_text
 
 

@@ -60,11 +60,11 @@ class Move:
         return Txn(self.compare, self.ops, otherwise)
 
 
-# The kind is part of the key, because a job can have several entries for the same time.
-
-
 class DueKind(Enum):
-    """What to do at the time of the entry."""
+    """What to do at the time of the entry.
+
+    The kind is part of the key, because a job can have several entries for the same time.
+    """
 
     RUN = "run"  #: move a job from later/ into the queue
     EXPIRE = "expire"  #: end a job that was not started in time
@@ -171,9 +171,6 @@ def _key(places: Places, unix_ms: int, kind: DueKind, job: bytes) -> bytes:
     return places.due_at(unix_ms) + kind.value.encode() + b"/" + job
 
 
-# If a worker is idle, the job can be assigned to it in the same transaction; no claim is needed.
-
-
 HANDED_BYTES_MAX = 64 * 1024  # the note contains the job again; larger jobs are claimed as usual
 
 
@@ -267,6 +264,8 @@ def slot_of(at: QueuePlaces, kv: KeyValue) -> Slot:
 
 def assign(at: QueuePlaces, slot: Slot, move: Move) -> Move | None:
     """Return the move that enqueues a job and assigns it to a slot.
+
+    If a worker is idle, the job can be assigned to it in the same transaction; no claim is needed.
 
     It fails when `move` would fail, and if the slot is taken, a job is ready, or the queue is
     closed.
@@ -540,9 +539,6 @@ def unchanged_since(prefix: bytes, revision: int) -> Compare:
     return Compare(prefix, CompareTarget.MOD, CompareResult.LESS, revision + 1, end)
 
 
-# The token of a claim is the create revision of the claimed key.
-
-
 AGAIN_MS_MIN = 1_000
 AGAIN_MS_MAX = 60_000
 AGAIN_SHARE = 10  # the wait is a tenth of the job's age
@@ -554,6 +550,8 @@ def end_held(
     places: Places, job_id: JobId, job: Job, worker: str, ending: Ending, lease: int = 0
 ) -> Move:
     """Return the step that ends a held job: done, dead, cancelled or expired.
+
+    The token of a claim is the create revision of the claimed key.
 
     Args:
         places: the keys of the space.
@@ -727,7 +725,7 @@ def leave(
     their functions. The wait grows with the age of the job, from a second to a minute.
 
     As with a stale claim, the step fails if cancellation was requested; then cancel the job. The
-    same transaction must also contain the operations of `tell`.
+    same transaction must also contain the operations of `announce_left`.
     """
     back = _given_up(job, attempt)
     if not kind:
@@ -762,7 +760,7 @@ def line_up(places: Places, job_id: JobId, entry: bytes, kv: KeyValue, job: Job)
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), (ops.delete(entry), *steps))
 
 
-def tell(places: Places, left: Iterable[tuple[str, Wanted]]) -> list[TxnOp]:
+def announce_left(places: Places, left: Iterable[tuple[str, Wanted]]) -> list[TxnOp]:
     """Return the operations that announce the kinds of left jobs, unless they are announced."""
     wanted = {places.queue(queue).wanted + each.kind.encode(): each for queue, each in left}
     return [
@@ -790,7 +788,7 @@ def forget_left(places: Places, job_id: JobId, kv: KeyValue, job: Job) -> list[T
     return [ops.delete(entry), ops.txn(others, [ops.delete(at.wanted + kind.encode())])]
 
 
-def tell_no_more(at: QueuePlaces, kind: str) -> Move:
+def retract_left(at: QueuePlaces, kind: str) -> Move:
     """Return the step that deletes the announcement of a kind if no job is left or claimed."""
     none = (ops.missing(at.left(kind), prefix=True), ops.missing(at.taken(kind), prefix=True))
     return Move(none, (ops.delete(at.wanted + kind.encode()),))

@@ -10,7 +10,8 @@ from collections.abc import Iterable
 from coord.workers.jobs.job import enqueued_revision
 from coord.workers.jobs.names import BUILT_IN_LIMITS
 from coord.workers.jobs.order import order_limit_in
-from coord.workers.limits.lanes import STEPS_MAX, Lanes, Ticket, number_of, queue_in
+from coord.workers.limits.lanes import STEPS_MAX, Lanes
+from coord.workers.limits.tickets import Ticket, number_of, queue_in
 
 Limits = tuple[str, ...]
 

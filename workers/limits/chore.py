@@ -6,7 +6,7 @@ this chore fills free slots, so a limit is never exceeded at any revision. Where
 workers pass the slots of their jobs on (`permits`).
 
 Only jobs that could start are admitted (`backlog`), and those that turn out not to are parked again
-(`revoking`). Jobs that are ready when their queue comes under a limit are parked, and parked ones
+(`revoker`). Jobs that are ready when their queue comes under a limit are parked, and parked ones
 come under it when their turn comes. Jobs that are running then are not counted.
 """
 
@@ -33,15 +33,17 @@ from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.transitions import Move, admit_if, into_line, park, queue_limit
-from coord.workers.limits.lanes import LaneKey, Ticket, job_of
+from coord.workers.limits.bucket import encode_bucket
+from coord.workers.limits.lanes import LaneKey
 from coord.workers.limits.mirror import LimitMirror
 from coord.workers.limits.orphans import LINES_MAX, remove_orphans
 from coord.workers.limits.permits import Permits
 from coord.workers.limits.queue_access import QueueAccess
-from coord.workers.limits.revoking import CLAIM_TIMEOUT_MS, Revoker
-from coord.workers.limits.rule import encode_bucket, queue_of
+from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS, Revoker
+from coord.workers.limits.rule import queue_of
+from coord.workers.limits.tickets import Ticket, job_of
+from coord.workers.steward.bulk_reads import read_neighbours
 from coord.workers.steward.chore import Tenure, make_likely_moves, make_moves, make_moves_after
-from coord.workers.steward.reading import read_neighbours
 
 LIMITS_AT_ONCE = 1024  # refilled limits per round
 ROUND_JOBS = 500
@@ -100,8 +102,8 @@ class _Admission:
         self._mirror = mirror
         self._fence = fence
         self._permits = Permits(term.places, mirror.lanes, mirror.usage)
-        self._limits = Attention(timer)
-        self._queues = Attention(timer)
+        self._limits = WorkQueue(timer)
+        self._queues = WorkQueue(timer)
         self._changed = asyncio.Event()
         self._access = QueueAccess(term, mirror, lambda: self._limits.call([_LANES]))
         self._revoker = Revoker(term, timer, mirror, self._access, fence)
@@ -202,7 +204,7 @@ class _Admission:
             if names != [_CHECK] and not self._mirror.lanes.is_empty:
                 self._check_later()
             for lane in round_.missed:
-                self._permits.note_race(lane)
+                self._permits.record_race(lane)
             if self._mirror.is_complete and self._permits.is_settled:
                 await self._write(self._permits.issue(round_.served, round_.delegated))
             if not is_current:
@@ -267,7 +269,7 @@ class _Round:
             self._looked_at[name] = None
             self._lanes.wake(name)
         chosen = self._lanes.choose(self._room, ROUND_JOBS)
-        self._note_refills()  # a token that comes while this round goes on needs another round
+        self._schedule_refills()  # a token that comes while this round goes on needs another round
         jobs, repairs = await self._read(chosen)
         limits = {name for _, _, job in jobs.values() for name in job.limits}
         if any(map(self._usage.has_rate, limits)):
@@ -275,7 +277,7 @@ class _Round:
         self._now_unix_ms = self._timer.now_unix_ms()
         self._rooms.clear()  # rules may have changed during the read
         places, moves = self._term.places, self._admissions(chosen, jobs, repairs)
-        self._note_refills()
+        self._schedule_refills()
         # Tokens are stored first, so that no crash lets the next steward spend them again.
         # Their steps are not merged: after a failure, they would be sent later than counted.
         buckets = self._buckets(refilled)
@@ -334,12 +336,12 @@ class _Round:
     def refills(self) -> dict[str, int]:
         """Return when to look at the limits of this round again, in Unix milliseconds."""
         now_unix_ms = self._now_unix_ms = self._timer.now_unix_ms()
-        self._note_refills()
+        self._schedule_refills()
         # A token that came back is stored at once; readers would take the limit for full.
         unsaved = [name for name in self._looked_at if self._usage.is_unsaved(name, now_unix_ms)]
         return self._refills | dict.fromkeys(unsaved, now_unix_ms)
 
-    def _note_refills(self) -> None:
+    def _schedule_refills(self) -> None:
         for name in self._looked_at:
             if (unix_ms := self._usage.refill_unix_ms(name, self._now_unix_ms)) is not None:
                 self._refills[name] = min(unix_ms, self._refills.get(name, unix_ms))
@@ -451,7 +453,7 @@ async def park_ready(term: Tenure, queue: str) -> None:
         start = page.kvs[-1].key + b"\0"
 
 
-class Attention:
+class WorkQueue:
     """A queue of names, each contained once, some of them for a later time."""
 
     def __init__(self, timer: Timer) -> None:

@@ -22,9 +22,9 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.transitions import admit_if, queue_limit, still_unlimited
-from coord.workers.limits.lanes import job_of, ticket_of
 from coord.workers.limits.permits import Permit, decode_permit
-from coord.workers.steward.reading import read_neighbours
+from coord.workers.limits.tickets import job_of, ticket_of
+from coord.workers.steward.bulk_reads import read_neighbours
 
 AHEAD_FACTOR = 8  # successors read for each slot to pass on
 AHEAD_MAX = 256

@@ -1,8 +1,18 @@
-"""The order in which parked jobs get the free slots of their limits. No I/O."""
+"""The order in which parked jobs get the free slots of their limits. No I/O.
+
+Jobs with the same priority and the same limits form a lane, oldest first. Lanes of one priority
+take turns: the first lane whose limits all have room admits one job, and goes to the back.
+
+That alone would starve a job whose limits are never free at the same moment. So a lane that waits
+for the same limit a second time in one turn reserves a slot at the other limits it has waited for,
+as far as they are less shared than that one. A limit has at most one reserved slot, and only lanes
+further back respect it. The first lane thus yields to nobody, and there is no deadlock. Each lane
+waits at one full limit, and is not looked at until that has room. Lanes that have waited for the
+same limits move between them as one group, so a decision costs the same however many wait.
+"""
 
 import heapq
 import itertools
-import re
 from bisect import bisect_left, insort
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
@@ -10,53 +20,7 @@ from operator import attrgetter
 
 from attrs import define, field
 
-from coord.workers.jobs.job import JobId
-
-Ticket = bytes
-"""The item of a job, then its queue. The first byte is thus the rank of its priority."""
-
-_ITEM_CHARS = 21
-_ID = re.compile(rb"([\w.@-]+):([0-9a-f]{%d})" % _ITEM_CHARS)
-_TICKET = re.compile(rb"[0-9a-f]{%d}[\w.@-]+" % _ITEM_CHARS)
-
-
-def ticket_of(job_id: bytes) -> Ticket | None:
-    """Return the ticket for an id in a key; None if it is not an id."""
-    found = _ID.fullmatch(job_id)
-    return found[2] + found[1] if found else None
-
-
-def is_ticket(found: bytes) -> bool:
-    """Tell a ticket from the rest of a key that holds no id, which is counted in its place."""
-    return _TICKET.fullmatch(found) is not None
-
-
-def job_of(ticket: Ticket) -> JobId:
-    """Return the id that a ticket stands for."""
-    text = ticket.decode()
-    return JobId(text[_ITEM_CHARS:], text[:_ITEM_CHARS])
-
-
-def queue_in(ticket: Ticket) -> str:
-    """Return the queue of a job."""
-    return ticket[_ITEM_CHARS:].decode(errors="replace")
-
-
-def number_of(ticket: Ticket) -> bytes:
-    """Return the number of a job: its item without the rank."""
-    return ticket[1:_ITEM_CHARS]
-
-
-# Jobs with the same priority and the same limits form a lane, oldest first. Lanes of one priority
-# take turns: the first lane whose limits all have room admits one job, and goes to the back.
-# That alone would starve a job whose limits are never free at the same moment. So a lane that waits
-# for the same limit a second time in one turn reserves a slot at the other limits it has waited
-# for, as far as they are less shared than that one. A limit has at most one reserved slot, and only
-# lanes further back respect it. The first lane thus yields to nobody, and there is no deadlock.
-# Each lane waits at one full limit, and is not looked at until that has room. Lanes that have
-# waited for the same limits move between them as one group, so a decision costs the same however
-# many wait.
-
+from coord.workers.limits.tickets import ITEM_CHARS, Ticket
 
 STEPS_MAX = 4096  # per decision, so that the event loop is never held for long
 ALONE_JOBS_MAX = 32  # per turn of a lane that shares none of its limits
@@ -85,7 +49,7 @@ class _Lane:
     group: "_Group | None" = None  # None before its first turn
 
     def count(self, ticket: Ticket, change: int) -> None:
-        queue = ticket[_ITEM_CHARS:]
+        queue = ticket[ITEM_CHARS:]
         self.size += change
         if count := self.queues.get(queue, 0) + change:
             self.queues[queue] = count
@@ -156,7 +120,7 @@ class Lanes:
         """Return the jobs of a queue, and perhaps some that have left."""
         name = queue.encode()
         lanes = (lane for lane in self._lanes.values() if name in lane.queues)
-        return [each for lane in lanes for each in lane.tickets if each[_ITEM_CHARS:] == name]
+        return [each for lane in lanes for each in lane.tickets if each[ITEM_CHARS:] == name]
 
     def needs(self, limit: str) -> bool:
         """Tell whether any job is under a limit."""

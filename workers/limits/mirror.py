@@ -14,8 +14,9 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.transitions import PENDING
 from coord.workers.limits.backlog import Backlog
-from coord.workers.limits.lanes import Ticket, ticket_of
-from coord.workers.limits.rule import decode_bucket, is_pattern
+from coord.workers.limits.bucket import decode_bucket
+from coord.workers.limits.rule import is_pattern
+from coord.workers.limits.tickets import Ticket, ticket_of
 from coord.workers.limits.usage import Usage
 
 

@@ -12,8 +12,8 @@ from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.timer import Timer
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.order import job_in_line
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore

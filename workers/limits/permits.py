@@ -63,7 +63,7 @@ class Permits:
             if have_rules_changed or not self._lanes.is_alone(lane, ruled):
                 self._revoke(lane)
 
-    def note_race(self, lane: LaneKey) -> None:
+    def record_race(self, lane: LaneKey) -> None:
         """Revoke the permit of a lane, for a while, because the steward's choice was gone.
 
         Workers that keep taking the first job could otherwise keep it from filling a free slot.

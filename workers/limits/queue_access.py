@@ -94,10 +94,10 @@ class QueueAccess:
         self._backlog.set_access(queue, 0 if queue in self._stalled else access.enqueued_before)
 
     def _noting(self, queue: str, watching: asyncio.Task[None]) -> asyncio.Task[None]:
-        watching.add_done_callback(partial(self._note_change, queue))
+        watching.add_done_callback(partial(self._on_change, queue))
         return watching
 
-    def _note_change(self, queue: str, watching: asyncio.Task[None]) -> None:
+    def _on_change(self, queue: str, watching: asyncio.Task[None]) -> None:
         if not watching.cancelled():
             self._changed[queue] = None
             self._wake()

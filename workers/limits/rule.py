@@ -1,4 +1,11 @@
-"""The rule of a limit (jobs at once, jobs per time), and the token bucket that counts a rate."""
+"""The rule of a limit: how many jobs may run at once, and how many may start per period.
+
+A limit is a name given to jobs. Its rule can be set and changed at any time, and without a rule it
+admits every job. The limit of a whole queue Q is named "queue.Q".
+
+The rule of a pattern such as "tenant.*" applies to each limit whose name begins with "tenant.",
+unless that has a rule of its own, or fits a longer pattern.
+"""
 
 import re
 from collections.abc import Mapping
@@ -12,12 +19,6 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.limit_names import HEAD_BYTES_MAX, limit_name
 from coord.workers.jobs.names import BUILT_IN_LIMITS
-
-# A limit is a name given to jobs. Its rule can be set and changed at any time, and without a rule
-# it admits every job. The limit of a whole queue Q is named "queue.Q".
-# The rule of a pattern such as "tenant.*" applies to each limit whose name begins with "tenant.",
-# unless that has a rule of its own, or fits a longer pattern.
-
 
 NUMBER_MAX = 1_000_000_000
 BURST_MS = 50  # default burst: what the rate allows in this time, the interval of the steward
@@ -178,79 +179,3 @@ def rule_for(limit: str, rules: Mapping[str, StoredRule]) -> StoredRule:
     if limit.startswith(BUILT_IN_LIMITS):
         return _ONE_AT_ONCE
     return next((rules[name] for name in rule_names(limit) if name in rules), _NO_RULE)
-
-
-# It gains `rate` tokens per `period_ms`, up to `burst_max`, and each admitted job takes one. To
-# avoid rounding errors, it counts drops, which are integers: a token is `period_ms` drops, and each
-# millisecond adds `rate` drops. In any period T, at most burst_max + T * rate / period_ms jobs are
-# admitted. The token of a job that has not started yet still takes up room in the bucket. So the
-# same bound holds for starts, however long admitted jobs wait for a worker.
-
-
-class Bucket(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Number of drops at a time in Unix milliseconds, and of jobs that were yet to start then."""
-
-    drops: int
-    at_unix_ms: int
-    pending: int = 0
-
-
-def full(rule: Rule, now_unix_ms: int) -> Bucket:
-    """Return a full bucket for a rule."""
-    return Bucket(rule.burst_max * rule.period_ms, now_unix_ms)
-
-
-def filled(rule: Rule, bucket: Bucket, now_unix_ms: int) -> Bucket:
-    """Return the bucket as it is now.
-
-    If the clock is behind the time of the bucket, no drops are added, and the bucket takes the time
-    of the clock. This happens if the clock was set back, or if the clock of the previous steward
-    was ahead.
-    """
-    passed_ms = max(0, now_unix_ms - bucket.at_unix_ms)
-    grown = Bucket(bucket.drops + passed_ms * rule.rate, now_unix_ms)
-    return with_pending(rule, grown, bucket.pending)
-
-
-def with_pending(rule: Rule, bucket: Bucket, pending: int) -> Bucket:
-    """Return the bucket once so many admitted jobs are yet to start; it may then owe tokens."""
-    drops = min(bucket.drops, (rule.burst_max - pending) * rule.period_ms)
-    return Bucket(drops, bucket.at_unix_ms, pending)
-
-
-def tokens(rule: Rule, bucket: Bucket) -> int:
-    """Return how many jobs can be admitted now."""
-    return max(0, bucket.drops // rule.period_ms)
-
-
-def taken(rule: Rule, bucket: Bucket, count: int) -> Bucket:
-    """Return the bucket after `count` jobs were admitted."""
-    assert 0 <= count <= tokens(rule, bucket)
-    return msgspec.structs.replace(bucket, drops=bucket.drops - count * rule.period_ms)
-
-
-def next_token_unix_ms(rule: Rule, bucket: Bucket) -> int:
-    """Return when an empty bucket will have its next token, in Unix milliseconds."""
-    return tokens_unix_ms(rule, bucket, 1)
-
-
-def tokens_unix_ms(rule: Rule, bucket: Bucket, count: int) -> int:
-    """Return when a bucket with fewer tokens will have `count`, in Unix milliseconds."""
-    lacking = count * rule.period_ms - bucket.drops
-    return bucket.at_unix_ms + -(-lacking // rule.rate)
-
-
-_bucket_decoder = msgspec.json.Decoder(Bucket)
-
-
-def encode_bucket(bucket: Bucket) -> bytes:
-    """Return a bucket as stored."""
-    return _encoder.encode(bucket)
-
-
-def decode_bucket(value: bytes) -> Bucket | None:
-    """Return a decoded bucket; None if the value is not one."""
-    try:
-        return _bucket_decoder.decode(value)
-    except UNREADABLE:
-        return None

@@ -7,6 +7,7 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.errors import Misuse
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import only
@@ -16,14 +17,13 @@ from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import BUILT_IN_LIMITS, check_name
-from coord.workers.limits.deciding import Line, order
+from coord.workers.limits.bucket import Bucket, decode_bucket
+from coord.workers.limits.fifo import Line, order
 from coord.workers.limits.rule import (
-    Bucket,
     Limit,
     StoredRule,
     check_rule,
     check_rule_name,
-    decode_bucket,
     encode_rule,
     queue_of,
     rule_for,
@@ -31,10 +31,6 @@ from coord.workers.limits.rule import (
     stored_rule,
 )
 from coord.workers.limits.usage import bucket_of, room_of
-
-# Jobs of many queues can wait for one limit, and their keys are sorted by queue. The first jobs of
-# each queue are therefore read, and merged by priority and time of arrival.
-
 
 LIMITS_MAX = 200  # per read
 QUEUES_MAX = 100  # queues whose first jobs are merged
@@ -86,6 +82,9 @@ async def read_limits(
     client: JobClient, places: Places, windows: Mapping[str, int], now_unix_ms: int
 ) -> dict[str, LimitView]:
     """Return the current state of limits.
+
+    Jobs of many queues can wait for one limit, and their keys are sorted by queue. The first jobs
+    of each queue are therefore read, and merged by priority and time of arrival.
 
     Args:
         client: connection to the store.
@@ -202,7 +201,7 @@ def _read(answer: object) -> RangeReply:
 
 
 @frozen
-class Standing:
+class LimitStatus:
     """One limit of a parked job.
 
     Attributes:
@@ -283,7 +282,7 @@ class LimitStore:
         name = check_rule_name(name)
         return (await self._views([name]))[name]
 
-    async def explain(self, job_id: JobId) -> Sequence[Standing]:
+    async def explain(self, job_id: JobId) -> Sequence[LimitStatus]:
         """Return each limit that a parked job is under, with the jobs ahead of it.
 
         Returns:
@@ -297,7 +296,7 @@ class LimitStore:
         views = await self._views(job.limits)
         ahead = await asyncio.gather(*(self._ahead(limit, job_id) for limit in job.limits))
         return tuple(
-            Standing(views[limit], count) for limit, count in zip(job.limits, ahead, strict=True)
+            LimitStatus(views[limit], count) for limit, count in zip(job.limits, ahead, strict=True)
         )
 
     async def _views(self, names: Sequence[str]) -> dict[str, LimitView]:
@@ -314,3 +313,6 @@ class LimitStore:
         """Return the queue to which a limit applies as a whole."""
         queue = queue_of(name)
         return None if queue is None else check_name("queue", queue)
+
+
+add_old_names(__name__)

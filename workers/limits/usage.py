@@ -9,22 +9,24 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from coord.protocol.model import KeyValue
 from coord.workers.jobs.names import BUILT_IN_LIMITS
-from coord.workers.limits.lanes import Ticket, is_ticket, queue_in
-from coord.workers.limits.rule import (
+from coord.workers.limits.bucket import (
     Bucket,
-    Limit,
-    StoredRule,
     filled,
     full,
-    is_pattern,
-    rule_for,
-    rule_names,
-    stored_rule,
     taken,
     tokens,
     tokens_unix_ms,
     with_pending,
 )
+from coord.workers.limits.rule import (
+    Limit,
+    StoredRule,
+    is_pattern,
+    rule_for,
+    rule_names,
+    stored_rule,
+)
+from coord.workers.limits.tickets import Ticket, is_ticket, queue_in
 
 
 def room_of(rule: Limit | None, admitted: int, bucket: Bucket | None) -> int | None:

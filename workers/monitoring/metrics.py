@@ -2,7 +2,7 @@
 
 from coord.monitoring.metrics import Kind, Metric
 from coord.workers.jobs.states import State
-from coord.workers.monitoring.counting import JobNumbers
+from coord.workers.monitoring.job_counts import JobNumbers
 from coord.workers.worker.worker import Worker
 
 GAUGE, COUNTER, HISTOGRAM = Kind

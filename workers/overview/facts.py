@@ -12,18 +12,18 @@ from coord.diagnostics.cluster_facts import ClusterFacts, find_cluster_facts
 from coord.diagnostics.finding import Finding
 from coord.diagnostics.members import Member
 from coord.errors import CoordError
-from coord.workers.jobs.finding import Found
-from coord.workers.jobs.job import headline
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.order import line_key, order_limit
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.tracebacks import headline
 from coord.workers.jobs.transitions import due_unix_ms
 from coord.workers.limits.store import LimitStore, LimitView
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.reader import look, read_members
 from coord.workers.overview.values import Overview
-from coord.workers.pipelines.job_explaining import order_reason
+from coord.workers.pipelines.job_explanation import order_reason
 
 DEAD_LOOKED_AT = 50  # per queue
 UNMOVED_MS = 1_000

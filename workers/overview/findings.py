@@ -8,7 +8,7 @@ from coord.diagnostics.cluster_findings import cluster_findings, off_text, versi
 from coord.diagnostics.finding import Finding, Severity, error, note, warning
 from coord.workers.app.context import WAITS_FOR
 from coord.workers.jobs.error_groups import ErrorGroup
-from coord.workers.jobs.finding import Found
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import Facts, QueueFacts, free_slots
 from coord.workers.overview.text import span_text

@@ -7,9 +7,10 @@ from coord.diagnostics.finding import Finding, note, warning
 from coord.workers.errors import UnknownJob
 from coord.workers.flows.records import JOURNAL_BYTES_MAX, RECORDS_MAX, Kind, short_name
 from coord.workers.flows.store import FlowStore, FlowView
-from coord.workers.jobs.job import DAY_MS, headline
+from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.tracebacks import headline
 from coord.workers.overview.text import span_text
 
 JOBS_LOOKED_AT = 200

@@ -5,15 +5,15 @@ from collections.abc import Iterable, Iterator, Sequence
 from attrs import frozen
 
 from coord.client import ops
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.functions import wanted_by
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.store import Listed
 from coord.workers.worker_registry import (
-    Knowing,
     WorkerEntry,
+    WorkerFunctions,
     knowing_workers,
     nobody_runs,
     unrun_in,
@@ -61,7 +61,7 @@ async def look_for_unrun(
     return (*found, *_scheduled(schedules, living))
 
 
-async def _left(store: JobStore, queue: str, living: Sequence[Knowing]) -> list[Unrun]:
+async def _left(store: JobStore, queue: str, living: Sequence[WorkerFunctions]) -> list[Unrun]:
     at = store.places.queue(queue)
     kinds = await unrun_in(store.client, store.places, queue, living)
     if not kinds:
@@ -75,7 +75,7 @@ async def _left(store: JobStore, queue: str, living: Sequence[Knowing]) -> list[
     ]
 
 
-def _scheduled(schedules: Iterable[Listed], living: Sequence[Knowing]) -> Iterator[Unrun]:
+def _scheduled(schedules: Iterable[Listed], living: Sequence[WorkerFunctions]) -> Iterator[Unrun]:
     for listed in schedules:
         schedule = listed.schedule
         for queue, job in () if schedule.paused else schedule.kinds_of_jobs:

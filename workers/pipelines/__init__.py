@@ -17,11 +17,11 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.gates.conditions": (
             "AllOf AnyOf Drained Ended JobThere PipelineDone QueueSize Signal Size Time Waited"
         ),
-        "coord.workers.pipelines.job_explaining": "explain_job",
+        "coord.workers.pipelines.job_explanation": "explain_job",
         "coord.workers.pipelines.progress": "GroupProgress PipelineProgress",
         "coord.workers.pipelines.results": "Failure",
         "coord.workers.pipelines.run": "Run RunState StageState",
-        "coord.workers.pipelines.spec": "Call Collect ForEach Pipeline Stage",
+        "coord.workers.pipelines.spec": "Call Collect ForEach JobTemplate Pipeline Stage",
         "coord.workers.pipelines.store": "PipelineStore",
     },
 )

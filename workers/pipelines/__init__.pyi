@@ -18,7 +18,7 @@ from coord.workers.gates.conditions import Signal as Signal
 from coord.workers.gates.conditions import Size as Size
 from coord.workers.gates.conditions import Time as Time
 from coord.workers.gates.conditions import Waited as Waited
-from coord.workers.pipelines.job_explaining import explain_job as explain_job
+from coord.workers.pipelines.job_explanation import explain_job as explain_job
 from coord.workers.pipelines.progress import GroupProgress as GroupProgress
 from coord.workers.pipelines.progress import PipelineProgress as PipelineProgress
 from coord.workers.pipelines.results import Failure as Failure
@@ -28,6 +28,7 @@ from coord.workers.pipelines.run import StageState as StageState
 from coord.workers.pipelines.spec import Call as Call
 from coord.workers.pipelines.spec import Collect as Collect
 from coord.workers.pipelines.spec import ForEach as ForEach
+from coord.workers.pipelines.spec import JobTemplate as JobTemplate
 from coord.workers.pipelines.spec import Pipeline as Pipeline
 from coord.workers.pipelines.spec import Stage as Stage
 from coord.workers.pipelines.store import PipelineStore as PipelineStore

@@ -16,7 +16,7 @@ from coord.workers.jobs.job import encode_job, rank
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import skips_dead
 from coord.workers.jobs.templates import without
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 
 STAGES_MAX = 200  # all are in one value, which every step rewrites
 JOBS_MAX = 100_000  # jobs listed in the pipeline
@@ -56,7 +56,7 @@ def check(pipeline: Pipeline) -> None:
     _check_order_keys(pipeline)
 
 
-def check_call(what: str, call: Call, awaited: Collection[str] = ()) -> None:
+def check_call(what: str, call: JobTemplate, awaited: Collection[str] = ()) -> None:
     """Refuse a job that could never be enqueued.
 
     Args:

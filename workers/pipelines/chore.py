@@ -1,6 +1,6 @@
 """The steward's chore for pipelines: advances each one as soon as something it waits for happens.
 
-Watches and one timer report what has happened; see `stepping`. All state can be read from the
+Watches and one timer report what has happened; see `stepper`. All state can be read from the
 store again, so a new steward continues where the last one stopped.
 """
 
@@ -15,9 +15,10 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
 from coord.workers.jobs.site import Site
-from coord.workers.pipelines.forgetting import forget_for_ever
+from coord.workers.pipelines.cache import PipelineCache
+from coord.workers.pipelines.cleanup import forget_for_ever
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.stepping import Stepper, View
+from coord.workers.pipelines.stepper import Stepper
 from coord.workers.steward.chore import Tenure
 
 STEPS_AT_ONCE = 32
@@ -38,7 +39,7 @@ class PipelineChore:
         site = Site(term.client, term.places, self._timer, ExpiryLeases(term.client, self._timer))
         places = PipelinePlaces(term.places)
         async with Mirror(term.client, places.live) as runs:
-            view = View(term.client, places, runs)
+            view = PipelineCache(term.client, places, runs)
             await first_of(
                 view.follow_runs(),
                 view.follow_groups(runs.revision),
@@ -47,7 +48,7 @@ class PipelineChore:
                 forget_for_ever(term, self._timer),
             )
 
-    async def _work(self, stepper: Stepper, view: View) -> None:
+    async def _work(self, stepper: Stepper, view: PipelineCache) -> None:
         while True:
             now_unix_ms = self._timer.now_unix_ms()
             come = [name for name, unix_ms in stepper.looks.items() if unix_ms <= now_unix_ms]

@@ -11,14 +11,14 @@ ended may still count as open. For the other direction, the transaction has a co
 """
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
 import msgspec
-from attrs import define, field, frozen
+from attrs import field, frozen
 
 from coord.errors import ErrorCode, Refused, error_from
-from coord.protocol.model import Event, EventKind, KeyValue
+from coord.old_names.renamed import add_old_names
 from coord.workers.errors import NothingToRetry
 from coord.workers.gates.condition_reads import Observation
 from coord.workers.gates.conditions import (
@@ -26,21 +26,20 @@ from coord.workers.gates.conditions import (
     Condition,
     Ended,
     Evaluation,
-    Given,
     Leaf,
     LeafState,
     Signal,
+    SignalRecord,
     Size,
     Time,
+    condition_text,
     evaluate,
     holds_if,
     next_time,
     signal_state,
     store_leaves,
     time_state,
-    words,
 )
-from coord.workers.jobs.job import decode_ending
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import (
     RUN_ENDED,
@@ -54,121 +53,9 @@ from coord.workers.pipelines.run import (
 )
 from coord.workers.pipelines.spec import Pipeline, Stage, StageWhen
 from coord.workers.pipelines.stops import failure_cause
+from coord.workers.pipelines.tally import Tally
 
 _IN_HAND = frozenset({StageState.OPEN, StageState.RUNNING})
-
-
-# --- the jobs of a stage and their endings, counted from the keys of its group --------------------
-
-
-@define
-class Tally:
-    """The jobs of one stage: `open` ones, and the states of `ended` ones."""
-
-    open: set[str] = field(factory=set)
-    ended: dict[str, State] = field(factory=dict)
-    failed: set[str] = field(factory=set)
-    """The ended jobs that did not succeed."""
-    failed_at: dict[str, int] = field(factory=dict)
-    """The revisions of their endings."""
-
-    @property
-    def done(self) -> int:
-        """Number of successful jobs."""
-        return len(self.ended) - len(self.failed)
-
-    @property
-    def total(self) -> int:
-        """Number of all jobs."""
-        return len(self.open) + len(self.ended)
-
-    def forget_ending(self, job: str) -> None:
-        """Count a job no longer as ended."""
-        self.ended.pop(job, None)
-        self.failed.discard(job)
-        self.failed_at.pop(job, None)
-
-
-EMPTY = Tally()
-
-
-class Tallies:
-    """The job counts of groups under a prefix, by what follows it: "STAGE" of "STAGE/open/ID"."""
-
-    def __init__(self, prefix: bytes) -> None:
-        self._prefix = prefix
-        self._tallies: dict[str, Tally] = {}
-
-    def of(self, name: str) -> Tally:
-        """Return the job counts of a group; do not change them."""
-        return self._tallies.get(name, EMPTY)
-
-    def take(self, event: Event) -> None:
-        """Add one change."""
-        if event.kind is EventKind.PUT:
-            self.put(event.kv)
-        else:
-            self._delete(event.kv.key)
-
-    def put(self, kv: KeyValue) -> None:
-        """Add one key."""
-        name, kind, job = self._parse(kv.key)
-        tally = self._tallies.setdefault(name, Tally())
-        if kind == "open":
-            tally.open.add(job)
-            tally.forget_ending(job)
-        elif kind == "ended" and job not in tally.open:  # a large ending is written ahead
-            ending = decode_ending(kv.value)
-            state = State.DEAD if ending is None else ending.state
-            tally.ended[job] = state
-            if state is State.DONE:
-                tally.failed.discard(job)
-            else:
-                tally.failed.add(job)
-                tally.failed_at[job] = kv.mod_revision
-
-    def _delete(self, key: bytes) -> None:
-        name, kind, job = self._parse(key)
-        tally = self._tallies.setdefault(name, Tally())
-        if kind == "open":
-            tally.open.discard(job)
-        elif kind == "ended":
-            tally.forget_ending(job)
-
-    def _parse(self, key: bytes) -> tuple[str, str, str]:
-        name, _, rest = key.removeprefix(self._prefix).decode(errors="replace").partition("/")
-        kind, _, job = rest.partition("/")
-        return name, kind, job
-
-
-class FollowedTallies(Tallies):
-    """The job counts of one pipeline, which are watched before they are read.
-
-    No change is thus missed. The counts are valid at `revision`, which is 0 until they are read.
-    """
-
-    def __init__(self, prefix: bytes) -> None:
-        super().__init__(prefix)
-        self._early: list[Event] = []
-        self.revision = 0
-
-    def read(self, found: Iterable[KeyValue], revision: int) -> None:
-        """Add the keys read under the prefix at a revision."""
-        for kv in found:
-            self.put(kv)
-        self.revision = revision
-        early, self._early = self._early, []
-        for event in early:
-            self.take(event)
-
-    def take(self, event: Event) -> None:
-        """Add one change, in the order of revisions; changes already known are skipped."""
-        if not self.revision:
-            self._early.append(event)
-        # Including the same revision, because one revision has many events.
-        elif event.kv.mod_revision >= self.revision:
-            self.revision = event.kv.mod_revision
-            super().take(event)
 
 
 # --- the next step --------------------------------------------------------------------------------
@@ -189,7 +76,7 @@ class Facts:
     """
 
     tally: Callable[[str], Tally]
-    signals: Mapping[str, Given]
+    signals: Mapping[str, SignalRecord]
     cancel: str | None
     now_unix_ms: int
     reviving: Mapping[str, int] = field(factory=dict, kw_only=True)
@@ -294,7 +181,7 @@ def newly_ended(before: Run, after: Run) -> tuple[str, ...]:
     return tuple(name for name, state in moved.items() if state is StageState.DONE)
 
 
-def next_look(spec: Pipeline, run: Run, now_unix_ms: int) -> int | None:
+def next_check_unix_ms(spec: Pipeline, run: Run, now_unix_ms: int) -> int | None:
     """Return when time alone may advance the run; None for never."""
     waiting = [stage.gate for stage in spec.stages if _waits(run, stage) and stage.gate is not None]
     times = [next_time(gate, now_unix_ms) for gate in waiting]
@@ -476,7 +363,7 @@ def _why_never(stage: Stage, facts: Facts) -> str:
     if observed is None or holds_if(gate_of(stage), lambda leaf: leaf not in observed.impossible):
         return ""
     leaf = next(leaf for leaf in store_leaves(stage.gate) if leaf in observed.impossible)
-    return f"it waits until {words(leaf)}, but {observed.states[leaf].by}"
+    return f"it waits until {condition_text(leaf)}, but {observed.states[leaf].by}"
 
 
 def _run_stage(stage: Stage, at: StageRun, facts: Facts) -> StageRun:
@@ -602,3 +489,6 @@ def _again(stage: Stage, at: StageRun, now_unix_ms: int, *, anew: bool) -> Stage
     return msgspec.structs.replace(
         at, state=state, cursor=Cursor(), released=0, reviving=False, opened_unix_ms=0, opened_by=()
     )
+
+
+add_old_names(__name__)

@@ -19,8 +19,8 @@ from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.progress import Progress
 from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.plan import Tallies, Tally
 from coord.workers.pipelines.run import RUN_ENDED, Run, StageState, decode_run
+from coord.workers.pipelines.tally import Tallies, Tally
 
 
 class Rollup(msgspec.Struct, frozen=True):

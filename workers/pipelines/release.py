@@ -25,7 +25,7 @@ from coord.workers.pipelines.keys import INLINE_PAGE, KEYED_PAGES, PipelinePlace
 from coord.workers.pipelines.result_pages import items_of, pages_prefix
 from coord.workers.pipelines.results import Failure, endings, failures, results, whole_result
 from coord.workers.pipelines.run import Calls, Cursor, StageRun, StageState, decode_calls
-from coord.workers.pipelines.spec import Call, Collect, ForEach, Stage
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Stage
 
 COLLECTED_MAX = 100_000  # passed to a job as an argument; it must read more results itself
 CAUSES_BYTES_MAX = 128 * 1024  # of failed jobs from stages that a `Collect` does not name
@@ -34,7 +34,7 @@ OPS_MAX = 900  # per transaction; each job needs two, and one per limit
 VALUES_BYTES_MAX = 768 * 1024
 
 T = TypeVar("T")
-PageCalls = Callable[[int], AsyncIterator[Call]]
+PageCalls = Callable[[int], AsyncIterator[JobTemplate]]
 """Yields the calls of a page, from a position."""
 
 
@@ -72,16 +72,21 @@ class StagePages:
         """
         if self.stage.jobs:
             if page < INLINE_PAGE:
-                yield INLINE_PAGE, partial(_from, self._told(self.stage.jobs))
+                yield INLINE_PAGE, partial(_from, self._with_pipeline_id(self.stage.jobs))
         elif self.stage.for_each is not None:
             async for found in self._each(self.stage.for_each, page):
                 yield found
         elif self.stage.collect is not None:
             if page < "c":
-                yield "c", partial(_from, self._told((await self._collect(self.stage.collect),)))
+                yield (
+                    "c",
+                    partial(
+                        _from, self._with_pipeline_id((await self._collect(self.stage.collect),))
+                    ),
+                )
         else:
             async for name, calls in self._kept(page, "a", "b"):
-                yield name, partial(_from, self._told(calls))
+                yield name, partial(_from, self._with_pipeline_id(calls))
         if self.is_fed:
             async for name, calls in self._kept(page, "s", "t"):
                 yield name, partial(_from, calls)
@@ -114,7 +119,7 @@ class StagePages:
 
     async def _calls_for(
         self, each: ForEach, job: str, ending: Ending, first: int
-    ) -> AsyncIterator[Call]:
+    ) -> AsyncIterator[JobTemplate]:
         """Yield the calls for one result, each made only when it is taken."""
         space, group = self.places.space, group_of(self.pipeline, each.stage)
         if ending.pages and not each.whole:
@@ -126,9 +131,9 @@ class StagePages:
                 return
             parts = _from(found if isinstance(found, list) and not each.whole else [found], first)
         async for part in parts:
-            yield self._told((each.call.with_arg(each.arg, part),))[0]
+            yield self._with_pipeline_id((each.call.with_arg(each.arg, part),))[0]
 
-    async def _collect(self, collect: Collect) -> Call:
+    async def _collect(self, collect: Collect) -> JobTemplate:
         call = collect.call
         if collect.arg:
             call = call.with_arg(collect.arg, await _all(self._results(collect)))
@@ -160,7 +165,7 @@ class StagePages:
         cause = self.causes.get(stage, "")
         return failures(self.client, self.places.space, self.pipeline, stage, cause)
 
-    def _told(self, calls: Calls) -> Calls:
+    def _with_pipeline_id(self, calls: Calls) -> Calls:
         if not self.stage.id_arg:
             return calls
         return tuple(call.with_arg(self.stage.id_arg, self.pipeline) for call in calls)
@@ -275,7 +280,7 @@ class _Filling:
     compare: dict[Compare, None] = field(factory=dict)
     queues: dict[str, None] = field(factory=dict)
 
-    def add(self, call: Call, queue_limited: bool) -> bool:
+    def add(self, call: JobTemplate, queue_limited: bool) -> bool:
         """Add a job; return False if it does not fit."""
         job = call.job(self.group, self.now_unix_ms, self.feeds)
         limits = limits_of(job, call.queue, queue_limited=queue_limited)

@@ -13,9 +13,10 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_page
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
-from coord.workers.jobs.job import Ending, JobId, decode_ending, decode_job, encode_ending, headline
+from coord.workers.jobs.job import Ending, JobId, decode_ending, decode_job, encode_ending
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
+from coord.workers.jobs.tracebacks import headline
 from coord.workers.pipelines.keys import group_of
 from coord.workers.pipelines.result_pages import items_of, pages_prefix
 from coord.workers.pipelines.stops import STOPPED

@@ -14,9 +14,9 @@ from coord.errors import ErrorCode, error_from
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.job import is_json
 from coord.workers.jobs.run_info import ERROR_CHARS_MAX, RunInfo, RunOutcome
-from coord.workers.pipelines.spec import Call, Pipeline, StageWhen
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, StageWhen
 
-Calls = tuple[Call, ...]
+Calls = tuple[JobTemplate, ...]
 
 
 class StageState(Enum):

@@ -32,7 +32,7 @@ KEEP_MS_DEFAULT = 7 * DAY_MS
 StageWhen = Literal["success", "failure", "always"]
 
 
-class Call(
+class JobTemplate(
     msgspec.Struct,
     metaclass=AliasedMeta,
     frozen=True,
@@ -118,18 +118,21 @@ class Call(
             **options,
         )
 
-    def with_arg(self, name: str, value: object) -> "Call":
+    def with_arg(self, name: str, value: object) -> "JobTemplate":
         """Return the call with one more argument."""
         return msgspec.structs.replace(self, args={**self.args, name: value})
 
 
-class CheckedCall(Call, frozen=True):
+Call = JobTemplate  # its former name
+
+
+class CheckedCall(JobTemplate, frozen=True):
     """A call whose arguments were checked against the function; equal to any other call like it."""
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Call) and astuple(self) == astuple(other)
+        return isinstance(other, JobTemplate) and astuple(self) == astuple(other)
 
-    __hash__ = Call.__hash__
+    __hash__ = JobTemplate.__hash__
 
 
 class ForEach(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -143,7 +146,7 @@ class ForEach(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
     """
 
     stage: str
-    call: Call
+    call: JobTemplate
     arg: str
     whole: bool = False
 
@@ -161,7 +164,7 @@ class Collect(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
     """
 
     stages: tuple[str, ...]
-    call: Call
+    call: JobTemplate
     arg: str = ""
     failures_arg: str = ""
 
@@ -189,7 +192,7 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     """
 
     name: str
-    jobs: tuple[Call, ...] = ()
+    jobs: tuple[JobTemplate, ...] = ()
     for_each: ForEach | None = None
     collect: Collect | None = None
     after: tuple[str, ...] = ()
@@ -201,7 +204,7 @@ class Stage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     when: StageWhen = "success"
 
     @property
-    def calls(self) -> tuple[Call, ...]:
+    def calls(self) -> tuple[JobTemplate, ...]:
         """Its listed jobs, or the template of `for_each` or `collect`."""
         source = self.for_each or self.collect
         return self.jobs if source is None else (source.call,)

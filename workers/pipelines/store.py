@@ -24,19 +24,19 @@ from coord.workers.errors import (
     PipelineRuns,
     UnknownPipeline,
 )
-from coord.workers.gates.conditions import Given, encode_given
+from coord.workers.gates.conditions import SignalRecord, encode_given
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import TRIES_MAX, Site
-from coord.workers.jobs.waiting import time_limit
-from coord.workers.pipelines import explaining, starting
+from coord.workers.jobs.waits import time_limit
+from coord.workers.pipelines import explanation, start
 from coord.workers.pipelines import results as reading
-from coord.workers.pipelines.cancelling import cancelling
-from coord.workers.pipelines.explaining import PipelineExplanation
-from coord.workers.pipelines.forgetting import clear, removal, tombstone
+from coord.workers.pipelines.cancellation import cancelling
+from coord.workers.pipelines.cleanup import clear, removal, tombstone
+from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.plan import later_than as later_than
 from coord.workers.pipelines.plan import taken_up as taken_up
@@ -101,10 +101,10 @@ class PipelineStore:
             MaybeDone: it may have been started; with `once`, call again.
             Exception: whatever a hook raises; nothing was started.
         """
-        info = starting.unscheduled_run(due, params, self.site.timer.now_unix_ms())
+        info = start.unscheduled_run(due, params, self.site.timer.now_unix_ms())
         if self._before_start is None:
-            return await starting.start(self.site, pipeline, once, hooked=False, info=info)
-        return await starting.start(
+            return await start.start(self.site, pipeline, once, hooked=False, info=info)
+        return await start.start(
             self.site, self._before_start(pipeline), once, hooked=True, info=info
         )
 
@@ -114,7 +114,7 @@ class PipelineStore:
         Raises:
             UnknownPipeline: there is no such pipeline, or it was deleted.
         """
-        live, ended = await self._look(pipeline)
+        live, ended = await self._read_run(pipeline)
         kv = live or ended
         run = None if kv is None else decode_run(kv.value)
         if run is None:
@@ -190,7 +190,7 @@ class PipelineStore:
     async def explain(self, pipeline: str, *, brief: bool = False) -> PipelineExplanation:
         """Return the progress of each stage, and what it waits for.
 
-        See `job_explaining` for a single job.
+        See `job_explanation` for a single job.
 
         Args:
             pipeline: the id of the pipeline.
@@ -200,7 +200,7 @@ class PipelineStore:
             UnknownPipeline: there is no such pipeline, or it was deleted.
         """
         run = await self.status(pipeline)
-        return await explaining.explain(
+        return await explanation.explain(
             self.site, pipeline, await self.spec(pipeline), run, brief=brief
         )
 
@@ -225,7 +225,7 @@ class PipelineStore:
         user = await user_of(self.site.client)
         said = (reason or "cancelled") + (f", by {user}" if user else "")
         steps = await cancelling(self.site.client, self.places, _checked(pipeline), said, hard=hard)
-        await self._tell(pipeline, *steps)
+        await self._write_if_running(pipeline, *steps)
 
     @recorded("pipeline", is_rare=True)
     async def signal(self, pipeline: str, name: str, message: str = "", by: str = "") -> None:
@@ -243,9 +243,9 @@ class PipelineStore:
             Misuse: the name is invalid.
         """
         user = await user_of(self.site.client)
-        given = Given(self.site.timer.now_unix_ms(), by, message, user)
+        given = SignalRecord(self.site.timer.now_unix_ms(), by, message, user)
         key = self.places.signal(pipeline, check_name("signal", name))
-        await self._tell(pipeline, ops.put(key, encode_given(given)))
+        await self._write_if_running(pipeline, ops.put(key, encode_given(given)))
 
     @recorded("pipeline", is_rare=True)
     async def retry(
@@ -271,7 +271,7 @@ class PipelineStore:
         """
         spec = await self.spec(pipeline)
         for _ in range(TRIES_MAX):
-            live, ended = await self._look(pipeline)
+            live, ended = await self._read_run(pipeline)
             if live is not None:
                 raise PipelineRuns
             run = None if ended is None else decode_run(ended.value)
@@ -349,7 +349,7 @@ class PipelineStore:
         return self._failures(_checked(pipeline), stage)
 
     async def _failures(self, pipeline: str, stage: str) -> AsyncIterator[Failure]:
-        live, ended = await self._look(pipeline)
+        live, ended = await self._read_run(pipeline)
         kv = live or ended
         run = None if kv is None else decode_run(kv.value)
         cause = "" if run is None else run.causes.get(stage, "")
@@ -357,7 +357,7 @@ class PipelineStore:
         async for found in reading.failures(site.client, site.places, pipeline, stage, cause):
             yield found
 
-    async def _tell(self, pipeline: str, *steps: Put) -> None:
+    async def _write_if_running(self, pipeline: str, *steps: Put) -> None:
         run_key = self.places.run(_checked(pipeline))
         # Keys written after its end would stay, and would affect a retry.
         reply = await self.site.client.txn(
@@ -368,7 +368,7 @@ class PipelineStore:
                 raise UnknownPipeline(f"no pipeline {pipeline!r}")
             raise PipelineEnded
 
-    async def _look(self, pipeline: str) -> tuple[KeyValue | None, KeyValue | None]:
+    async def _read_run(self, pipeline: str) -> tuple[KeyValue | None, KeyValue | None]:
         reads = [ops.get(self.places.run(_checked(pipeline))), ops.get(self.places.end(pipeline))]
         reply = await self.site.client.txn(success=reads)
         live, ended = map(only, reply.replies)

@@ -22,7 +22,7 @@ from coord.workers.pipelines.checks import check as check_pipeline
 from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.run import encode_run
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.pipelines.starting import first_run
+from coord.workers.pipelines.start import first_run
 from coord.workers.schedules.calendar import as_stored, check_calendar
 from coord.workers.schedules.keys import FIRINGS_KEPT
 from coord.workers.schedules.schedule import Cron, Every, Once, Overlap, Rule, Schedule, decode

@@ -21,24 +21,25 @@ from attrs import evolve
 from coord.client import ops
 from coord.client.racing import first_of
 from coord.errors import Misuse, Refused
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer
-from coord.workers.jobs.cancelling import WAITING, cancelled, undoing
-from coord.workers.jobs.finding import find
+from coord.workers.jobs.cancellation import WAITING, cancelled, undoing
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lookup import find
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State as JobState
 from coord.workers.jobs.transitions import Move, ask_to_end
-from coord.workers.pipelines.cancelling import replacing
+from coord.workers.pipelines.cancellation import replacing
 from coord.workers.pipelines.keys import PipelinePlaces, is_pipeline_id
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.firing import Known, read_schedules, standing_job, take
+from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_schedules, take
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.plan import Plan, plan, wake_unix_ms
-from coord.workers.schedules.schedule import Overlap, Schedule, State, encode
+from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState, encode
 from coord.workers.steward.chore import Tenure, make_moves
 
 AGAIN_MS = 100  # after a refused step, usually because of a concurrent edit
@@ -61,10 +62,10 @@ class ScheduleChore:
 
     async def run(self, term: Tenure) -> None:
         """Fire due times until cancelled."""
-        await _Desk(term, self._timer).run()
+        await _Scheduler(term, self._timer).run()
 
 
-class _Desk:
+class _Scheduler:
     """The state of the chore during one term."""
 
     def __init__(self, term: Tenure, timer: Timer) -> None:
@@ -73,15 +74,15 @@ class _Desk:
         self._places = SchedulePlaces(term.places)
         self._leases = ExpiryLeases(term.client, timer)
         self._agenda = Agenda()
-        self._told = asyncio.Event()
-        self._cache = ScheduleCache(term.client, self._places, self._look_now)
+        self._wakeup = asyncio.Event()
+        self._cache = ScheduleCache(term.client, self._places, self._check_now)
 
     async def run(self) -> None:
         await first_of(self._cache.follow(), self._work())
 
-    def _look_now(self, name: str) -> None:
+    def _check_now(self, name: str) -> None:
         self._agenda.put(name, self._timer.now_unix_ms())
-        self._told.set()
+        self._wakeup.set()
 
     async def _work(self) -> None:
         """Handle due schedules in parts; while one part is being sent, decide the next."""
@@ -89,7 +90,7 @@ class _Desk:
         try:
             while True:
                 # Before the agenda is read, so that news from now on ends the wait below.
-                self._told.clear()
+                self._wakeup.clear()
                 names = self._agenda.take(self._timer.now_unix_ms(), PART)
                 if names:
                     under_way.add(asyncio.ensure_future(self._tend(names)))
@@ -112,7 +113,7 @@ class _Desk:
         """
         waits: list[asyncio.Future[Any]] = []
         if not for_room:
-            waits.append(asyncio.ensure_future(self._told.wait()))
+            waits.append(asyncio.ensure_future(self._wakeup.wait()))
             if (soonest := self._agenda.soonest_unix_ms) is not None:
                 waits.append(asyncio.ensure_future(self._timer.until(soonest)))
         try:
@@ -127,7 +128,7 @@ class _Desk:
 
     async def _tend(self, names: Sequence[str]) -> None:
         """Carry out one step of each schedule that has one, and record when to check it next."""
-        taken: list[Known] = []
+        taken: list[ScheduleSnapshot] = []
         moves: list[Move] = []
         for each in await self._knowing(names):
             known = await self._without_ended_pipeline(each)
@@ -135,14 +136,14 @@ class _Desk:
             if step is None:
                 assert known.state is not None
                 self._cache.remember(known)
-                self._note(known.schedule, known.state)
+                self._plan_next_check(known.schedule, known.state)
             else:
                 taken.append(step[0])
                 moves.append(step[1])
         for after, done in zip(taken, await self._make(moves), strict=True):
             self._after(after, done=done)
 
-    async def _knowing(self, names: Sequence[str]) -> list[Known]:
+    async def _knowing(self, names: Sequence[str]) -> list[ScheduleSnapshot]:
         """Return the schedules with their data, read from the store if necessary."""
         queues = {
             name: queue for name in names if (queue := self._cache.queue_of(name)) is not None
@@ -155,7 +156,7 @@ class _Desk:
             known += read.values()
         return known
 
-    async def _without_ended_pipeline(self, known: Known) -> Known:
+    async def _without_ended_pipeline(self, known: ScheduleSnapshot) -> ScheduleSnapshot:
         """Free the unique key of a pipeline that has ended under a steward of an older version."""
         standing = known.standing
         if standing is None or not is_pipeline_id(standing):
@@ -165,10 +166,10 @@ class _Desk:
         (is_free,) = await self._make([Move((ended,), (ops.delete(key),))])
         return evolve(known, standing=None) if is_free else known
 
-    async def _step(self, known: Known) -> tuple[Known, Move] | None:
+    async def _step(self, known: ScheduleSnapshot) -> tuple[ScheduleSnapshot, Move] | None:
         """Return the next step of a schedule and its data afterwards; None if there is no step."""
         now = self._timer.now_unix_ms()
-        state = known.state or State(settled_unix_ms=now)
+        state = known.state or ScheduleState(settled_unix_ms=now)
         standing = None if known.schedule.overlap is Overlap.ALLOW else known.standing
         made = plan(known.schedule, state, standing, known.backfill, now, running=known.running)
         if made is None:
@@ -185,7 +186,7 @@ class _Desk:
             move, state = take(self._places, known, made, now)
         if made.cancel:
             assert standing is not None
-            move = await cancel_standing(
+            move = await cancel_previous(
                 self._term,
                 self._timer,
                 self._leases,
@@ -205,32 +206,32 @@ class _Desk:
             self._leases.forget()  # the lease for a stored ending has expired
             return [False] * len(moves)
 
-    def _after(self, known: Known, *, done: bool) -> None:
+    def _after(self, known: ScheduleSnapshot, *, done: bool) -> None:
         name, state = known.schedule.name, known.state
         assert state is not None
         if not done:
             # Cached data may just be outdated. After a fresh read, pause to avoid a busy loop.
             wait_ms = 0 if self._cache.forget(name) else AGAIN_MS
-            self._look_at(name, self._timer.now_unix_ms() + wait_ms)
+            self._check_at(name, self._timer.now_unix_ms() + wait_ms)
         elif known.backfill is not None:
-            self._look_now(name)
+            self._check_now(name)
         else:
             self._cache.remember(evolve(known, state_value=encode(state)))
-            self._note(known.schedule, state)
+            self._plan_next_check(known.schedule, state)
 
-    def _note(self, schedule: Schedule, state: State) -> None:
+    def _plan_next_check(self, schedule: Schedule, state: ScheduleState) -> None:
         wake = wake_unix_ms(schedule, state)
         if wake is not None:
-            self._look_at(schedule.name, wake)
+            self._check_at(schedule.name, wake)
 
-    def _look_at(self, name: str, unix_ms: int) -> None:
+    def _check_at(self, name: str, unix_ms: int) -> None:
         """Check a schedule at a time, unless it was removed or is on the agenda for earlier."""
         if self._cache.queue_of(name) is not None:
             # A time on the agenda may come from a rule that was replaced while it was being read.
             self._agenda.put_by(name, unix_ms)
 
 
-async def cancel_standing(
+async def cancel_previous(
     term: Tenure, timer: Timer, leases: ExpiryLeases, job_id: str, move: Move, *, hard: bool = False
 ) -> Move:
     """Return `move` with the cancellation of the previous job or pipeline added.
@@ -281,7 +282,7 @@ class ScheduleCache:
         self._spec_revisions: dict[str, int] = {}
         self._backfill_revisions: dict[str, int] = {}
         self._waiting: set[str] = set()
-        self._known: dict[str, Known] = {}
+        self._known: dict[str, ScheduleSnapshot] = {}
         self._standing: dict[str, set[str]] = {}
 
     async def follow(self) -> None:
@@ -303,7 +304,7 @@ class ScheduleCache:
                 if number % YIELD_EVERY == 0:
                     await asyncio.sleep(0)
             await first_of(
-                _follow(standings, self._take_standing),
+                _follow(standings, self._on_active_run),
                 _follow(backfills, self._take_backfill),
                 _follow(specs, self._take_spec_event),
             )
@@ -312,14 +313,14 @@ class ScheduleCache:
         """Return the queue of a schedule; None if there is no such schedule."""
         return self._queues.get(name)
 
-    def recall(self, name: str) -> Known | None:
+    def recall(self, name: str) -> ScheduleSnapshot | None:
         """Return the known data of a schedule; None if it must be read."""
         known = self._known.get(name)
         if known is None or known.backfill is not None:  # its runs must be counted exactly
             return None
         return evolve(known, standing=min(self._standing.get(name, ()), default=None))
 
-    def remember(self, known: Known) -> None:
+    def remember(self, known: ScheduleSnapshot) -> None:
         """Store the data of a schedule until it changes or `forget` is called.
 
         Data that is older than what the watches have reported is ignored. If it called for no step,
@@ -373,12 +374,12 @@ class ScheduleCache:
         if name in self._queues:
             self._look(name)
 
-    def _take_standing(self, event: Event) -> None:
+    def _on_active_run(self, event: Event) -> None:
         if event.kind is EventKind.PUT:
             self._stands(event.kv)
             return
-        name = self._standing_name(event.kv)
-        gone = standing_job(self._places, name, event.kv)
+        name = self._schedule_of_run(event.kv)
+        gone = active_job(self._places, name, event.kv)
         self._standing.get(name, set()).discard(gone or "")
         if not self._standing.get(name):
             self._standing.pop(name, None)
@@ -393,12 +394,12 @@ class ScheduleCache:
         return name in self._waiting or known.backfill is not None or known.state.is_backfilling
 
     def _stands(self, kv: KeyValue) -> None:
-        name = self._standing_name(kv)
-        job_id = standing_job(self._places, name, kv)
+        name = self._schedule_of_run(kv)
+        job_id = active_job(self._places, name, kv)
         if job_id is not None:
             self._standing.setdefault(name, set()).add(job_id)
 
-    def _standing_name(self, kv: KeyValue) -> str:
+    def _schedule_of_run(self, kv: KeyValue) -> str:
         return self._name(kv, self._places.standings).rpartition("/")[0]
 
     def _name(self, kv: KeyValue, prefix: bytes) -> str:
@@ -460,3 +461,6 @@ class Agenda:
             del self._times[name]
             taken.append(name)
         return taken
+
+
+add_old_names(__name__)

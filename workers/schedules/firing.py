@@ -14,17 +14,18 @@ from attrs import evolve, frozen
 
 from coord.client import ops
 from coord.errors import CoordError
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.transitions import Move, enqueue, queue_limit
 from coord.workers.pipelines.keys import PipelinePlaces, is_pipeline_id
 from coord.workers.pipelines.run import encode as encode_pipeline
-from coord.workers.pipelines.starting import first_run, fix_times, start_steps
+from coord.workers.pipelines.start import first_run, fix_times, start_steps
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces, unique_of
 from coord.workers.schedules.plan import Fire, Plan, new_deadlines
@@ -36,8 +37,8 @@ from coord.workers.schedules.schedule import (
     Overlap,
     Rule,
     Schedule,
+    ScheduleState,
     StartedId,
-    State,
     decode,
     encode,
     rule_header,
@@ -53,7 +54,7 @@ log = structlog.get_logger("schedules")
 
 
 @frozen
-class Known:
+class ScheduleSnapshot:
     """A schedule with its data, all read at one revision.
 
     Attributes:
@@ -71,7 +72,7 @@ class Known:
 
     schedule: Schedule
     revision: int
-    state: State | None
+    state: ScheduleState | None
     state_value: bytes | None
     standing: str | None = None
     backfill: Backfill | None = None
@@ -82,7 +83,7 @@ class Known:
 
 async def read_schedules(
     client: KeyStore, places: SchedulePlaces, queues: Mapping[str, str]
-) -> dict[str, Known]:
+) -> dict[str, ScheduleSnapshot]:
     """Read schedules.
 
     Args:
@@ -104,7 +105,7 @@ async def read_schedules(
             ops.get(places.space.queue(queue).limit, count_only=True),
         ]
     answers = iter(range_replies(await client.txn(success=reads)))
-    found: dict[str, Known] = {}
+    found: dict[str, ScheduleSnapshot] = {}
     for name, queue in queues.items():
         spec, state, standing, backfill, limit = islice(answers, 5)
         known = _known(places, name, only(spec), only(state), only(standing), only(backfill))
@@ -113,7 +114,9 @@ async def read_schedules(
     return found
 
 
-async def read_schedule(client: KeyStore, places: SchedulePlaces, name: str) -> Known | None:
+async def read_schedule(
+    client: KeyStore, places: SchedulePlaces, name: str
+) -> ScheduleSnapshot | None:
     """Read one schedule; None if there is none of this name."""
     while True:
         spec = only(await client.get(places.spec(name)))
@@ -134,7 +137,7 @@ def started_id(text: str) -> StartedId:
     return text if is_pipeline_id(text) else JobId.parse(text)
 
 
-def standing_job(places: SchedulePlaces, name: str, kv: KeyValue) -> StartedId | None:
+def active_job(places: SchedulePlaces, name: str, kv: KeyValue) -> StartedId | None:
     """Return the job or pipeline in a key under `places.standing(name)`."""
     try:
         return started_id(kv.key.removeprefix(places.standing(name)).decode())
@@ -149,19 +152,19 @@ def _known(
     state: KeyValue | None,
     standing: KeyValue | None,
     backfill: KeyValue | None,
-) -> Known | None:
+) -> ScheduleSnapshot | None:
     if spec is None:
         return None
     schedule = decode_schedule(spec.value)
     if schedule is None or schedule.name != name:
         log.error("invalid schedule in the store", name=name)
         return None
-    return Known(
+    return ScheduleSnapshot(
         schedule,
         spec.mod_revision,
-        None if state is None else decode(state.value, State),
+        None if state is None else decode(state.value, ScheduleState),
         None if state is None else state.value,
-        None if standing is None else standing_job(places, name, standing),
+        None if standing is None else active_job(places, name, standing),
         None if backfill is None else decode(backfill.value, Backfill),
         0 if backfill is None else backfill.mod_revision,
     )
@@ -170,7 +173,9 @@ def _known(
 # --- firing ---------------------------------------------------------------------------------------
 
 
-def take(places: SchedulePlaces, known: Known, plan: Plan, now_unix_ms: int) -> tuple[Move, State]:
+def take(
+    places: SchedulePlaces, known: ScheduleSnapshot, plan: Plan, now_unix_ms: int
+) -> tuple[Move, ScheduleState]:
     """Return the transaction that carries out a step, and the state afterwards.
 
     It fails if any of the data has changed; then read it again.
@@ -205,7 +210,7 @@ def take(places: SchedulePlaces, known: Known, plan: Plan, now_unix_ms: int) -> 
 
 def run_now(
     places: SchedulePlaces,
-    known: Known,
+    known: ScheduleSnapshot,
     now_unix_ms: int,
     *,
     overlap: bool,
@@ -238,7 +243,7 @@ def run_now(
     )
 
 
-def unchanged(places: SchedulePlaces, known: Known) -> Iterable[Compare]:
+def unchanged(places: SchedulePlaces, known: ScheduleSnapshot) -> Iterable[Compare]:
     """Return the conditions that a schedule and its state are unchanged."""
     name, value = known.schedule.name, known.state_value
     state = places.state(name)
@@ -248,7 +253,7 @@ def unchanged(places: SchedulePlaces, known: Known) -> Iterable[Compare]:
     )
 
 
-def job_of(known: Known, fire: Fire, now_unix_ms: int, *, overlap: bool) -> Job:
+def job_of(known: ScheduleSnapshot, fire: Fire, now_unix_ms: int, *, overlap: bool) -> Job:
     """Return the job to enqueue for a due time."""
     schedule = known.schedule
     job = schedule.job
@@ -327,13 +332,13 @@ def _start(
 
 def _fire(
     places: SchedulePlaces,
-    known: Known,
-    state: State,
+    known: ScheduleSnapshot,
+    state: ScheduleState,
     fire: Fire,
     now_unix_ms: int,
     *,
     overlap: bool = False,
-) -> tuple[Move, State]:
+) -> tuple[Move, ScheduleState]:
     """Return the move for one due time, and the state afterwards."""
     schedule = known.schedule
     is_backfill = fire.cause is Cause.BACKFILL
@@ -366,7 +371,7 @@ def _fire(
     return Move(compare, (*enqueued.ops, record)), after
 
 
-def _trim_history(places: SchedulePlaces, schedule: Schedule, state: State) -> list[TxnOp]:
+def _trim_history(places: SchedulePlaces, schedule: Schedule, state: ScheduleState) -> list[TxnOp]:
     # Backfills add room, so that the failed days of a long one can still be told at its end.
     oldest = state.firings - schedule.keep_runs - min(state.backfilled, BACKFILL_MAX) + 1
     if oldest <= 1:
@@ -380,3 +385,6 @@ def _trim_history(places: SchedulePlaces, schedule: Schedule, state: State) -> l
 
 def _stands(places: SchedulePlaces, schedule: Schedule, started: str) -> Compare:
     return ops.exists(places.standing(schedule.name) + started.encode())
+
+
+add_old_names(__name__)

@@ -28,7 +28,7 @@ from coord.workers.errors import (
     UnknownSchedule,
 )
 from coord.workers.interfaces import JobClient, user_of
-from coord.workers.jobs.cancelling import cancel
+from coord.workers.jobs.cancellation import cancel
 from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
 from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.job import JobId
@@ -36,8 +36,8 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.store import PipelineStore
-from coord.workers.schedules.editing import Desk
-from coord.workers.schedules.firing import Known, read_schedule, run_now, standing_job
+from coord.workers.schedules.edits import EditContext
+from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_schedule, run_now
 from coord.workers.schedules.runs import Fired, read_firings, read_runs
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
@@ -46,8 +46,8 @@ from coord.workers.schedules.schedule import (
     Overlap,
     Rule,
     Schedule,
+    ScheduleState,
     StartedId,
-    State,
     encode,
 )
 from coord.workers.schedules.times import dues, iso, next_due, parse_time
@@ -56,7 +56,7 @@ Day: TypeAlias = date | datetime | str
 """A whole day or one time, also as ISO 8601 text; without an offset, in the schedule's zone."""
 
 
-async def known_schedule(desk: Desk, name: str) -> Known:
+async def known_schedule(desk: EditContext, name: str) -> ScheduleSnapshot:
     """Return a schedule with its state, which is a new one if it has none yet.
 
     Raises:
@@ -67,11 +67,11 @@ async def known_schedule(desk: Desk, name: str) -> Known:
     if known is None:
         raise UnknownSchedule(name)
     if known.state is None:
-        known = evolve(known, state=State(settled_unix_ms=desk.timer.now_unix_ms()))
+        known = evolve(known, state=ScheduleState(settled_unix_ms=desk.timer.now_unix_ms()))
     return known
 
 
-def site_of(desk: Desk) -> Site:
+def site_of(desk: EditContext) -> Site:
     """Return what is needed to read and cancel the jobs of schedules."""
     client = cast(JobClient, desk.client)  # every client is one; edits alone need less
     return Site(client, desk.places.space, desk.timer, ExpiryLeases(client, desk.timer))
@@ -81,7 +81,7 @@ def site_of(desk: Desk) -> Site:
 
 
 async def run(
-    desk: Desk,
+    desk: EditContext,
     name: str,
     *,
     overlap: bool,
@@ -108,7 +108,7 @@ async def run(
             return JobId(known.schedule.queue, made) if known.schedule.pipeline is None else made
         assert isinstance(answer, RangeReply)
         standing = only(answer)
-        job_id = None if standing is None else standing_job(desk.places, name, standing)
+        job_id = None if standing is None else active_job(desk.places, name, standing)
         if job_id is not None and not overlap:
             raise NotEnded(name, job_id)
     raise Contended
@@ -182,7 +182,9 @@ def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[i
     return max(_span(first, zone)[0] - 1, 0), max(start, min(end, now_unix_ms))
 
 
-async def select_dues(desk: Desk, known: Known, request: BackfillRequest) -> list[int]:
+async def select_dues(
+    desk: EditContext, known: ScheduleSnapshot, request: BackfillRequest
+) -> list[int]:
     """Return the due times that a backfill would run, oldest first."""
     after, until = request.after_unix_ms, request.until_unix_ms
     check_whole("the start of a backfill, unix ms", after, 0, UNIX_MS_MAX)
@@ -203,7 +205,9 @@ async def select_dues(desk: Desk, known: Known, request: BackfillRequest) -> lis
     return [due for due in times if states[due] in wanted]
 
 
-async def _last_states(desk: Desk, known: Known, times: Sequence[int]) -> dict[int, str]:
+async def _last_states(
+    desk: EditContext, known: ScheduleSnapshot, times: Sequence[int]
+) -> dict[int, str]:
     """Return the state of the last run of each due time; "missing" if it never had one."""
     schedule, state = known.schedule, known.state
     assert state is not None
@@ -226,7 +230,7 @@ def _complete_since(firings: Sequence[Fired]) -> int:
     return max((each.firing.fired_unix_ms for each in after_gaps), default=0)
 
 
-async def start_backfill(desk: Desk, name: str, request: BackfillRequest) -> list[int]:
+async def start_backfill(desk: EditContext, name: str, request: BackfillRequest) -> list[int]:
     """Store a backfill for the steward, and return its due times."""
     key, user = desk.places.backfill(name), await user_of(desk.client)
     for _ in range(TRIES_MAX):
@@ -268,7 +272,7 @@ def _new_backfill(
 
 
 async def backfill(
-    desk: Desk,
+    desk: EditContext,
     name: str,
     after_unix_ms: int,
     until_unix_ms: int,
@@ -280,7 +284,7 @@ async def backfill(
     return len(await start_backfill(desk, name, request))
 
 
-async def set_backfill_paused(desk: Desk, name: str, *, paused: bool) -> int:
+async def set_backfill_paused(desk: EditContext, name: str, *, paused: bool) -> int:
     """Pause or resume a backfill, and return the revision that did.
 
     Raises:
@@ -298,7 +302,7 @@ async def set_backfill_paused(desk: Desk, name: str, *, paused: bool) -> int:
     raise Contended
 
 
-async def cancel_backfill(desk: Desk, name: str) -> int:
+async def cancel_backfill(desk: EditContext, name: str) -> int:
     """Cancel a backfill; see `ScheduleStore.cancel_backfill`."""
     key, site, cancelled = desk.places.backfill(name), site_of(desk), set[str]()
     for _ in range(TRIES_MAX):

@@ -22,7 +22,7 @@ from coord.workers.schedules.schedule import (
     Overlap,
     Rule,
     Schedule,
-    State,
+    ScheduleState,
 )
 from coord.workers.schedules.times import count_dues, dues, fire_unix_ms, next_due, previous_due
 
@@ -52,7 +52,7 @@ class Plan:
             not part of it.
     """
 
-    state: State
+    state: ScheduleState
     fires: tuple[Fire, ...] = ()
     cancel: bool = False
     backfill: Backfill | None = None
@@ -60,7 +60,7 @@ class Plan:
 
 def plan(
     schedule: Schedule,
-    state: State,
+    state: ScheduleState,
     standing: str | None,
     backfill: Backfill | None,
     now_unix_ms: int,
@@ -87,7 +87,7 @@ def plan(
 
 
 def _regular(
-    schedule: Schedule, state: State, standing: str | None, now_unix_ms: int
+    schedule: Schedule, state: ScheduleState, standing: str | None, now_unix_ms: int
 ) -> Plan | None:
     if schedule.paused:
         return None
@@ -112,7 +112,7 @@ def _regular(
     return Plan(after, decided.fires, cancel) if after != state else None
 
 
-def wake_unix_ms(schedule: Schedule, state: State) -> int | None:
+def wake_unix_ms(schedule: Schedule, state: ScheduleState) -> int | None:
     """Return when the next due time fires; None for never."""
     if schedule.paused:
         return None
@@ -120,7 +120,7 @@ def wake_unix_ms(schedule: Schedule, state: State) -> int | None:
     return None if due is None else fire_unix_ms(schedule, due)
 
 
-def is_settled_ahead(state: State, now_unix_ms: int) -> bool:
+def is_settled_ahead(state: ScheduleState, now_unix_ms: int) -> bool:
     """Tell whether due times are settled so far in the future that a clock must have been wrong.
 
     Nothing would be due until then; the steward corrects this when it next checks the schedule.
@@ -129,8 +129,8 @@ def is_settled_ahead(state: State, now_unix_ms: int) -> bool:
 
 
 def after_edit(
-    old: Schedule | None, state: State | None, new: Schedule | None, now_unix_ms: int
-) -> State:
+    old: Schedule | None, state: ScheduleState | None, new: Schedule | None, now_unix_ms: int
+) -> ScheduleState:
     """Return the state to write with an edit.
 
     A rule applies from its own edit until the next one. Earlier due times that have not fired are
@@ -143,7 +143,7 @@ def after_edit(
         now_unix_ms: the time of the edit.
     """
     if state is None:
-        return State(settled_unix_ms=now_unix_ms)
+        return ScheduleState(settled_unix_ms=now_unix_ms)
     was, will_be = old is not None and not old.paused, new is not None and not new.paused
     cannot_wait = new is None or (new.overlap is Overlap.SKIP and not state.is_backfilling)
     if state.buffered_unix_ms and cannot_wait:
@@ -159,7 +159,9 @@ def after_edit(
     return msgspec.structs.replace(state, settled_unix_ms=settled_unix_ms, missed=missed)
 
 
-def new_deadlines(schedule: Schedule, before: State, after: State) -> list[Deadline]:
+def new_deadlines(
+    schedule: Schedule, before: ScheduleState, after: ScheduleState
+) -> list[Deadline]:
     """Return the deadlines of the due times that a step decides; after an outage, of the last."""
     found: list[Deadline] = []
     later_unix_ms = after.settled_unix_ms + 1
@@ -176,7 +178,9 @@ def new_deadlines(schedule: Schedule, before: State, after: State) -> list[Deadl
     return found
 
 
-def _fill(schedule: Schedule, state: State, backfill: Backfill, running: int) -> Plan | None:
+def _fill(
+    schedule: Schedule, state: ScheduleState, backfill: Backfill, running: int
+) -> Plan | None:
     """Return the next step of a backfill; None if it has to wait."""
     rule, only = backfill.rule or schedule.rule, backfill.only
     times = dues(rule, backfill.after_unix_ms, backfill.until_unix_ms) if only is None else only
@@ -196,7 +200,7 @@ def _fill(schedule: Schedule, state: State, backfill: Backfill, running: int) ->
     return Plan(state, fires, backfill=left)
 
 
-def _room(schedule: Schedule, state: State, backfill: Backfill, running: int) -> int:
+def _room(schedule: Schedule, state: ScheduleState, backfill: Backfill, running: int) -> int:
     """Return how many runs a backfill may start now."""
     if backfill.paused:
         return 0
@@ -208,14 +212,16 @@ def _room(schedule: Schedule, state: State, backfill: Backfill, running: int) ->
     return min(max(backfill.max_running - running, 0), DUES_MAX)
 
 
-def _put_right(state: State, now_unix_ms: int) -> State:
+def _put_right(state: ScheduleState, now_unix_ms: int) -> ScheduleState:
     """Correct a state that a clock far ahead has settled for the future."""
     if not is_settled_ahead(state, now_unix_ms):
         return state
     return msgspec.structs.replace(state, settled_unix_ms=now_unix_ms)
 
 
-def _decide(schedule: Schedule, state: State, standing: str | None, now_unix_ms: int) -> "Plan":
+def _decide(
+    schedule: Schedule, state: ScheduleState, standing: str | None, now_unix_ms: int
+) -> "Plan":
     """Decide the due times up to now, or the first ones of them."""
     # First, so that a long outage with thousands of due times costs a single step.
     state = _miss_what_is_long_past(schedule, state, now_unix_ms)
@@ -244,7 +250,7 @@ def _decide(schedule: Schedule, state: State, standing: str | None, now_unix_ms:
     return Plan(state, tuple(fires))
 
 
-def _give_way(overlap: Overlap, state: State, due_unix_ms: int) -> State:
+def _give_way(overlap: Overlap, state: ScheduleState, due_unix_ms: int) -> ScheduleState:
     """Settle a due time when the previous job has not ended."""
     if overlap is Overlap.SKIP or (state.buffered_unix_ms and overlap is not Overlap.CANCEL_OLD):
         return _skip(state, due_unix_ms)
@@ -253,7 +259,7 @@ def _give_way(overlap: Overlap, state: State, due_unix_ms: int) -> State:
     return msgspec.structs.replace(state, buffered_unix_ms=due_unix_ms)
 
 
-def _skip(state: State, due_unix_ms: int) -> State:
+def _skip(state: ScheduleState, due_unix_ms: int) -> ScheduleState:
     return msgspec.structs.replace(
         state,
         skipped=state.skipped + 1,
@@ -262,7 +268,9 @@ def _skip(state: State, due_unix_ms: int) -> State:
     )
 
 
-def _miss_what_is_long_past(schedule: Schedule, state: State, now_unix_ms: int) -> State:
+def _miss_what_is_long_past(
+    schedule: Schedule, state: ScheduleState, now_unix_ms: int
+) -> ScheduleState:
     """Settle due times that are too old to be made up for, however many there are."""
     # With the largest jitter, so that no due time is given up that may still fire in time.
     horizon = now_unix_ms - schedule.catch_up_ms - schedule.jitter_ms - 1
@@ -272,7 +280,7 @@ def _miss_what_is_long_past(schedule: Schedule, state: State, now_unix_ms: int) 
     return msgspec.structs.replace(state, settled_unix_ms=horizon, missed=state.missed + missed)
 
 
-def _ripe(schedule: Schedule, state: State, now_unix_ms: int) -> list[int]:
+def _ripe(schedule: Schedule, state: ScheduleState, now_unix_ms: int) -> list[int]:
     """Return the due times to decide now, earliest first."""
     ripe: list[int] = []
     for due in dues(schedule.rule, state.settled_unix_ms, now_unix_ms):

@@ -13,8 +13,8 @@ from attrs import frozen
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.jobs.finding import Found, find
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lookup import Found, find
 from coord.workers.jobs.run_info import RunOutcome, RunStatus, local_time
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
@@ -23,7 +23,7 @@ from coord.workers.pipelines.run import RUN_ENDED, Run, decode_run
 from coord.workers.schedules.firing import started_id
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.schedule import Cause, Firing, Schedule, StartedId, decode
-from coord.workers.steward.reading import read_keys, read_neighbours
+from coord.workers.steward.bulk_reads import read_keys, read_neighbours
 
 PAGE_RUNS = 256
 JOBS_SAMPLED = 16  # the first of a stage, to tell whether it has begun

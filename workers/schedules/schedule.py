@@ -270,7 +270,7 @@ def _check_fields(name: str, settings: dict[str, Any]) -> None:
 # --- records of what a schedule has done ----------------------------------------------------------
 
 
-class State(msgspec.Struct, frozen=True, omit_defaults=True):
+class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
     """The state of a schedule's due times. It remains when the schedule is removed.
 
     Attributes:
@@ -390,14 +390,25 @@ class Edit(msgspec.Struct, frozen=True, omit_defaults=True):
 # --- encoding -------------------------------------------------------------------------------------
 
 
-Kept = Schedule | Edit | State | Firing | Backfill | Deadline | MissedDeadline
-T = TypeVar("T", Schedule, Edit, State, Firing, Backfill, Deadline, MissedDeadline, RunOutcome)
+Kept = Schedule | Edit | ScheduleState | Firing | Backfill | Deadline | MissedDeadline
+T = TypeVar(
+    "T", Schedule, Edit, ScheduleState, Firing, Backfill, Deadline, MissedDeadline, RunOutcome
+)
 
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
 _DECODERS: dict[type, tuple[Any, Any]] = {
     kind: (msgspec.json.Decoder(kind), msgspec.msgpack.Decoder(kind))
-    for kind in (Schedule, Edit, State, Firing, Backfill, Deadline, MissedDeadline, RunOutcome)
+    for kind in (
+        Schedule,
+        Edit,
+        ScheduleState,
+        Firing,
+        Backfill,
+        Deadline,
+        MissedDeadline,
+        RunOutcome,
+    )
 }
 
 

@@ -27,11 +27,11 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import order_limit
 from coord.workers.jobs.run_info import local_time
-from coord.workers.pipelines.starting import check_gates
+from coord.workers.pipelines.start import check_gates
 from coord.workers.schedules import manual_runs
 from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule, is_new_rule
-from coord.workers.schedules.editing import Desk, Signed, Version, read_history, there
-from coord.workers.schedules.firing import read_schedule, standing_job
+from coord.workers.schedules.edits import EditAuthor, EditContext, Version, read_history, there
+from coord.workers.schedules.firing import active_job, read_schedule
 from coord.workers.schedules.keys import FIRINGS_KEPT, SchedulePlaces
 from coord.workers.schedules.manual_runs import BackfillRequest, Day, known_schedule
 from coord.workers.schedules.plan import wake_unix_ms
@@ -41,8 +41,8 @@ from coord.workers.schedules.schedule import (
     KEEP_RUNS,
     Backfill,
     Schedule,
+    ScheduleState,
     StartedId,
-    State,
     decode,
 )
 from coord.workers.schedules.times import dues
@@ -62,7 +62,7 @@ class Listed:
 
     schedule: Schedule
     revision: int
-    state: State
+    state: ScheduleState
     next_unix_ms: int | None
 
 
@@ -72,7 +72,7 @@ class ScheduleStore:
     def __init__(
         self, client: KeyStore, places: Places | None = None, timer: Timer | None = None
     ) -> None:
-        self._desk = Desk(client, SchedulePlaces(places or Places()), timer or WallTimer())
+        self._desk = EditContext(client, SchedulePlaces(places or Places()), timer or WallTimer())
         self.activity: ActivityLog = ActivityLog(client, places or Places(), self._desk.timer)
 
     @property
@@ -135,7 +135,7 @@ class ScheduleStore:
                 self._desk.check_ever_due(schedule)
             return schedule
 
-        return await self._desk.edit(schedule.name, Signed("set", by, why), change, revision)
+        return await self._desk.edit(schedule.name, EditAuthor("set", by, why), change, revision)
 
     @recorded("schedule", is_rare=True)
     async def pause(self, name: str, *, by: str = "", why: str = "") -> int:
@@ -147,7 +147,7 @@ class ScheduleStore:
         Raises:
             UnknownSchedule: there is no schedule of this name.
         """
-        return await self._switch(name, Signed("pause", by, why), paused=True)
+        return await self._switch(name, EditAuthor("pause", by, why), paused=True)
 
     @recorded("schedule", is_rare=True)
     async def resume(self, name: str, *, by: str = "", why: str = "") -> int:
@@ -159,7 +159,7 @@ class ScheduleStore:
         Raises:
             UnknownSchedule: there is no schedule of this name.
         """
-        return await self._switch(name, Signed("resume", by, why), paused=False)
+        return await self._switch(name, EditAuthor("resume", by, why), paused=False)
 
     @recorded("schedule")
     async def remove(self, name: str, *, by: str = "", why: str = "") -> int:
@@ -175,7 +175,7 @@ class ScheduleStore:
         def change(old: Schedule | None) -> None:
             there(old, name)
 
-        return await self._desk.edit(name, Signed("remove", by, why), change)
+        return await self._desk.edit(name, EditAuthor("remove", by, why), change)
 
     @recorded("schedule", is_rare=True)
     async def undo(self, name: str, *, to: int | None = None, by: str = "", why: str = "") -> int:
@@ -390,7 +390,7 @@ class ScheduleStore:
             schedule = decode_schedule(specs[key].value)
             if schedule is not None:
                 kept = states.get(at.state(schedule.name))
-                state = None if kept is None else decode(kept.value, State)
+                state = None if kept is None else decode(kept.value, ScheduleState)
                 listed.append(self._listed(schedule, specs[key].mod_revision, state))
         return tuple(listed)
 
@@ -428,7 +428,7 @@ class ScheduleStore:
         """Return its unfinished job or pipeline; None if there is none or overlap is allowed."""
         at = self._desk.places
         kv = only(await self._desk.client.get(at.standing(name), prefix=True, limit=1))
-        return None if kv is None else standing_job(at, name, kv)
+        return None if kv is None else active_job(at, name, kv)
 
     async def next(self, name: str, count: int = 5) -> tuple[int, ...]:
         """Return the next due times of a schedule in Unix milliseconds, as if it were not paused.
@@ -453,7 +453,7 @@ class ScheduleStore:
                     schedule = None if gone else decode_schedule(event.kv.value)
                     yield event.kv.key.removeprefix(prefix).decode(), schedule
 
-    async def _switch(self, name: str, signed: Signed, *, paused: bool) -> int:
+    async def _switch(self, name: str, signed: EditAuthor, *, paused: bool) -> int:
         def change(old: Schedule | None) -> Schedule:
             return msgspec.structs.replace(there(old, name), paused=paused)
 
@@ -461,10 +461,10 @@ class ScheduleStore:
 
     async def _last_firings(self, name: str, limit: int) -> tuple[Fired, ...]:
         kv = only(await self.client.get(self.places.state(name)))
-        state = None if kv is None else decode(kv.value, State)
+        state = None if kv is None else decode(kv.value, ScheduleState)
         after = 0 if state is None else state.firings - limit
         return tuple(await read_firings(self.client, self.places, name, after))[-limit:]
 
-    def _listed(self, schedule: Schedule, revision: int, state: State | None) -> Listed:
-        state = state or State(settled_unix_ms=self._desk.timer.now_unix_ms())
+    def _listed(self, schedule: Schedule, revision: int, state: ScheduleState | None) -> Listed:
+        state = state or ScheduleState(settled_unix_ms=self._desk.timer.now_unix_ms())
         return Listed(schedule, revision, state, wake_unix_ms(schedule, state))

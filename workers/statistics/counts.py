@@ -61,7 +61,7 @@ def total(some: Iterable[Counts]) -> Counts:
     return found
 
 
-class Report(msgspec.Struct, frozen=True):
+class PeriodCounts(msgspec.Struct, frozen=True):
     """What one worker has counted in one period.
 
     Attributes:

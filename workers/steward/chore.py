@@ -10,6 +10,7 @@ from typing import Protocol
 
 from attrs import field, frozen
 
+from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
@@ -18,8 +19,8 @@ from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.sending import send
 from coord.workers.jobs.transitions import Move
 
 MOVES_MAX = 32  # per transaction, whose cost grows faster than their number
@@ -196,7 +197,7 @@ def _size_bytes(move: Move) -> int:
 # --- sleeping until the next entry is due ---------------------------------------------------------
 
 
-class SoonerNews:
+class EarliestDueWatch:
     """Watches entries with times for the earliest one, for chores that sleep until the next time.
 
     Run `follow` as a task; call `clear` before reading the entries, and `sleep` afterwards. This
@@ -216,7 +217,7 @@ class SoonerNews:
         self._prefix = prefix
         self._when = when
         self._soonest_unix_ms: int | None = None
-        self._told = asyncio.Event()
+        self._wakeup = asyncio.Event()
 
     async def follow(self, revision: int) -> None:
         """Watch entries written after `revision`, until cancelled.
@@ -232,15 +233,15 @@ class SoonerNews:
                     while True:
                         batch = await next_batch(watch)
                         for event in batch.events:
-                            self._tell(self._when(event.kv))
+                            self._on_due_time(self._when(event.kv))
                         revision = batch.revision
             revision = (await self._client.get(self._prefix)).revision
-            self._tell(LONG_AGO)  # wake the sleeper to read all entries up to here
+            self._on_due_time(LONG_AGO)  # wake the sleeper to read all entries up to here
 
     def clear(self) -> None:
         """Forget the reported times; a read that starts now includes their entries."""
         self._soonest_unix_ms = None
-        self._told.clear()
+        self._wakeup.clear()
 
     async def sleep(self, until_unix_ms: int | None, timer: Timer) -> None:
         """Return at `until_unix_ms` (None: never), or at an earlier time reported since `clear`."""
@@ -250,10 +251,13 @@ class SoonerNews:
                 soonest = until_unix_ms if soonest is None else min(soonest, until_unix_ms)
             if soonest is not None and timer.now_unix_ms() >= soonest:
                 return
-            self._told.clear()
-            await until_told(self._told, timer, soonest)
+            self._wakeup.clear()
+            await until_told(self._wakeup, timer, soonest)
 
-    def _tell(self, unix_ms: int) -> None:
+    def _on_due_time(self, unix_ms: int) -> None:
         if self._soonest_unix_ms is None or unix_ms < self._soonest_unix_ms:
             self._soonest_unix_ms = unix_ms
-            self._told.set()
+            self._wakeup.set()
+
+
+add_old_names(__name__)

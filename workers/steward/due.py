@@ -33,8 +33,8 @@ from coord.workers.jobs.transitions import (
     forget_unique,
     read_due,
 )
-from coord.workers.steward.chore import SoonerNews, Tenure, make_moves
-from coord.workers.steward.reading import read_keys
+from coord.workers.steward.bulk_reads import read_keys
+from coord.workers.steward.chore import EarliestDueWatch, Tenure, make_moves
 
 ENTRIES_MAX = 256  # entries handled per read
 PAGE_ENTRIES = 1000
@@ -130,14 +130,14 @@ class DueChore:
     async def run(self, term: Tenure) -> None:
         """Carry out due entries until cancelled."""
         prefix = term.places.due
-        news = SoonerNews(
+        news = EarliestDueWatch(
             term.client, prefix, lambda kv: _when(term.places, kv, self._timer.now_unix_ms())
         )
         # Before the first sweep, so that each entry is either read or reported.
         revision = (await term.client.get(prefix)).revision
         await first_of(news.follow(revision), self._work(term, news))
 
-    async def _work(self, term: Tenure, news: SoonerNews) -> None:
+    async def _work(self, term: Tenure, news: EarliestDueWatch) -> None:
         steps = DueSteps(term, self._timer, ExpiryLeases(term.client, self._timer))
         while True:
             news.clear()
@@ -159,11 +159,11 @@ class DueChore:
                 due = [kv for kv, when in zip(page.kvs, times, strict=True) if when <= now_unix_ms]
                 moves = await self._moves(term, steps, due)
                 swept.left |= len(moves) < len(due)
-                swept.note(await writing)
+                swept.record(await writing)
                 writing = asyncio.ensure_future(make_moves(term, moves))
                 if len(due) < len(page.kvs) or not page.more:
                     swept.next_unix_ms = times[len(due)] if len(due) < len(times) else None
-                    swept.note(await writing)
+                    swept.record(await writing)
                     return swept
                 start = page.kvs[-1].key + b"\0"
         finally:
@@ -203,7 +203,7 @@ class _Swept:
     left: bool = False
     next_unix_ms: int | None = None
 
-    def note(self, taken: Sequence[bool]) -> None:
+    def record(self, taken: Sequence[bool]) -> None:
         """Record which steps succeeded."""
         self.done |= any(taken)
         self.left |= not all(taken)

@@ -15,15 +15,15 @@ from coord.client.racing import first_of
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
-from coord.workers.jobs.enqueueing import limited, try_enqueue
+from coord.workers.jobs.enqueue import limited, try_enqueue
 from coord.workers.jobs.errors import DuplicateJob
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.new_job import NewJob, Origin
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.spawns import Policy, merged, origin_of, read_entry
 from coord.workers.jobs.transitions import Move
-from coord.workers.steward.chore import LONG_AGO, SoonerNews, Tenure, make_moves
-from coord.workers.steward.reading import read_keys
+from coord.workers.steward.bulk_reads import read_keys
+from coord.workers.steward.chore import LONG_AGO, EarliestDueWatch, Tenure, make_moves
 
 PAGE_ENTRIES = 256
 TRIES_MAX = 3  # in a row for one key; then the others have their turn
@@ -50,12 +50,12 @@ class SpawnChore:
 
     async def run(self, term: Tenure) -> None:
         """Carry out pending spawns until cancelled."""
-        news = SoonerNews(term.client, term.places.spawns, lambda _: LONG_AGO)
+        news = EarliestDueWatch(term.client, term.places.spawns, lambda _: LONG_AGO)
         # Before the first sweep, so that each entry is either read or reported.
         revision = (await term.client.get(term.places.spawns)).revision
         await first_of(news.follow(revision), self._work(term, news))
 
-    async def _work(self, term: Tenure, news: SoonerNews) -> None:
+    async def _work(self, term: Tenure, news: EarliestDueWatch) -> None:
         site = Site(term.client, term.places, self._timer, ExpiryLeases(term.client, self._timer))
         while True:
             news.clear()

@@ -118,7 +118,7 @@ class Steward:
     async def _work(self, term: Tenure) -> None:
         """Do the chores; restart them if the clock was set back, as they wait for the old time."""
         while True:
-            tasks = [asyncio.create_task(self._keep(chore, term)) for chore in self._chores]
+            tasks = [asyncio.create_task(self._supervise(chore, term)) for chore in self._chores]
             try:
                 await self._set_back()
             finally:
@@ -137,7 +137,7 @@ class Steward:
                 return
             shown_unix_ms = now_unix_ms
 
-    async def _keep(self, chore: Chore, term: Tenure) -> None:
+    async def _supervise(self, chore: Chore, term: Tenure) -> None:
         """Run a chore, and restart it whenever it fails."""
         pause = _Pause(self._timer)
         while True:

@@ -14,23 +14,23 @@ import msgspec
 from coord.client.loop_caller import LoopCaller
 from coord.process.echo import Echo
 from coord.recipes.parts.timer import Timer
-from coord.workers.child.attempt import Attempt, Functions, loaded
+from coord.workers.child.attempt import Execution, Functions, loaded
 from coord.workers.child.channel import Channel
 from coord.workers.child.concurrent import ConcurrentRunner
-from coord.workers.child_protocol import Begin, FromChild, Outcome, ToChild, pack
-from coord.workers.worker.child_pool import IN_CHILD, ChildPool, Pace
+from coord.workers.child_protocol import Configure, FromChild, Outcome, ToChild, pack
+from coord.workers.worker.child_pool import IN_CHILD, ChildPool, RunTimes
 from coord.workers.worker.child_process import ChildOwner, ChildProcess
 from coord.workers.worker.settings import CrewSettings
 
 _LENGTH_BYTES = 4
-Place = Callable[[Attempt], Awaitable[object]]
+Place = Callable[[Execution], Awaitable[object]]
 """Runs a function that is not a coroutine, and returns its result."""
 
 
-class _NoPace(Pace):
+class _NoPace(RunTimes):
     """Learns nothing, so that what is claimed does not depend on real time."""
 
-    def note(self, name: str, took_us: int) -> None:
+    def record(self, name: str, took_us: int) -> None:
         """Ignore a run time."""
 
 
@@ -72,11 +72,11 @@ class InlineChild(ChildProcess):
         if self._over.done():
             return
         given = list(messages)
-        begins = [message for message in given if isinstance(message, Begin)]
+        begins = [message for message in given if isinstance(message, Configure)]
         for wanted in begins:
             self._host = InlineRunner(self._job_functions, self._channel, wanted, self._place)
             self._serving = asyncio.create_task(self._host.serve(), name="inline jobs")
-        self._channel.ask([message for message in given if not isinstance(message, Begin)])
+        self._channel.ask([message for message in given if not isinstance(message, Configure)])
 
     def retire(self) -> None:
         """Let the child finish its jobs, and then end."""
@@ -88,7 +88,7 @@ class InlineChild(ChildProcess):
             self._serving.add_done_callback(lambda _: self._end(""))
 
     def kill(self, reason: str) -> None:
-        """Cancel all coroutines; `owner.died` is called at once."""
+        """Cancel all coroutines; `owner.on_died` is called at once."""
         if self._host is not None:
             self._host.cancel_all()
         self._channel.close()
@@ -102,7 +102,7 @@ class InlineChild(ChildProcess):
         self._channel.answers.close()  # threads of jobs can outlive the loop
         jobs = list(self.assigned.values())
         self.assigned.clear()
-        self._owner.died(self, jobs, reason)
+        self._owner.on_died(self, jobs, reason)
 
     def _hear(self, message: FromChild) -> None:
         if not self._over.done():
@@ -149,7 +149,7 @@ class InlineRunner(ConcurrentRunner):
     """A runner that can run functions other than coroutines at a given place."""
 
     def __init__(
-        self, functions: Functions, channel: Channel, wanted: Begin, place: Place | None
+        self, functions: Functions, channel: Channel, wanted: Configure, place: Place | None
     ) -> None:
         super().__init__(functions, channel, wanted)
         self._place = place
@@ -160,10 +160,10 @@ class InlineRunner(ConcurrentRunner):
             attempt.context.link.cut()
             task.cancel()
 
-    def _after_error(self, attempt: Attempt, outcome: Outcome) -> Outcome:
+    def _after_error(self, attempt: Execution, outcome: Outcome) -> Outcome:
         return outcome  # the programs of this process are those of the test
 
-    async def _in_thread(self, attempt: Attempt) -> object:
+    async def _in_thread(self, attempt: Execution) -> object:
         if self._place is None:
             return await super()._in_thread(attempt)
         return await self._place(attempt)

@@ -25,8 +25,8 @@ from coord.testing.local import LocalClient
 from coord.workers.app.hooks import enter_process
 from coord.workers.facade.app import App
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.finding import Found
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import attrs
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.child.attempt import Attempt, is_coroutine
+from coord.workers.child.attempt import Execution, is_coroutine
 from coord.workers.testing.kit_reach import CLOSED
 
 R = TypeVar("R")
@@ -22,7 +22,7 @@ R = TypeVar("R")
 
 @attrs.frozen
 class _Call:
-    attempt: Attempt
+    attempt: Execution
     answer: asyncio.Future[Callable[[], object]]
 
 
@@ -41,7 +41,7 @@ class Driver:
         self._nest = nest
         self._under_way = 0
 
-    async def place(self, attempt: Attempt) -> object:
+    async def place(self, attempt: Execution) -> object:
         """Stop the loop and call a function then; see InlineChildPool."""
         answer: asyncio.Future[Callable[[], object]] = self._loop.create_future()
         attempt.context.pipe = self
@@ -114,7 +114,7 @@ class Driver:
             call.answer.set_result(answer)
 
 
-def _called(attempt: Attempt) -> Callable[[], object]:
+def _called(attempt: Execution) -> Callable[[], object]:
     """Call the function of an attempt; return a function that returns or raises its outcome."""
     try:
         found: Any = attempt.variables.run(attempt.call)

@@ -13,7 +13,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import ReadOp, WriteOp
 from coord.testing.local import LocalClient, LocalCluster
 from coord.workers.facade.app import App
-from coord.workers.jobs.finding import Found
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.times import parse_time

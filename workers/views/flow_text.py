@@ -10,8 +10,9 @@ import msgspec
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.flows.records import UNDOING, Kind, Record, Status, line_of, short_name
 from coord.workers.flows.store import FlowView
-from coord.workers.jobs.job import JournalLine, headline
+from coord.workers.jobs.job import JournalLine
 from coord.workers.jobs.states import State
+from coord.workers.jobs.tracebacks import headline
 from coord.workers.views.job_text import when
 
 ROWS_MAX = 100

@@ -3,8 +3,8 @@
 from typing import Any
 
 from coord.workers.app.json_form import as_json
+from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.gate import Gate, GateState
-from coord.workers.gates.reading import GateExplanation
 from coord.workers.views.job_text import when
 
 COLUMNS = ("gate", "state", "since", "because", "queue", "rearm", "openings", "note")

@@ -7,17 +7,10 @@ from typing import Any
 from coord.workers.gates.conditions import time_text
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.encoded import described, described_args
-from coord.workers.jobs.finding import Found
-from coord.workers.jobs.job import (
-    Attempt,
-    Ending,
-    Job,
-    headline,
-    own_args,
-    plain_result,
-    plain_value,
-)
+from coord.workers.jobs.job import Attempt, Ending, Job, own_args, plain_result, plain_value
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.states import State
+from coord.workers.jobs.tracebacks import headline
 
 LINE_CHARS = 60
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from coord.workers.app.json_form import as_json
-from coord.workers.pipelines.explaining import PipelineExplanation
+from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.run import STAGE_ENDED_WELL, Run, StageState
 from coord.workers.views.job_text import when
 

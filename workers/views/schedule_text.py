@@ -10,7 +10,7 @@ from coord.workers.app import json_form
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.schedules.editing import Version
+from coord.workers.schedules.edits import Version
 from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
 from coord.workers.schedules.store import Fired, Listed
 from coord.workers.schedules.times import iso, line_in_words

@@ -14,28 +14,29 @@ from typing import Protocol
 
 import structlog
 
+from coord.old_names.renamed import add_old_names
 from coord.process.echo import Echo
 from coord.recipes.parts.timer import Timer
 from coord.workers.child_protocol import (
-    Begin,
     Cancel,
+    Configure,
     Failed,
     Interrupt,
     Loaded,
+    LogChunk,
     Lost,
     Outcome,
+    ProgressReport,
     Recall,
-    Report,
-    Run,
-    Said,
+    RequestLog,
+    RunJob,
     Stopping,
-    TellLog,
-    Told,
+    ToFlow,
 )
 from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.functions import KnownFunctions
 from coord.workers.jobs.job import Job
-from coord.workers.worker.child_process import ChildProcess, last_words
+from coord.workers.worker.child_process import ChildProcess, last_output
 from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.settings import CrewSettings
@@ -60,14 +61,14 @@ log = structlog.get_logger("workers")
 #
 # A single long job raises the mean considerably. An estimate that is too long costs a little speed,
 # but with one that is too short, jobs wait although another worker could run them.
-class Pace:
+class RunTimes:
     """Moving averages of run times."""
 
     def __init__(self) -> None:
         self._by_name_us: dict[str, float] = {}
         self._all_us = float("inf")
 
-    def note(self, name: str, took_us: int) -> None:
+    def record(self, name: str, took_us: int) -> None:
         """Add the run time of one job."""
         self._by_name_us[name] = _mean(self._by_name_us.get(name), took_us)
         known = None if self._all_us == float("inf") else self._all_us
@@ -94,31 +95,31 @@ def _mean(before_us: float | None, took_us: int) -> float:
 class PoolOwner(Protocol):
     """Gives jobs to the pool, and is told their outcomes."""
 
-    def ended(self, held: HeldJob, outcome: Outcome) -> None:
+    def on_outcome(self, held: HeldJob, outcome: Outcome) -> None:
         """Called when an attempt has ended."""
         ...
 
-    def started(self, held: HeldJob) -> None:
+    def on_started(self, held: HeldJob) -> None:
         """Called when a job under a rate has started."""
         ...
 
-    def reported(self, held: HeldJob, report: Report) -> None:
+    def on_progress(self, held: HeldJob, report: ProgressReport) -> None:
         """Called when a job has reported its progress."""
         ...
 
-    def asked(self, held: HeldJob, body: bytes) -> None:
+    def on_flow_message(self, held: HeldJob, body: bytes) -> None:
         """Called with a message of a durable function; `answer` replies."""
         ...
 
-    def said(self, held: HeldJob, said: Said) -> None:
-        """Called with output of a job, requested by `tell_log`."""
+    def on_log(self, held: HeldJob, said: LogChunk) -> None:
+        """Called with output of a job, requested by `request_log`."""
         ...
 
-    def returned(self, jobs: Sequence[HeldJob]) -> None:
+    def on_returned(self, jobs: Sequence[HeldJob]) -> None:
         """Called with jobs that were not finished, for reasons unrelated to them."""
         ...
 
-    def room(self) -> None:
+    def on_capacity(self) -> None:
         """Called when there may be room for more jobs."""
         ...
 
@@ -126,7 +127,7 @@ class PoolOwner(Protocol):
 class ChildPool:
     """The child processes of one worker; `owner` is the current session."""
 
-    def __init__(self, settings: CrewSettings, timer: Timer, pace: Pace) -> None:
+    def __init__(self, settings: CrewSettings, timer: Timer, pace: RunTimes) -> None:
         self.owner: PoolOwner | None = None
         self.functions: dict[str, str] = {}
         """Where each job function runs, by name: in a child of its own, or beside others."""
@@ -157,7 +158,7 @@ class ChildPool:
         self._timer = timer
 
     @property
-    def pace(self) -> Pace:
+    def pace(self) -> RunTimes:
         """How long its jobs take."""
         return self._pace
 
@@ -258,10 +259,10 @@ class ChildPool:
             child.ask_for_stacks()
 
     @property
-    def words(self) -> str:
+    def last_output(self) -> str:
         """The last output of each child since its last answer."""
         return "\n".join(
-            f"--- child {child.pid} ---\n{last_words(child)}" for child in self._children
+            f"--- child {child.pid} ---\n{last_output(child)}" for child in self._children
         )
 
     # --- jobs ---
@@ -272,7 +273,7 @@ class ChildPool:
         It stops at the first job without room, so that no later job overtakes it.
         """
         given = 0
-        messages: dict[ChildProcess, list[Run]] = {}
+        messages: dict[ChildProcess, list[RunJob]] = {}
         for held in backlog:
             child = self._room_for(held.job, messages)
             if child is None:
@@ -286,8 +287,8 @@ class ChildPool:
     def cancel(self, held: HeldJob, reason: str) -> None:
         """Ask a child to cancel a job; kill it if the job still runs after the grace time.
 
-        Then `owner.ended` is called; if the job had not started, `owner.returned`. A call of a
-        batch function is treated like this only once none of its jobs is wanted any more.
+        Then `owner.on_outcome` is called; if the job had not started, `owner.on_returned`. A call
+        of a batch function is treated like this only once none of its jobs is wanted any more.
         """
         child = self._child_of(held)
         if child is None:
@@ -308,7 +309,7 @@ class ChildPool:
                 child.send([Recall(), Stopping()])
 
     def interrupt(self) -> None:
-        """Interrupt the jobs that still run after `announce_stop`; `owner.ended` is called."""
+        """Interrupt the jobs that still run after `announce_stop`; `owner.on_outcome` is called."""
         for child in self._children:
             for held in child.assigned.values():
                 if not held.is_overdue:  # else it is cleaning up already
@@ -316,24 +317,24 @@ class ChildPool:
                         each.is_interrupted = not each.is_overdue
                     child.send([Interrupt(held.run)])
 
-    def tell_log(self, held: HeldJob, beyond: int) -> None:
-        """Request the output of a job after a byte of its log; `owner.said` is called with it."""
+    def request_log(self, held: HeldJob, beyond: int) -> None:
+        """Request the output of a job after a byte of its log; `owner.on_log` is called with it."""
         child = self._child_of(held)
         if child is not None:
-            child.send([TellLog(held.run, beyond)])
+            child.send([RequestLog(held.run, beyond)])
 
     def answer(self, held: HeldJob, body: bytes) -> None:
         """Send a message to a durable function, if it runs."""
         if (child := self._child_of(held)) is not None:
-            child.send([Told(held.run, body)])
+            child.send([ToFlow(held.run, body)])
 
-    def tell_loss(self, held: HeldJob, attempt: int, cause: str, *, is_fatal: bool) -> None:
+    def report_loss(self, held: HeldJob, attempt: int, cause: str, *, is_fatal: bool) -> None:
         """Tell the application's hooks of a lost attempt, as soon as a child is ready."""
         if self.application.hears_losses:
             self._losses.append(Lost(str(held.id), held.kv.value, attempt, cause, is_fatal))
-            self._tell_losses()
+            self._report_losses()
 
-    def _tell_losses(self) -> None:
+    def _report_losses(self) -> None:
         ready = [child for child in self._children if child.is_ready]
         if ready:  # one that runs a job at a time tells them after that job
             min(ready, key=lambda each: not each.concurrent and bool(each.assigned)).send(
@@ -342,12 +343,12 @@ class ChildPool:
             self._losses.clear()
 
     def kill_for(self, held: HeldJob, cause: str) -> None:
-        """Kill the child that runs a job; `owner.ended` is called, and other jobs are returned."""
+        """Kill the child that runs a job; `owner.on_outcome` is called, others are returned."""
         if (child := self._child_of(held)) is not None:
             self._kill_for(child, held, cause)
 
     def take_back(self) -> None:
-        """Take back jobs that wait behind a long one; `owner.returned` is called with them.
+        """Take back jobs that wait behind a long one; `owner.on_returned` is called with them.
 
         A child that has been busy for long is asked now and then even if no job waits. Jobs that it
         no longer has then count as failed, because their outcome was lost.
@@ -412,7 +413,7 @@ class ChildPool:
         names = {held.job.name for held in child.assigned.values()}
         return tuple(self._pace.depth(name) for name in names)
 
-    def _assign(self, held: HeldJob, child: ChildProcess) -> Run:
+    def _assign(self, held: HeldJob, child: ChildProcess) -> RunJob:
         self._runs += 1
         held.run = self._runs
         if child.concurrent or not child.assigned:
@@ -421,7 +422,7 @@ class ChildPool:
         child.assigned[held.run] = held
         return self._assign_members(held) if isinstance(held, HeldCall) else run_of(held)
 
-    def _assign_members(self, call: HeldCall) -> Run:
+    def _assign_members(self, call: HeldCall) -> RunJob:
         """Start the jobs of a call, which is never given to a child that starts it later."""
         self.calls.append(call)
         now_unix_ms = call.started_unix_ms
@@ -488,7 +489,7 @@ class ChildPool:
 
     # --- events of children ---
 
-    def loaded(self, child: ChildProcess) -> None:
+    def on_loaded(self, child: ChildProcess) -> None:
         """See ChildOwner. The first child reports which kinds of children are needed."""
         assert child.functions is not None
         first = not self._is_loaded.is_set()
@@ -502,7 +503,7 @@ class ChildPool:
         child.begin(self._begin(child.concurrent))
         self._check_memory(child.application.rss_bytes)
         if self._losses:
-            self._tell_losses()
+            self._report_losses()
         if first:
             self._is_loaded.set()
             sequences = self._settings.slots if True in kinds else 0
@@ -510,12 +511,12 @@ class ChildPool:
             missing += [True] * (False in kinds and not child.concurrent)
             for concurrent in missing:
                 self._spawn_child(concurrent)
-        self._tell_room()
+        self._notify_capacity()
 
-    def answered(self, child: ChildProcess, held: HeldJob, outcome: Outcome) -> None:
+    def on_answered(self, child: ChildProcess, held: HeldJob, outcome: Outcome) -> None:
         """See ChildOwner."""
         held.stop_clocks()
-        self._pace.note(held.job.name, outcome.took_us)
+        self._pace.record(held.job.name, outcome.took_us)
         head = child.head
         if head is not None and not child.concurrent:
             self._start_clock(head)
@@ -525,44 +526,44 @@ class ChildPool:
             self._retire(child)
         elif outcome.rss_bytes and not child.retiring:
             self._retire_if_grown(child, held, outcome.rss_bytes)
-        self._tell_end(held, outcome)
+        self._notify_ended(held, outcome)
 
-    def _tell_end(self, held: HeldJob, outcome: Outcome) -> None:
+    def _notify_ended(self, held: HeldJob, outcome: Outcome) -> None:
         if not isinstance(held, HeldCall):
             if self.owner is not None:
-                self.owner.ended(held, outcome)
+                self.owner.on_outcome(held, outcome)
             return
         self.calls.remove(held)
         if self.owner is not None:
             for member, own in held.ended(outcome):
-                self.owner.ended(member, own)
+                self.owner.on_outcome(member, own)
 
-    def started(self, held: HeldJob) -> None:
+    def on_started(self, held: HeldJob) -> None:
         """See ChildOwner."""
         if self.owner is not None:
-            self.owner.started(held)
+            self.owner.on_started(held)
 
-    def reported(self, held: HeldJob, report: Report) -> None:
+    def on_progress(self, held: HeldJob, report: ProgressReport) -> None:
         """See ChildOwner."""
         if self.owner is not None:
             for each in jobs_of(held):
-                self.owner.reported(each, report)
+                self.owner.on_progress(each, report)
 
-    def asked(self, held: HeldJob, body: bytes) -> None:
+    def on_flow_message(self, held: HeldJob, body: bytes) -> None:
         """See ChildOwner."""
         if self.owner is not None:
-            self.owner.asked(held, body)
+            self.owner.on_flow_message(held, body)
 
-    def said(self, held: HeldJob, said: Said) -> None:
+    def on_log(self, held: HeldJob, said: LogChunk) -> None:
         """See ChildOwner."""
         if self.owner is not None:
-            self.owner.said(held, said)
+            self.owner.on_log(held, said)
 
-    def recalled(self, child: ChildProcess, jobs: list[HeldJob]) -> None:
+    def on_recalled(self, child: ChildProcess, jobs: list[HeldJob]) -> None:
         """See ChildOwner."""
         self._return(jobs)
 
-    def died(self, child: ChildProcess, jobs: list[HeldJob], cause: str) -> None:
+    def on_died(self, child: ChildProcess, jobs: list[HeldJob], cause: str) -> None:
         """See ChildOwner. Running jobs have failed; those that waited behind them are returned."""
         self._children.remove(child)
         if child.functions is None and not self._is_started:
@@ -572,13 +573,13 @@ class ChildPool:
         if child.functions is None and child.killed_for != _STOPPED:
             log.error("a child ended before it was ready", cause=cause)
         guilty = jobs if child.concurrent else jobs[:1]
-        log_text = last_words(child)
+        log_text = last_output(child)
         is_shared = not child.killed_for and sum(len(jobs_of(each)) for each in guilty) > 1
         for held in guilty:
             held.stop_clocks()
             had_company = is_shared and isinstance(held, HeldCall)
             lost = Failed(held.run, 0, cause, log=log_text, is_lost=True, had_company=had_company)
-            self._tell_end(held, lost)
+            self._notify_ended(held, lost)
         if not child.concurrent:
             self._return(jobs[1:])
         if not self._stopping:
@@ -597,12 +598,12 @@ class ChildPool:
         for held in jobs:
             held.stop_clocks()
             if held.position or held.is_overdue:
-                held.keep_progress()
+                held.record_progress()
             held.was_aborted |= held.started_unix_ms > 0
             held.run = 0
             held.started_unix_ms = 0
         if jobs and self.owner is not None:
-            self.owner.returned(jobs)
+            self.owner.on_returned(jobs)
 
     def _check_memory(self, application_bytes: int) -> None:
         most = self._settings.child_memory_bytes_max
@@ -637,9 +638,9 @@ class ChildPool:
     def _starting(self, concurrent: bool) -> int:
         return len([task for task in self._tasks if task.get_name() == _task_name(concurrent)])
 
-    def _begin(self, concurrent: bool) -> Begin:
+    def _begin(self, concurrent: bool) -> Configure:
         tell_rss = bool(self._settings.child_memory_bytes_max)
-        return Begin(concurrent, self._settings.slots, tell_rss)
+        return Configure(concurrent, self._settings.slots, tell_rss)
 
     def _spawn_child(self, concurrent: bool, delay_s: float = 0.0) -> None:
         if self._stopping:
@@ -667,10 +668,13 @@ class ChildPool:
             )
         )
 
-    def _tell_room(self) -> None:
+    def _notify_capacity(self) -> None:
         if self.owner is not None:
-            self.owner.room()
+            self.owner.on_capacity()
 
 
 def _task_name(concurrent: bool) -> str:
     return "start a host" if concurrent else "start a child"
+
+
+add_old_names(__name__)

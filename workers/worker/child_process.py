@@ -1,4 +1,8 @@
-"""One child process from the worker's point of view: its jobs, answers, event loop and end."""
+"""One child process from the worker's point of view: its jobs, answers, event loop and end.
+
+A child that runs one job at a time may be given more ahead of time. The first unanswered one is the
+running one. If the child dies, that job has failed, with the cause of death as its cause.
+"""
 
 import asyncio
 import os
@@ -7,30 +11,30 @@ import sys
 from asyncio.subprocess import PIPE
 from collections.abc import Iterable
 from contextlib import suppress
-from enum import Enum
 from typing import Protocol, cast
 
 import msgspec
 import structlog
 
 from coord.client.outlasting import outlasting
+from coord.old_names.renamed import add_old_names
 from coord.process.echo import Echo
 from coord.process.parent_death import Guard
 from coord.workers.child_protocol import (
-    Asked,
-    Begin,
+    Configure,
     Failed,
     Frames,
+    FramingError,
+    FromFlow,
+    JobEvent,
     Loaded,
-    News,
+    LogChunk,
     NotLoaded,
-    NotOurs,
     Outcome,
     Probe,
     Probed,
+    ProgressReport,
     Recalled,
-    Report,
-    Said,
     Started,
     Tail,
     ToChild,
@@ -39,65 +43,12 @@ from coord.workers.child_protocol import (
 )
 from coord.workers.worker.held_call import HeldCall
 from coord.workers.worker.held_job import HeldJob
-
-PROBE_S = 0.5
-SILENT_PROBES = 10  # without an answer; then not even the thread that answers them can run
+from coord.workers.worker.loop_watch import LoopAction, LoopWatch
 
 log = structlog.get_logger("workers")
 
 
-class Step(Enum):
-    """What to do next."""
-
-    WAIT = "wait"
-    PROBE = "probe"
-    DUMP_STACKS = "dump stacks"  #: by a signal, whose handler needs no interpreter lock
-
-
-class LoopWatch:
-    """The probes of one child; logs each blockage once.
-
-    Attributes:
-        trouble: what blocks the loop, for people; "" if nothing does.
-    """
-
-    def __init__(self) -> None:
-        self.trouble = ""
-        self._due_s = 0.0
-        self._unanswered = 0
-
-    def step(self, now_s: float, jobs: Iterable[HeldJob]) -> Step:
-        """Return what to do about a child that runs these jobs; call this often."""
-        if now_s < self._due_s:
-            return Step.WAIT
-        self._due_s = now_s + PROBE_S
-        self._unanswered += 1
-        if self._unanswered == 1:
-            return Step.PROBE
-        if self._unanswered != SILENT_PROBES:
-            return Step.WAIT
-        names = ", ".join(sorted({held.job.name for held in jobs}))
-        self.trouble = f"a job ({names}) holds the interpreter lock; the log has the stacks"
-        log.warning("a job holds the interpreter lock; stacks follow", names=names)
-        return Step.DUMP_STACKS
-
-    def answered(self, held: HeldJob | None, line: str) -> None:
-        """Take the answer to a probe: the job and the line that block the loop, if any."""
-        self._unanswered = 0
-        who = f"job {held.job.name} ({held.id})" if held else "a task"
-        start = f"{who} blocks the event loop"
-        if line and not self.trouble.startswith(start):
-            about = {"job": str(held.id), "name": held.job.name} if held else {}
-            hint = "await asyncio.to_thread(...), or declare the job without async"
-            log.warning("the event loop is blocked", **about, at=line, hint=hint)
-        self.trouble = f"{start} at {line}" if line else ""
-
-
-# A child that runs one job at a time may be given more ahead of time. The first unanswered one is
-# the running one. If the child dies, that job has failed, with the cause of death as its cause.
-
-
-_ANSWERS, _WORDS = 1, 2  # file descriptors of the child
+_ANSWERS, _OUTPUT = 1, 2  # file descriptors of the child
 EXIT_S = 30.0  # for the hooks and threads of a child that is replaced; then it is killed
 DRAIN_S = 0.2  # after the end of a child, its pipes are closed even if others hold them open
 
@@ -105,35 +56,35 @@ DRAIN_S = 0.2  # after the end of a child, its pipes are closed even if others h
 class ChildOwner(Protocol):
     """Is told about the events of a child."""
 
-    def loaded(self, child: "ChildProcess") -> None:
+    def on_loaded(self, child: "ChildProcess") -> None:
         """The child has imported the application and reported its functions."""
         ...
 
-    def answered(self, child: "ChildProcess", held: HeldJob, outcome: Outcome) -> None:
+    def on_answered(self, child: "ChildProcess", held: HeldJob, outcome: Outcome) -> None:
         """An attempt has ended."""
         ...
 
-    def started(self, held: HeldJob) -> None:
+    def on_started(self, held: HeldJob) -> None:
         """A job under a rate has started."""
         ...
 
-    def reported(self, held: HeldJob, report: Report) -> None:
+    def on_progress(self, held: HeldJob, report: ProgressReport) -> None:
         """A job has reported its progress."""
         ...
 
-    def asked(self, held: HeldJob, body: bytes) -> None:
+    def on_flow_message(self, held: HeldJob, body: bytes) -> None:
         """A durable function has sent a message."""
         ...
 
-    def said(self, held: HeldJob, said: Said) -> None:
+    def on_log(self, held: HeldJob, said: LogChunk) -> None:
         """Output of a job has arrived, which the worker had requested."""
         ...
 
-    def recalled(self, child: "ChildProcess", jobs: list[HeldJob]) -> None:
+    def on_recalled(self, child: "ChildProcess", jobs: list[HeldJob]) -> None:
         """The child will not finish these jobs, for reasons unrelated to them."""
         ...
 
-    def died(self, child: "ChildProcess", jobs: list[HeldJob], cause: str) -> None:
+    def on_died(self, child: "ChildProcess", jobs: list[HeldJob], cause: str) -> None:
         """The child has ended or was killed; `jobs` were neither answered nor recalled."""
         ...
 
@@ -165,7 +116,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self.application = Loaded({})
         self.killed_for = ""
         self.not_loaded = ""
-        self.words = Tail()
+        self.output = Tail()
         """The last output since its last answer."""
         self.loop_watch = LoopWatch()
         self._owner = owner
@@ -188,7 +139,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         memory_bytes_max: int = 0,
         logs_json: bool = False,
     ) -> "ChildProcess":
-        """Start a child; `owner.loaded` is called once it has imported the application."""
+        """Start a child; `owner.on_loaded` is called once it has imported the application."""
         loop = asyncio.get_running_loop()
         command = [sys.executable, "-m", "coord.workers.child", str(os.getpid()), app]
         command.append(",".join(include))
@@ -235,13 +186,13 @@ class ChildProcess(asyncio.SubprocessProtocol):
         calls = (each for each in self.assigned.values() if isinstance(each, HeldCall))
         return next((call for call in calls if call.member(run)), None)
 
-    def begin(self, wanted: Begin) -> None:
+    def begin(self, wanted: Configure) -> None:
         """Tell the child which kind of jobs it will run."""
         self.concurrent = wanted.concurrent
         self.send([wanted])
 
     def send(self, messages: Iterable[ToChild]) -> None:
-        """Send messages; they are lost if the child has ended, which `owner.died` reports."""
+        """Send messages; they are lost if the child has ended, which `owner.on_died` reports."""
         if self._stdin is not None and not self._stdin.is_closing():
             self._stdin.write(b"".join(map(pack, messages)))
 
@@ -257,15 +208,15 @@ class ChildProcess(asyncio.SubprocessProtocol):
     def watch_loop(self, now_s: float) -> None:
         """Probe its event loop, if it is time to."""
         step = self.loop_watch.step(now_s, self.assigned.values())
-        if step is Step.PROBE:
+        if step is LoopAction.PROBE:
             self.send([Probe()])
-        elif step is Step.DUMP_STACKS:
+        elif step is LoopAction.DUMP_STACKS:
             self.ask_for_stacks()
 
     def kill(self, reason: str) -> None:
         """Kill the child and all processes of its process group, such as those its jobs started.
 
-        `owner.died` is called afterwards.
+        `owner.on_died` is called afterwards.
         """
         self.retiring = True
         if self.pid is not None and self._transport is not None:
@@ -304,14 +255,14 @@ class ChildProcess(asyncio.SubprocessProtocol):
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
         """See asyncio.SubprocessProtocol."""
-        if fd == _WORDS:
-            self.words.add(data)
+        if fd == _OUTPUT:
+            self.output.add(data)
             self._echo.say(data)
             return
         try:
             for body in self._frames.feed(data):
                 self._take(body)
-        except (NotOurs, msgspec.MsgspecError) as error:
+        except (FramingError, msgspec.MsgspecError) as error:
             self.kill(f"it sent invalid data: {error}")
         if self.retiring:
             self.retire()
@@ -332,7 +283,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         if self._over.done():
             return
         assert self._transport is not None
-        for fd in (_ANSWERS, _WORDS):
+        for fd in (_ANSWERS, _OUTPUT):
             pipe = self._transport.get_pipe_transport(fd)
             if pipe is not None:
                 pipe.close()
@@ -349,7 +300,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         self._over.set_result(None)
         jobs = list(self.assigned.values())
         self.assigned.clear()
-        self._owner.died(self, jobs, self._autopsy(code))
+        self._owner.on_died(self, jobs, self._autopsy(code))
 
     def _take(self, body: bytes) -> None:
         message = from_child.decode(body)
@@ -361,35 +312,35 @@ class ChildProcess(asyncio.SubprocessProtocol):
                 return
             self.ended += 1
             self.busy_since_s = asyncio.get_running_loop().time()
-            self.words.clear()
-            self._owner.answered(self, held, message)
-        elif isinstance(message, News):
+            self.output.clear()
+            self._owner.on_answered(self, held, message)
+        elif isinstance(message, JobEvent):
             if message.run in self.assigned:
-                self._take_news(self.assigned[message.run], message)
+                self._on_job_event(self.assigned[message.run], message)
             elif (call := self.call_of(message.run)) and (member := call.member(message.run)):
-                self._take_news(member, message)
+                self._on_job_event(member, message)
         elif isinstance(message, Probed):
             self.loop_watch.answered(self.assigned.get(message.run), message.line)
         elif isinstance(message, Recalled):
             jobs = [self.assigned.pop(run) for run in message.runs if run in self.assigned]
-            self._owner.recalled(self, jobs)
+            self._owner.on_recalled(self, jobs)
             self._miss(message)
         elif isinstance(message, Loaded):
             self.functions, self.application = message.functions, message
             self._imported.set()
-            self._owner.loaded(self)
+            self._owner.on_loaded(self)
         elif isinstance(message, NotLoaded):
             self.not_loaded = message.why
 
-    def _take_news(self, held: HeldJob, news: News) -> None:
-        if isinstance(news, Asked):
-            self._owner.asked(held, news.body)
-        elif isinstance(news, Report):
-            self._owner.reported(held, news)
+    def _on_job_event(self, held: HeldJob, news: JobEvent) -> None:
+        if isinstance(news, FromFlow):
+            self._owner.on_flow_message(held, news.body)
+        elif isinstance(news, ProgressReport):
+            self._owner.on_progress(held, news)
         elif isinstance(news, Started):
-            self._owner.started(held)
-        elif isinstance(news, Said):
-            self._owner.said(held, news)
+            self._owner.on_started(held)
+        elif isinstance(news, LogChunk):
+            self._owner.on_log(held, news)
         else:
             held.position = news.position
 
@@ -398,7 +349,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         for run in [run for run in self.assigned if run <= recalled.last]:
             if run not in recalled.left:
                 cause = "its process no longer has it, and its outcome was lost"
-                self._owner.answered(self, self.assigned.pop(run), Failed(run, 0, cause))
+                self._owner.on_answered(self, self.assigned.pop(run), Failed(run, 0, cause))
 
     def _autopsy(self, code: int | None) -> str:
         if why := self.not_loaded or self.killed_for:
@@ -412,9 +363,9 @@ class ChildProcess(asyncio.SubprocessProtocol):
         return f"child process exited with code {code}"
 
 
-def last_words(child: ChildProcess) -> str:
+def last_output(child: ChildProcess) -> str:
     """Return the last output of a child since its last answer, if that may be stored."""
-    return "" if child.application.covers_output else child.words.text()
+    return "" if child.application.covers_output else child.output.text()
 
 
 def _signal_name(number: int) -> str:
@@ -422,3 +373,6 @@ def _signal_name(number: int) -> str:
         return signal.Signals(number).name
     except ValueError:
         return f"signal {number}"  # real-time signals have no names
+
+
+add_old_names(__name__)

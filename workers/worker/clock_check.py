@@ -11,6 +11,7 @@ from typing import Protocol, runtime_checkable
 import structlog
 
 from coord.errors import CoordError
+from coord.old_names.renamed import add_old_names
 from coord.protocol.requests import StatusReply
 from coord.recipes.parts.timer import SteadyTimer, Timer
 
@@ -22,7 +23,7 @@ log = structlog.get_logger("workers")
 
 
 @runtime_checkable
-class AsksStatus(Protocol):
+class StatusClient(Protocol):
     """A client of a cluster that has members."""
 
     async def status(
@@ -33,7 +34,7 @@ class AsksStatus(Protocol):
 
 
 @runtime_checkable
-class AsksAll(AsksStatus, Protocol):
+class ClusterStatusClient(StatusClient, Protocol):
     """A client that can ask all members."""
 
     async def statuses(
@@ -65,22 +66,22 @@ class ClockCheck:
         self.compared = asyncio.Event()
         """Set after the first comparison, even if it failed."""
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Compare once a minute until cancelled; return at once if the client cannot ask."""
-        if not isinstance(self._client, AsksStatus):
+        if not isinstance(self._client, StatusClient):
             self.compared.set()
             return
         while True:
             try:
-                await self._look(self._client)
+                await self._compare(self._client)
             except CoordError as error:
                 log.debug("cannot compare clocks", error=str(error))
             self.compared.set()
             await asyncio.sleep(LOOK_S)
 
-    async def _look(self, client: AsksStatus) -> None:
+    async def _compare(self, client: StatusClient) -> None:
         asked_unix_ms = self._timer.now_unix_ms()
-        if isinstance(client, AsksAll):
+        if isinstance(client, ClusterStatusClient):
             answers = list((await client.statuses(timeout_ms=ASK_MS)).values())
         else:
             answers = [await client.status()]
@@ -102,3 +103,6 @@ class ClockCheck:
         self.ahead_ms = ahead_ms
         if self._steady is not None:
             self._steady.put_right(ahead_ms)
+
+
+add_old_names(__name__)

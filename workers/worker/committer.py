@@ -7,72 +7,60 @@ is sent again until the session ends.
 """
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator
 from functools import partial
 from typing import Any, Protocol
 
-import msgspec
 import structlog
 from attrs import define, evolve
 
-from coord.client import ops
 from coord.client.racing import join
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
-from coord.protocol.limits import REQUEST_BYTES_MAX
-from coord.protocol.requests import Compare, Put, RangeReply, Reply, Txn, TxnOp, TxnReply
+from coord.old_names.renamed import add_old_names
+from coord.protocol.requests import Txn, TxnOp
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
-from coord.workers.flows.messages import Sleep
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.functions import Wanted
-from coord.workers.jobs.job import RESULT_BYTES_MAX, Job, decode_ending, decode_job
+from coord.workers.jobs.index_fallback import send
+from coord.workers.jobs.job import RESULT_BYTES_MAX
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.sending import send
-from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
-    Move,
-    end_held,
-    leave,
-    put_back,
-    retry,
-    snooze,
-    tell,
+    announce_left,
 )
 from coord.workers.limits.handover import Freed, Handover, Passing
-from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.result_pages import discarding, drafting, keeping, pages_prefix
+from coord.workers.pipelines.result_pages import discarding, drafting
 from coord.workers.worker.fetcher import Fetched, QueueFetcher
 from coord.workers.worker.held_job import (
     End,
     HeldJob,
     Leave,
     PutBack,
-    Retry,
     Settled,
-    Snooze,
+    SnoozeUntil,
     Verdict,
-    bury,
-    cancelled,
-    claim_of,
+    dead_letter,
 )
-from coord.workers.worker.pipeline_stops import stop_by
-from coord.workers.worker.spawning import spawn_steps
+from coord.workers.worker.settlement import (
+    TWICE_BYTES_MAX,
+    is_woken,
+    result_pages_prefix,
+    settlement_result,
+    size_bytes,
+    split_oversized,
+    storable,
+)
 
 # The second transaction travels while the first is answered, which hides a round trip. More would
 # only split the same verdicts into smaller transactions.
-UNDER_WAY_MAX = 2
-FULL_UNDER_WAY_MAX = 4  # of full ones: so many keep the node busy while the worker reads replies
+IN_FLIGHT_MAX = 2
+FULL_IN_FLIGHT_MAX = 4  # of full ones: so many keep the node busy while the worker reads replies
 SETTLEMENTS_MAX = 128  # in one transaction
 BATCH_BYTES_MAX = 512 * 1024
 RETRY_S = 0.2
-SETTLEMENT_BYTES_MAX = REQUEST_BYTES_MAX - 128 * 1024  # the rest is for keys and a claim
-TWICE_BYTES_MAX = 512 * 1024  # of an ending whose copy for its group is in the same transaction
-_KEYS_BYTES = 2_000
 
 log = structlog.get_logger("workers")
 
@@ -80,23 +68,23 @@ log = structlog.get_logger("workers")
 class CommitterOwner(Protocol):
     """Decides the verdicts and receives the claimed jobs."""
 
-    def wanted(self) -> list[tuple[QueueFetcher, int]]:
+    def plan_claims(self) -> list[tuple[QueueFetcher, int]]:
         """Return how many jobs to claim from each queue; called before each transaction."""
         ...
 
-    def wanted_although_empty(self, queues: Collection[str]) -> list[tuple[QueueFetcher, int]]:
+    def plan_claims_including(self, queues: Collection[str]) -> list[tuple[QueueFetcher, int]]:
         """Do the same for queues that were found empty, but are about to get jobs."""
         ...
 
-    def fetched(self, source: QueueFetcher, fetched: Fetched) -> None:
+    def on_fetched(self, source: QueueFetcher, fetched: Fetched) -> None:
         """Receive the claimed jobs."""
         ...
 
-    def freed(self, held: HeldJob) -> list[TxnOp]:
+    def release_ops(self, held: HeldJob) -> list[TxnOp]:
         """Return operations to add to the transaction of a verdict; their replies are ignored."""
         ...
 
-    def settled(self, held: HeldJob, verdict: Verdict, how: Settled) -> None:
+    def on_settled(self, held: HeldJob, verdict: Verdict, how: Settled) -> None:
         """Called with the result of a verdict."""
         ...
 
@@ -157,7 +145,7 @@ class Committer:
     def open(self, group: asyncio.TaskGroup) -> None:
         """Start. Everything is sent by tasks of this group, which fails with SessionLost."""
         self._group = group
-        self.look()
+        self.flush_soon()
 
     def close(self) -> None:
         """Send nothing more: the session is over."""
@@ -166,19 +154,19 @@ class Committer:
     def settle(self, held: HeldJob, verdict: Verdict) -> None:
         """Send a verdict with the next transaction, at the end of this loop iteration or later.
 
-        `owner.settled` is called with the result.
+        `owner.on_settled` is called with the result.
         """
         self._entries.append(_Entry(held, verdict))
         self._quiet.clear()
-        self.look()
+        self.flush_soon()
 
-    def look(self) -> None:
+    def flush_soon(self) -> None:
         """Check at the end of this loop iteration whether there is anything to send or to claim."""
         if not self._scheduled and self._group is not None:
             self._scheduled = True
             asyncio.get_running_loop().call_soon(self._send_due)
 
-    async def quiet(self) -> None:
+    async def wait_idle(self) -> None:
         """Wait until every verdict has been sent and answered."""
         await self._quiet.wait()
 
@@ -198,7 +186,7 @@ class Committer:
             self._quiet.set()
 
     def _can_send_more(self) -> bool:
-        most = FULL_UNDER_WAY_MAX if len(self._entries) >= SETTLEMENTS_MAX else UNDER_WAY_MAX
+        most = FULL_IN_FLIGHT_MAX if len(self._entries) >= SETTLEMENTS_MAX else IN_FLIGHT_MAX
         is_free = self._group is not None and self._under_way - self._behind < most
         return is_free and not (self._doubtful or self._paused)
 
@@ -214,13 +202,13 @@ class Committer:
             await work()
         finally:
             self._under_way -= 1
-            self.look()
+            self.flush_soon()
 
     def _next_batch(self) -> _Batch | None:
         alone = bool(self._entries) and self._entries[0].alone
         count = 1 if alone else SETTLEMENTS_MAX
         entries = self._entries[:count]
-        claims = [] if alone or (self._narrow and entries) else self._owner.wanted()
+        claims = [] if alone or (self._narrow and entries) else self._owner.plan_claims()
         if self._narrow:
             del claims[1:]
         if not entries and not claims:
@@ -266,7 +254,7 @@ class Committer:
                 del batch.entries[at:]
                 break
             if size > TWICE_BYTES_MAX:
-                ahead, step = _split(self._places, entry.held, step)
+                ahead, step = split_oversized(self._places, entry.held, step)
                 if ahead:
                     await self._client.txn(step.compare, ahead)
             steps.append(step)
@@ -277,24 +265,26 @@ class Committer:
         # are not needed.
         steps += [source.claiming(limit) for source, limit in batch.claims]
         for entry in batch.entries:
-            steps += self._owner.freed(entry.held)
-        steps += tell(self._places, _left(batch.entries))
+            steps += self._owner.release_ops(entry.held)
+        steps += announce_left(self._places, _left(batch.entries))
         reply = await send(self._client, self._places, (), [*steps, *passing.steps])
         self._refusals = 0
         has_admitted = passing.answered(reply.replies)
         replies = iter(reply.replies)
         for entry in batch.entries:
-            how = settled(answer := next(replies), entry.held)
-            if how is Settled.STALE and _is_woken(answer, entry.held):
-                entry.held.attempt = 1 if isinstance(entry.verdict, Snooze) else entry.held.attempt
+            how = settlement_result(answer := next(replies), entry.held)
+            if how is Settled.STALE and is_woken(answer, entry.held):
+                entry.held.attempt = (
+                    1 if isinstance(entry.verdict, SnoozeUntil) else entry.held.attempt
+                )
                 self._entries.append(_Entry(entry.held, PutBack()))
             else:
-                self._owner.settled(entry.held, entry.verdict, how)
+                self._owner.on_settled(entry.held, entry.verdict, how)
             if entry.drafts is not None and self._group is not None:
                 self._spawn(partial(self._discard_drafts, entry.held))
         hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in batch.entries)
         for source, limit in batch.claims:
-            self._owner.fetched(source, source.claimed(next(replies), limit, hides=hides))
+            self._owner.on_fetched(source, source.claimed(next(replies), limit, hides=hides))
 
     async def _draft(self, entry: _Entry, pages: tuple[bytes, ...]) -> None:
         """Write the missing pages of a result; bury the job if a worker could not read them."""
@@ -304,9 +294,9 @@ class Committer:
                 f"the result cannot be kept: a list of more than {RESULT_BYTES_MAX} bytes needs "
                 "all workers to be upgraded first, and a worker of an older version is running"
             )
-            entry.verdict = bury(held, cause, self._worker, self._timer.now_unix_ms())
+            entry.verdict = dead_letter(held, cause, self._worker, self._timer.now_unix_ms())
             return
-        prefix = _pages_of(self._places, held)
+        prefix = result_pages_prefix(self._places, held)
         entry.drafts = entry.drafts or 0
         for number in range(entry.drafts, len(pages)):
             step = drafting(prefix, number, pages[number], held.kv, self._session.lease)
@@ -316,7 +306,7 @@ class Committer:
 
     async def _discard_drafts(self, held: HeldJob) -> None:
         """Delete the pages of a result if its verdict has not kept them."""
-        step = discarding(_pages_of(self._places, held), self._session.lease)
+        step = discarding(result_pages_prefix(self._places, held), self._session.lease)
         try:
             await self._client.txn(step.compare, step.success)
         except CoordError as error:
@@ -329,7 +319,7 @@ class Committer:
         """
         if self._group is None or self._narrow:
             return
-        more = self._owner.wanted_although_empty(queues)
+        more = self._owner.plan_claims_including(queues)
         for source, limit in more:
             source.under_way += limit
         if claims := [*batch.claims, *more]:
@@ -358,7 +348,7 @@ class Committer:
         held, lease = entry.held, 0
         if (kept_ms := held.job.kept_ms) and not isinstance(entry.verdict, PutBack):
             lease = await self._leases.lease_for(kept_ms)
-        entry.verdict, step = _storable(
+        entry.verdict, step = storable(
             self._places, self._worker, held, entry.verdict, lease, now_unix_ms
         )
         return step
@@ -389,11 +379,11 @@ class Committer:
         if len(batch.entries) == 1:
             entry = self._entries[0]
             cause = f"the store refused its outcome: {error}"
-            entry.verdict = bury(entry.held, cause, self._worker, self._timer.now_unix_ms())
+            entry.verdict = dead_letter(entry.held, cause, self._worker, self._timer.now_unix_ms())
             if entry.alone:
                 # Not even this can be written: the job stays claimed until the session ends.
                 del self._entries[0]
-                self._owner.settled(entry.held, entry.verdict, Settled.STALE)
+                self._owner.on_settled(entry.held, entry.verdict, Settled.STALE)
         # A claim alone was refused: sending it again would fail in the same way.
         if not batch.entries:
             raise error
@@ -411,14 +401,14 @@ class Committer:
 
     def _go_on(self) -> None:
         self._paused = False
-        self.look()
+        self.flush_soon()
 
     async def _recover(self) -> None:
         """Find the jobs claimed by transactions whose answers were lost."""
         sources = list(dict.fromkeys(self._doubtful))
         try:
             for source in sources:
-                self._owner.fetched(source, await source.recover())
+                self._owner.on_fetched(source, await source.recover())
                 self._doubtful = [each for each in self._doubtful if each is not source]
         except (Unavailable, MaybeDone) as error:
             self._check_session()
@@ -447,223 +437,4 @@ def _puts_into_line(verdict: Verdict) -> bool:
     return isinstance(verdict, PutBack) or (isinstance(verdict, End) and bool(verdict.spawned))
 
 
-# Pure functions: a verdict as a transaction, fenced by the claim, and the meaning of its reply.
-#
-# Each is nested in a larger transaction. If its conditions fail, the others are still carried out,
-# and its reply tells whether an earlier attempt to send it had succeeded.
-def settling(
-    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
-) -> Txn:
-    """Return the transaction that carries out a verdict.
-
-    If the job is too large for the store, the least important parts are left out first: the logs of
-    earlier attempts, then its history, and finally the result. Without its result, the job is dead,
-    with that as the cause.
-
-    Args:
-        places: the keys of the space.
-        worker: the name of the worker that holds the job.
-        held: the job.
-        verdict: what to do with it.
-        lease: the lease for its ending; 0 for none.
-        now_unix_ms: the current time.
-    """
-    return _storable(places, worker, held, verdict, lease, now_unix_ms)[1]
-
-
-def _storable(
-    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
-) -> tuple[Verdict, Txn]:
-    """Return the verdict that is stored, which logs and counters tell, and its transaction."""
-    try:
-        return _fitting(places, worker, held, verdict, lease, now_unix_ms)
-    except Misuse as error:
-        if isinstance(verdict, End) and verdict.attempt is None:
-            with contextlib.suppress(Misuse):  # the first error tells the cause
-                return _fitting(places, worker, held, _only_result(verdict), lease, now_unix_ms)
-            cause = f"the result cannot be kept: {error}"
-            verdict = bury(held, cause, worker, now_unix_ms)
-    forgetful = msgspec.structs.replace(held.job, history=())
-    as_new = msgspec.structs.replace(forgetful, position="", started_unix_ms=0, progress=None)
-    for job in (_without_logs(held.job), forgetful, as_new):
-        lighter = HeldJob(held.id, held.kv, job, held.attempt, flow=held.flow)
-        lighter.was_aborted = held.needs_token
-        try:
-            return _fitting(places, worker, lighter, _without_log(verdict, job), lease, now_unix_ms)
-        except Misuse:
-            continue
-    bare = msgspec.structs.replace(held.job, history=(), args={}, tags=())
-    cause = "its arguments leave no room for its result"
-    lighter = HeldJob(held.id, held.kv, bare, held.attempt)
-    verdict = bury(lighter, cause, worker, now_unix_ms)
-    return _fitting(places, worker, lighter, verdict, lease, now_unix_ms)
-
-
-def settled(reply: Reply, held: HeldJob) -> Settled:
-    """Return the result of a verdict from the reply to its transaction."""
-    assert isinstance(reply, TxnReply)
-    if reply.succeeded:
-        return Settled.DONE
-    for answer in reply.replies:
-        if isinstance(answer, TxnReply) and answer.succeeded:
-            return Settled.CANCELLED
-        for kv in answer.kvs if isinstance(answer, RangeReply) else ():
-            if kv.key != held.kv.key and _is_ours(kv.value, held):
-                ending = decode_ending(kv.value)
-                is_cancelled = ending is not None and ending.state is State.CANCELLED
-                return Settled.CANCELLED if is_cancelled else Settled.DONE
-    return Settled.STALE
-
-
-def _is_woken(reply: Reply, held: HeldJob) -> bool:
-    """Tell whether a job could not wait although it is still held, as a signal has come for it."""
-    assert isinstance(reply, TxnReply)
-    kvs = (kv for answer in reply.replies if isinstance(answer, RangeReply) for kv in answer.kvs)
-    return any(claim_of(kv) == claim_of(held.kv) for kv in kvs)
-
-
-def size_bytes(settlement: Txn) -> int:
-    """Return the approximate size of a verdict's transaction in a request."""
-    size = _KEYS_BYTES
-    for step in settlement.success:
-        if type(step) is Put:
-            size += len(step.value)
-        elif type(step) is Txn and not step.failure:
-            size += size_bytes(step) - _KEYS_BYTES
-    return size
-
-
-def _fitting(
-    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
-) -> tuple[Verdict, Txn]:
-    found = _transaction(places, worker, held, verdict, lease, now_unix_ms)
-    if (
-        size_bytes(found) > SETTLEMENT_BYTES_MAX
-        and size_bytes(_split(places, held, found)[1]) > SETTLEMENT_BYTES_MAX
-    ):
-        detail = f"{size_bytes(found)} bytes; {SETTLEMENT_BYTES_MAX} are allowed"
-        raise Misuse(detail, ErrorCode.REQUEST_TOO_LARGE)
-    return verdict, found
-
-
-def _split(places: Places, held: HeldJob, settlement: Txn) -> tuple[list[TxnOp], Txn]:
-    """Return what must be written ahead of a verdict, under the same conditions, and the rest.
-
-    A group has a copy of each ending, and a request has no room for a large result twice. The copy
-    does not count while the job is open in its group, and any later ending replaces it.
-    """
-    key = places.group_ended(held.job.group) + str(held.id).encode()
-    steps = list(settlement.success)
-    for at, step in enumerate(steps):
-        if isinstance(step, Put) and step.key == key and len(step.value) > TWICE_BYTES_MAX:
-            steps[at] = ops.put(key, lease=step.lease, ignore_value=True)
-            return [step], Txn(settlement.compare, tuple(steps), settlement.failure)
-        if isinstance(step, Txn) and held.job.has_parent:  # the copy has a condition of its own
-            ahead, steps[at] = _split(places, held, step)
-            if ahead:
-                rest = Txn(settlement.compare, tuple(steps), settlement.failure)
-                return [ops.txn(step.compare, ahead)], rest
-    return [], settlement
-
-
-def _transaction(
-    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
-) -> Txn:
-    at, item = places.queue(held.id.queue), held.id.item.encode()
-    otherwise: tuple[TxnOp, ...] = ()
-    if isinstance(verdict, End):
-        move = _ending(places, worker, held, verdict, lease)
-        otherwise = (ops.get(at.done + item),)
-    elif isinstance(verdict, PutBack):
-        job = held.job.with_run(verdict.interrupted) if verdict.interrupted else held.job
-        move = put_back(
-            places, held.id, job, worker, held.token, held.attempt, readmit=held.needs_token
-        )
-    else:
-        move = _waiting(places, worker, held, verdict, now_unix_ms)
-        otherwise = (ops.get(at.later + item), ops.get(at.done + item))
-        if not held.job.is_durable:  # which must run to be cancelled
-            # If the cancellation of the job was requested, it ends instead.
-            end = cancelled(held, worker, now_unix_ms)
-            ended = end_held(places, held.id, held.job, worker, end.ending, lease)
-            otherwise += (ops.txn((*ended.compare, ops.exists(places.cancel(held.id))), ended.ops),)
-        otherwise += (ops.get(held.kv.key, keys_only=True),)
-    return Txn(move.compare, move.ops, otherwise)
-
-
-def _waiting(
-    places: Places, worker: str, held: HeldJob, verdict: Retry | Snooze | Leave, now_unix_ms: int
-) -> Move:
-    """Return the step after which the job waits: for a time, or for a worker that can run it."""
-    if isinstance(verdict, Leave):
-        return leave(
-            places, held.id, held.job, worker, held.token, held.attempt,
-            "" if verdict.is_for_all else verdict.wanted.kind, now_unix_ms,
-        )  # fmt: skip
-    if isinstance(verdict, Retry):
-        return retry(
-            places, held.id, held.job, worker, held.token, verdict.attempt, verdict.due_unix_ms
-        )
-    return _snoozing(places, worker, held, verdict.due_unix_ms)
-
-
-def _snoozing(places: Places, worker: str, held: HeldJob, due_unix_ms: int) -> Move:
-    """Return the step of a snooze; it fails if anything has come that would wake the job."""
-    job, flow, version = held.job, held.flow, max(held.kv.version, 1)
-    unwoken: list[Compare] = []
-    more: list[TxnOp] = []
-    if flow is not None:
-        keys, sleep = FlowKeys(places, held.id), flow.left.sleep or Sleep()
-        job, version = msgspec.structs.replace(job, signals=sleep.signals), version + flow.rewrites
-        unwoken = [ops.missing(keys.signals_named(name), prefix=True) for name in sleep.signals]
-        unwoken += [] if sleep.knows_cancel else [ops.missing(keys.undo)]
-        more = [keys.awaiting(sleep.jobs)]
-    unwoken.append(ops.version(held.kv.key, "<", version + 1))
-    move = snooze(places, held.id, job, worker, held.token, held.attempt, due_unix_ms)
-    return Move((*move.compare, *unwoken), (*move.ops, *more))
-
-
-def _ending(places: Places, worker: str, held: HeldJob, verdict: End, lease: int) -> Move:
-    job = held.job if verdict.attempt is None else held.job.with_attempt(verdict.attempt)
-    move = end_held(places, held.id, job, worker, verdict.ending, lease)
-    if held.stage is not None and (stop := stop_by(held, verdict)) is not None:
-        return Move(move.compare, (*move.ops, stop.notice(PipelinePlaces(places), held.id)))
-    if verdict.pages:
-        move = Move(move.compare, (*move.ops, keeping(_pages_of(places, held), len(verdict.pages))))
-    if not verdict.spawned:
-        return move
-    now_unix_ms = verdict.ending.ended_unix_ms
-    spawned = spawn_steps(places, held.job, verdict.spawned, verdict.contested, now_unix_ms)
-    return Move(move.compare, (*move.ops, *spawned))
-
-
-def _pages_of(places: Places, held: HeldJob) -> bytes:
-    return pages_prefix(places, held.job.group, str(held.id), held.token)
-
-
-def _is_ours(value: bytes, held: HeldJob) -> bool:
-    ending = decode_ending(value)
-    if ending is not None:
-        return ending.token == held.token
-    job = decode_job(value)
-    return job is not None and (job.tries, job.snoozes) != (held.job.tries, held.job.snoozes)
-
-
-def _only_result(verdict: End) -> End:
-    ending = msgspec.structs.replace(verdict.ending, log="", history=(), tags=(), journal=())
-    return evolve(verdict, ending=ending)
-
-
-def _without_logs(job: Job) -> Job:
-    history = tuple(msgspec.structs.replace(attempt, log="") for attempt in job.history)
-    return msgspec.structs.replace(job, history=history)
-
-
-def _without_log(verdict: Verdict, job: Job) -> Verdict:
-    if isinstance(verdict, End):
-        ending = msgspec.structs.replace(verdict.ending, log="", history=job.history)
-        attempt = verdict.attempt and msgspec.structs.replace(verdict.attempt, log="")
-        return evolve(verdict, ending=ending, attempt=attempt)
-    if isinstance(verdict, Retry):
-        return Retry(msgspec.structs.replace(verdict.attempt, log=""), verdict.due_unix_ms)
-    return PutBack() if isinstance(verdict, PutBack) else verdict
+add_old_names(__name__)

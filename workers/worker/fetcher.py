@@ -1,9 +1,13 @@
-"""Claims jobs from the queues of a worker, and offers its free slots while it is idle."""
+"""Claims jobs from the queues of a worker.
+
+Queues that may have jobs are claimed from in the committer's transactions. When a queue is found
+empty or closed, a task waits for it in line with other workers, until there is a job or this worker
+has no free slot.
+"""
 
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Coroutine, Iterable, Sequence
-from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any
 
@@ -13,207 +17,28 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.racing import join
 from coord.errors import CoordError, MaybeDone, Unavailable
+from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import KEY_BYTES_MAX, REPLY_BYTES_MAX
 from coord.protocol.model import EventKind, KeyValue
-from coord.protocol.requests import ClaimReply, DeleteRange, RangeReply, Reply, Txn, TxnOp, TxnReply
+from coord.protocol.requests import ClaimReply, RangeReply, Reply, Txn, TxnOp, TxnReply
 from coord.recipes.errors import session_ends
-from coord.recipes.mirror import Mirror
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
 from coord.workers.jobs.functions import KnownFunctions, Wanted
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.keys import Places, QueuePlaces
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queue_patterns import is_pattern
 from coord.workers.jobs.transitions import put_back
 from coord.workers.worker.held_job import Claim, claim_of
+from coord.workers.worker.offers import Offers
 from coord.workers.worker.queue_finder import QueueFinder
 from coord.workers.worker.settings import QUEUES_MAX, WorkerSettings
 from coord.workers.worker.unrunnable_jobs import LeftJobs
 
-# Offers exist while the worker waits in line. They are created in the transaction that enters the
-# line and deleted in the one that claims. A used offer is renewed in the transaction with the
-# verdict on its job. A job that finds an idle worker thus needs two transactions in all. Too many
-# offers do no harm: a job that exceeds the slots is returned to the queue, like one that was
-# claimed ahead of time.
-
-
-OFFERS_MAX = 16  # per worker and queue
 RETRY_S = 0.2
-TAKE_BACK_S = 1.0
-NUMBER_BYTES = 4  # the slot number at the start of a note
 
 log = structlog.get_logger("workers")
-
-Take = Callable[[KeyValue], None]
-
-
-class Offers:
-    """The offers of one worker in one queue and session.
-
-    Attributes:
-        standing: whether the worker waits in line; only then are offers renewed.
-    """
-
-    def __init__(
-        self,
-        client: KeyStore,
-        session: KeptLease,
-        at: QueuePlaces,
-        worker: str,
-        known: Callable[[], KnownFunctions] = KnownFunctions,
-    ) -> None:
-        self.standing = False
-        self._client = client
-        self._session = session
-        self._at = at
-        self._worker = worker
-        self._known = known
-        self._listening = False
-        self._was_made = False
-        self._used: dict[Claim, bytes] = {}
-        self._freed: dict[Claim, bytes] = {}
-        self._open: set[bytes] = set()
-        """Numbers of the slots that are offered, as far as known."""
-
-    def making(self, count: int) -> list[TxnOp]:
-        """Return operations that offer up to `count` slots; none before `follow` watches."""
-        self._open.clear()  # offers that still exist are only written again
-        return [self._offer(number) for number in self._unused()[: max(0, count)]]
-
-    def settling(self, claim: Claim, count: int) -> list[TxnOp]:
-        """Return operations for the end of a claim: delete its note, and offer a slot again.
-
-        Further calls for the same claim return the same operations, because its verdict may be sent
-        again.
-
-        Args:
-            claim: the claim that ends, whether its job was handed over or not.
-            count: how many slots may be offered while the worker waits in line.
-        """
-        number = self._used.get(claim)
-        told: list[TxnOp] = []
-        if number is not None:
-            told.append(ops.delete(note_of(self._at, self._worker, claim[0])))
-        if not self.standing:
-            return told
-        number = number or self._freed.get(claim)
-        if number is None and len(self._open) < count:
-            number = next(iter(self._unused()), None)
-        if number is None:
-            return told
-        self._freed[claim] = number
-        return [*told, self._offer(number)]
-
-    async def take_back(self) -> None:
-        """Delete the remaining offers; if that fails, they stay."""
-        if self._open:
-            try:
-                async with asyncio.timeout(TAKE_BACK_S):
-                    await self._client.txn(success=[self.taking_away()])
-            except (CoordError, TimeoutError) as error:
-                log.debug("slots stay offered", worker=self._worker, error=repr(error))
-            else:
-                self.taken_away()
-
-    async def close(self) -> None:
-        """Delete all offers that may exist; retry until the cluster answers or the session ends."""
-        while self._was_made and not self._session.lost.is_set():
-            try:
-                await self._client.txn(success=[self.taking_away()])
-                return
-            except (Unavailable, MaybeDone) as error:
-                log.debug("slots stay offered", worker=self._worker, error=repr(error))
-                await asyncio.sleep(RETRY_S)
-
-    def taken_away(self) -> None:
-        """Record that no slot is offered any more."""
-        self._open.clear()
-
-    async def withdraw(self, take: Take) -> None:
-        """Delete all offers, and pass on the jobs handed over that were not passed on yet.
-
-        `follow` must have ended.
-        """
-        if not self._was_made:
-            return
-        notes = ops.get(self._at.handed_to(self._worker), prefix=True)
-        reply = await self._client.txn(success=[self.taking_away(), notes])
-        told = reply.replies[-1]
-        assert isinstance(told, RangeReply)
-        for note in told.kvs:
-            self._tell(note, take)
-
-    def taking_away(self) -> DeleteRange:
-        """Return the operation that deletes all offers."""
-        return ops.delete(self._at.free_of(self._worker), prefix=True)
-
-    def let_go(self, claim: Claim) -> None:
-        """Record that a claim has ended, so that its slot is free."""
-        self._used.pop(claim, None)
-        self._freed.pop(claim, None)
-
-    async def follow(self, take: Take) -> None:
-        """Pass on each job that is handed over, as its claimed key, until cancelled."""
-        notes = Mirror(self._client, self._at.handed_to(self._worker))
-        async with AsyncExitStack() as following:
-            while True:
-                try:
-                    if not self._listening:
-                        await following.enter_async_context(notes)
-                        self._listening = True
-                        # From offers of an earlier time in which this session served the queue.
-                        for note in notes.keys.values():
-                            self._tell(note, take)
-                    for event in await notes.change():
-                        if event.kind is EventKind.PUT:
-                            self._tell(event.kv, take)
-                except (Unavailable, MaybeDone) as error:
-                    log.warning("cannot watch for jobs", worker=self._worker, error=str(error))
-                    await asyncio.sleep(RETRY_S)
-
-    def _tell(self, note: KeyValue, take: Take) -> None:
-        if note.lease == self._session.lease:
-            number, kv = handed(self._at, self._worker, note)
-            self._used[claim_of(kv)] = number
-            self._open.discard(number)
-            take(kv)
-
-    def _unused(self) -> list[bytes]:
-        if not self._listening:
-            return []
-        used = self._open.union(self._used.values())
-        numbers = (b"%04x" % at for at in range(OFFERS_MAX))
-        return [number for number in numbers if number not in used]
-
-    def _offer(self, number: bytes) -> TxnOp:
-        self._was_made = True
-        self._open.add(number)
-        key, known = slot_key(self._at, self._worker, number), self._known().hash
-        return ops.put(key, known, lease=self._session.lease)
-
-
-def slot_key(at: QueuePlaces, worker: str, number: bytes) -> bytes:
-    """Return the key that marks a slot as free."""
-    return at.free_of(worker) + number
-
-
-def handed(at: QueuePlaces, worker: str, note: KeyValue) -> tuple[bytes, KeyValue]:
-    """Return the slot number in a note, and the claimed key as the store created it."""
-    key = at.held_by(worker) + note.key.removeprefix(at.handed_to(worker))
-    number, value = note.value[:NUMBER_BYTES], note.value[NUMBER_BYTES:]
-    revision = note.create_revision
-    return number, KeyValue(key, value, revision, revision, 1, note.lease, claims=1)
-
-
-def note_of(at: QueuePlaces, worker: str, claimed: bytes) -> bytes:
-    """Return the key of the note about a claimed job; only jobs handed over have one."""
-    return at.handed_to(worker) + claimed.removeprefix(at.held_by(worker))
-
-
-# Queues that may have jobs are claimed from in the committer's transactions. When a queue is found
-# empty or closed, a task waits for it in line with other workers, until there is a job or this
-# worker has no free slot.
 
 
 CANCELS_READ = 64  # with each claim; the watch of cancellations delivers the rest
@@ -338,9 +163,9 @@ class QueueFetcher:
         move = put_back(self._places, job_id, job, self._worker, token, attempt, readmit=readmit)
         await self._client.txn(move.compare, move.ops)
 
-    def let_go(self, claim: KeyValue) -> None:
+    def on_claim_ended(self, claim: KeyValue) -> None:
         """Record that a claim has ended. The same job may have been claimed again since."""
-        self.offers.let_go(claim_of(claim))
+        self.offers.on_claim_ended(claim_of(claim))
         held = self._claimer.holding.get(claim.key)
         if held is not None and held.create_revision == claim.create_revision:
             self._claimer.let_go(claim.key)
@@ -634,19 +459,19 @@ class Fetcher:
 
     # --- claiming ---
 
-    def look_for_left(self) -> None:
+    def recheck_left(self) -> None:
         """Check the jobs left by other workers again: this worker's functions may have changed."""
         for source in self._sources.values():
-            source.left.look()
+            source.left.update_waits()
 
-    def look_for_room(self) -> None:
+    def on_capacity(self) -> None:
         """Called when there may be room again for jobs left by other workers."""
         for source in self._sources.values():
             source.left.has_room.set()
 
-    def let_go(self, queue: str, claim: KeyValue) -> None:
+    def on_claim_ended(self, queue: str, claim: KeyValue) -> None:
         """Record that a claim has ended."""
-        self._sources[queue].let_go(claim)
+        self._sources[queue].on_claim_ended(claim)
 
     def freed(self, queue: str, claim: Claim) -> list[TxnOp]:
         """Return operations for the end of a claim: its slot is offered again if it was offered."""
@@ -699,14 +524,14 @@ class Fetcher:
     def _may_have_jobs(self, source: QueueFetcher) -> bool:
         return not source.is_waiting and source not in self._waits and source.queue in self._ranks
 
-    def look(self, source: QueueFetcher) -> None:
+    def update_waits(self, source: QueueFetcher) -> None:
         """Wait in line for a queue if its last claim emptied it; for no queue if no slot is free.
 
         When `take` is called, the waiting task has already claimed.
         """
         rank = self._ranks.get(source.queue)
         if rank in self._finders:
-            self._finders[rank].note(
+            self._finders[rank].record_claim(
                 source.queue, is_drained=source.is_waiting, is_used=source.is_holding
             )
         if not source.is_waiting:
@@ -820,3 +645,6 @@ def shares(room: int, queues: int, turn: int, *, fair: bool) -> list[int]:
         return [room] + [0] * (queues - 1)
     each, left = divmod(room, queues)
     return [each + ((place - turn) % queues < left) for place in range(queues)]
+
+
+add_old_names(__name__)

@@ -1,4 +1,4 @@
-"""Keeps the claimed jobs of batch functions until their call starts; `gathering` decides when.
+"""Keeps the claimed jobs of batch functions until their call starts; see `pending_batches`.
 
 Jobs that wait for a call to fill take no slot. A call that is to start waits for a child like any
 job, and its jobs are returned if it waits too long.
@@ -16,16 +16,16 @@ from coord.client.racing import first_of
 from coord.errors import MaybeDone, Unavailable
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.queues import PAUSE
 from coord.workers.limits.rule import Limit, queue_of
 from coord.workers.limits.store import read_limits
 from coord.workers.worker.child_pool import ChildPool
-from coord.workers.worker.gathering import Gathering, Gatherings
 from coord.workers.worker.held_call import HeldCall
 from coord.workers.worker.held_job import HeldJob
 from coord.workers.worker.isolation import runs_alone
+from coord.workers.worker.pending_batches import PendingBatch, PendingBatches
 
 FRESH_MS = 250  # for so long, a claim shows that its queue is not paused, as for prefetched jobs
 SIZES_MAX = 4096  # queues; a worker for a pattern meets any number of them
@@ -49,7 +49,7 @@ class GathererOwner(Protocol):
         """Return a job to its queue."""
         ...
 
-    def gathered(self) -> None:
+    def on_batches_ready(self) -> None:
         """Called when there are new calls in `Gatherer.calls`."""
         ...
 
@@ -74,7 +74,7 @@ class Gatherer:
         self._pool = pool
         self._timer = timer
         self._owner = owner
-        self._gatherings = Gatherings()
+        self._gatherings = PendingBatches()
         self._sizes: dict[str, int] = {}
         """By queue, the size of a call if its last claim had only jobs that share calls; else 0."""
         self._changed = asyncio.Event()
@@ -114,7 +114,7 @@ class Gatherer:
             jobs += self.calls.popleft().members
         return jobs
 
-    def look(self) -> None:
+    def recheck(self) -> None:
         """Check again which calls start, because a queue may be drained."""
         if self._gatherings.open:
             self._changed.set()
@@ -155,7 +155,7 @@ class Gatherer:
 
     # --- waiting ---
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Add to `calls` whenever a wait is over, until cancelled."""
         while True:
             self._changed.clear()
@@ -177,7 +177,7 @@ class Gatherer:
         except (Unavailable, MaybeDone) as error:  # the calls then start by their waits alone
             log.warning("cluster unavailable", worker=self._worker, error=str(error))
 
-        def is_drained(each: Gathering) -> bool:
+        def is_drained(each: PendingBatch) -> bool:
             is_unread = each.taken and self._changed.is_set()
             return not (each in expecting or is_unread) and self._owner.is_drained(each.queue)
 
@@ -191,7 +191,7 @@ class Gatherer:
                         self._owner.put_back(held)
                 elif jobs:
                     self._add_calls([jobs])
-            self._owner.gathered()
+            self._owner.on_batches_ready()
 
     async def _paused(self, queues: Sequence[str]) -> list[str]:
         """Return those of some queues that are paused. Gates have released their claimed jobs."""
@@ -203,7 +203,7 @@ class Gatherer:
             return []
         return [queue for queue, reply in zip(queues, replies, strict=True) if reply.kvs]
 
-    async def _read_limits(self, gathering: Gathering) -> None:
+    async def _read_limits(self, gathering: PendingBatch) -> None:
         """Find out how many jobs a call can get, and how soon; it does not wait for more in vain.
 
         Jobs under other limits may still join, as those of other tenants. So a limit that is not
@@ -225,7 +225,7 @@ class Gatherer:
             fills_ms = [size * rule.period_ms // rule.rate for rule in rules if rule.rate]
             gathering.filled_unix_ms = gathering.opened_unix_ms + max(fills_ms, default=0)
 
-    async def _has_more_left(self, gathering: Gathering) -> bool:
+    async def _has_more_left(self, gathering: PendingBatch) -> bool:
         """Tell whether more jobs of its kinds are left to this worker; they arrive one by one."""
         at, worker = self._places.queue(gathering.queue), self._worker.encode() + b"/"
         kinds = sorted({each.kind for each in {h.taken[0] for h in gathering.jobs if h.taken}})

@@ -6,7 +6,7 @@ from typing import Self
 import msgspec
 from attrs import Factory, define
 
-from coord.workers.child_protocol import Failed, Finished, Outcome, Run, log_bytes_max
+from coord.workers.child_protocol import Failed, Finished, Outcome, RunJob, log_bytes_max
 from coord.workers.jobs.job import Job, encode_job
 from coord.workers.worker.held_job import HeldJob
 
@@ -49,10 +49,10 @@ class HeldCall(HeldJob):
         """Whether the outcome of a member says that its process must be replaced."""
         return any(isinstance(each, Failed) and each.replace for each in self.outcomes.values())
 
-    def as_run(self) -> Run:
+    def as_run(self) -> RunJob:
         """Return the message that starts it."""
         runs = tuple(map(run_of, self.members))
-        return Run(self.run, str(self.id), self.attempt, encode_job(self.job), members=runs)
+        return RunJob(self.run, str(self.id), self.attempt, encode_job(self.job), members=runs)
 
     def ended(self, outcome: Outcome) -> Iterator[tuple[HeldJob, Outcome]]:
         """Yield each member with its outcome, or else with that of the whole call."""
@@ -68,9 +68,9 @@ class HeldCall(HeldJob):
             yield held, self.outcomes.get(held.run, outcome)
 
 
-def run_of(held: HeldJob) -> Run:
+def run_of(held: HeldJob) -> RunJob:
     """Return the message that starts a job."""
-    return Run(held.run, str(held.id), held.attempt, held.kv.value, held.position)
+    return RunJob(held.run, str(held.id), held.attempt, held.kv.value, held.position)
 
 
 def jobs_of(held: HeldJob) -> Sequence[HeldJob]:

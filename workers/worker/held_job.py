@@ -11,8 +11,9 @@ from enum import Enum
 import msgspec
 from attrs import Factory, define, frozen
 
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
-from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff, Spawned, Stopped
+from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed, Spawned, Stopped
 from coord.workers.flows.recorder import Conduct
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.functions import Wanted
@@ -81,7 +82,7 @@ class HeldJob:
     was_aborted: bool = False
     lost_before: int = 0
 
-    def keep_progress(self) -> None:
+    def record_progress(self) -> None:
         """Put its first start and last checkpoint into a job that may run again.
 
         After a new checkpoint, its attempts are counted anew.
@@ -94,7 +95,7 @@ class HeldJob:
             position=self.position or self.job.position,
         )
 
-    def keep_words(self, outcome: PutOff, worker: str, now_unix_ms: int) -> None:
+    def record_output(self, outcome: Snoozed, worker: str, now_unix_ms: int) -> None:
         """Put the log and the progress of a run into a job that snoozes.
 
         Runs in a row share one entry of the history, which has no cause.
@@ -110,7 +111,7 @@ class HeldJob:
             job = job.with_run(Attempt(self.attempt, "", worker, started_unix_ms, now_unix_ms, log))
         self.job = job
 
-    def keep_losses(self) -> None:
+    def record_losses(self) -> None:
         """Put the attempts that were lost with their workers into the history of the job."""
         self.lost_before, self.job = self.job.lost, msgspec.structs.replace(self.job, lost=0)
         for number in range(self.attempt - self.losses, self.attempt):
@@ -154,7 +155,7 @@ class End:
 
 
 @frozen
-class Retry:
+class RetryLater:
     """The attempt failed. Retry at `due_unix_ms`, unless cancellation was requested."""
 
     attempt: Attempt
@@ -162,7 +163,7 @@ class Retry:
 
 
 @frozen
-class Snooze:
+class SnoozeUntil:
     """The job asked to be run again at `due_unix_ms`. It ends if cancellation was requested."""
 
     due_unix_ms: int
@@ -190,7 +191,7 @@ class Leave:
     is_for_all: bool = False
 
 
-Verdict = End | Retry | Snooze | PutBack | Leave
+Verdict = End | RetryLater | SnoozeUntil | PutBack | Leave
 
 
 class Settled(Enum):
@@ -216,10 +217,13 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
     if isinstance(outcome, Stopped) or (held.is_interrupted and isinstance(outcome, Failed)):
         return interrupted(held, worker, now_unix_ms, outcome.log)
     if held.flow is not None and (sleep := held.flow.left.sleep) and not held.is_overdue:
-        return Snooze(_end_of_sleep(held, sleep.due_unix_ms or UNIX_MS_MAX, now_unix_ms))
-    verdict: Snooze | Retry
-    if isinstance(outcome, PutOff):
-        verdict, cause = Snooze(now_unix_ms + max(0, outcome.after_ms)), "it asked to be run later"
+        return SnoozeUntil(_end_of_sleep(held, sleep.due_unix_ms or UNIX_MS_MAX, now_unix_ms))
+    verdict: SnoozeUntil | RetryLater
+    if isinstance(outcome, Snoozed):
+        verdict, cause = (
+            SnoozeUntil(now_unix_ms + max(0, outcome.after_ms)),
+            "it asked to be run later",
+        )
     else:
         cause, after_ms = outcome.cause, outcome.after_ms
         attempt = _came_to_nothing(held, cause, worker, now_unix_ms, outcome.log)
@@ -227,7 +231,7 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
             return _dead(held, attempt)
         if after_ms < 0:
             after_ms = wait_ms(held.job.backoff, held.attempt, draw)
-        verdict = Retry(attempt, now_unix_ms + after_ms)
+        verdict = RetryLater(attempt, now_unix_ms + after_ms)
     if held.is_overdue or 0 < held.job.overdue_unix_ms(held.started_unix_ms) <= verdict.due_unix_ms:
         how = "exceeded" if held.is_overdue else "ends before the next attempt"
         cause = f"total limit of {held.job.total_limit_ms} ms {how}\n{cause}"
@@ -258,12 +262,14 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
     if held.cancel_reason is not None:
         return cancelled(held, worker, now_unix_ms)
     if job.name == NO_JOB:
-        return bury(held, "this item is not a job", worker, now_unix_ms)
+        return dead_letter(held, "this item is not a job", worker, now_unix_ms)
     if held.attempt > job.attempts_max:
         times = "once" if held.losses == 1 else f"{held.losses} times"
-        return bury(held, f"{LOST} {times}", worker, now_unix_ms)
+        return dead_letter(held, f"{LOST} {times}", worker, now_unix_ms)
     if job.total_limit_ms and job.overdue_unix_ms(now_unix_ms) <= now_unix_ms:
-        return bury(held, f"total limit of {job.total_limit_ms} ms exceeded", worker, now_unix_ms)
+        return dead_letter(
+            held, f"total limit of {job.total_limit_ms} ms exceeded", worker, now_unix_ms
+        )
     is_new = held.attempt == 1 and not (job.was_started or held.was_aborted)
     if is_new and 0 < job.expires_unix_ms <= now_unix_ms:
         cause = "not started in time"
@@ -271,7 +277,7 @@ def before_start(held: HeldJob, worker: str, now_unix_ms: int) -> End | None:
     return None
 
 
-def bury(held: HeldJob, cause: str, worker: str, now_unix_ms: int) -> End:
+def dead_letter(held: HeldJob, cause: str, worker: str, now_unix_ms: int) -> End:
     """Return the ending of a job that has failed for good."""
     return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms))
 
@@ -334,3 +340,6 @@ def _came_to_nothing(
     held: HeldJob, cause: str, worker: str, now_unix_ms: int, log: str = ""
 ) -> Attempt:
     return Attempt(held.attempt, cause, worker, held.started_unix_ms, now_unix_ms, log)
+
+
+add_old_names(__name__)

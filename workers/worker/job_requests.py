@@ -7,9 +7,10 @@ from typing import Self
 import structlog
 
 from coord.errors import CoordError, MaybeDone, Unavailable
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.recipes.mirror import Mirror
-from coord.workers.child_protocol import Said
+from coord.workers.child_protocol import LogChunk
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
@@ -37,7 +38,7 @@ class Requests:
     async def __aexit__(self, *error: object) -> None:
         await self.requests.__aexit__(None, None, None)
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Keep the copy up to date, until cancelled."""
         while True:
             await self._changes()
@@ -51,7 +52,7 @@ class Requests:
                 await asyncio.sleep(RETRY_S)
 
 
-class Cancels(Requests):
+class CancelRequests(Requests):
     """Requests to cancel jobs, as written by any program, for the worker that holds the jobs."""
 
     def __init__(self, client: JobClient, places: Places) -> None:
@@ -112,13 +113,13 @@ class LogFeeds(Requests):
 
     def started(self, held: HeldJob) -> None:
         """Request the log of a job that was just given to a child, if somebody follows it."""
-        if self._wishes(str(held.id)):
+        if self._requests_for(str(held.id)):
             self._ask(str(held.id), FROM_START)
 
-    async def pass_on(self, held: HeldJob, said: Said) -> None:
+    async def pass_on(self, held: HeldJob, said: LogChunk) -> None:
         """Put new output of a job where its followers watch; ask for more unless it has ended."""
         job, end = str(held.id), said.start + len(said.data)
-        for wish in self._wishes(job):
+        for wish in self._requests_for(job):
             attempt, told = self._told.get(wish.key, (held.attempt, FROM_START))
             if attempt != held.attempt:
                 told = FROM_START
@@ -130,7 +131,7 @@ class LogFeeds(Requests):
                     self._told[wish.key] = (held.attempt, end)
         if not said.is_last:
             await asyncio.sleep(ASK_S)
-            if wishes := self._wishes(job):
+            if wishes := self._requests_for(job):
                 self._ask(job, min(self._told.get(wish.key, (0, 0))[1] for wish in wishes))
 
     async def _put(self, wish: KeyValue, piece: LogPiece) -> bool:
@@ -142,6 +143,9 @@ class LogFeeds(Requests):
             return False
         return True
 
-    def _wishes(self, job: str) -> list[KeyValue]:
+    def _requests_for(self, job: str) -> list[KeyValue]:
         prefix = self._places.log_wish(job)
         return [kv for key, kv in self.requests.keys.items() if key.startswith(prefix)]
+
+
+add_old_names(__name__)

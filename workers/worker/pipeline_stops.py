@@ -14,8 +14,8 @@ from coord.client.racing import first_of
 from coord.errors import MaybeDone, Unavailable
 from coord.protocol.model import EventKind
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.stops import (
@@ -80,7 +80,7 @@ class PipelineStops(Requests):
         unchecked, self._unchecked = self._unchecked, []
         return unchecked
 
-    def note(self, held: HeldJob, verdict: Verdict) -> None:
+    def on_verdict(self, held: HeldJob, verdict: Verdict) -> None:
         """Stop the other jobs here if a verdict fails the stage, even before it is stored."""
         if (stop := stop_by(held, verdict)) is not None:
             self._stop(stop, math.inf)

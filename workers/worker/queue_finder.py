@@ -53,7 +53,7 @@ class Gap:
 
 
 @frozen
-class _News:
+class _Discoveries:
     """Queues with jobs, and the part of the search that is still to be watched."""
 
     queues: Collection[str]
@@ -96,9 +96,9 @@ class QueueFinder:
         """The queues of which the worker has held jobs in this period or turn."""
         self._unasked: set[str] = set()
         self._heard = asyncio.Event()
-        self._tasks: dict[asyncio.Task[_News], Gap | None] = {}
+        self._tasks: dict[asyncio.Task[_Discoveries], Gap | None] = {}
 
-    def note(self, queue: str, *, is_drained: bool, is_used: bool) -> None:
+    def record_claim(self, queue: str, *, is_drained: bool, is_used: bool) -> None:
         """Record the answer to a claim: whether it left the queue empty, and any job is held."""
         if queue in self._served:
             self._unasked.discard(queue)
@@ -160,7 +160,7 @@ class QueueFinder:
                     timeout=max(0.0, sweep_s - clock()),
                     return_when=asyncio.FIRST_COMPLETED,
                 )
-                if not await self._take_news():
+                if not await self._serve_discovered():
                     return True
                 if clock() >= sweep_s:
                     await self._drop_empty([q for q in self._served if q not in self._used])
@@ -171,7 +171,7 @@ class QueueFinder:
             tasks, self._tasks = self._tasks, {}
             await _cancel(tasks)
 
-    async def _take_news(self) -> bool:
+    async def _serve_discovered(self) -> bool:
         """Serve the queues that were found; return whether there is room for all."""
         done = [task for task in self._tasks if task.done()]
         news = [task.result() for task in done]
@@ -221,13 +221,13 @@ class QueueFinder:
         for gap in span.without((*self._others, *served)):
             self._start(self._arrival(gap), gap)
 
-    def _start(self, work: Coroutine[Any, Any, _News], gap: Gap | None) -> None:
+    def _start(self, work: Coroutine[Any, Any, _Discoveries], gap: Gap | None) -> None:
         self._tasks[asyncio.create_task(work)] = gap
 
-    async def _first_search(self) -> _News:
-        return _News(await self._search(self._low))
+    async def _first_search(self) -> _Discoveries:
+        return _Discoveries(await self._search(self._low))
 
-    async def _arrival(self, gap: Gap) -> _News:
+    async def _arrival(self, gap: Gap) -> _Discoveries:
         """Return the next queues of a gap that get jobs."""
         # Jobs that are handed over to other workers count, or this one would receive all their
         # events, and none of the jobs.
@@ -239,7 +239,7 @@ class QueueFinder:
                 batch = await next_batch(watch)
                 found = (queue_of_key(self._places, each.kv.key, parts) for each in batch.events)
                 if queues := dict.fromkeys(queue for queue in found if queue is not None):
-                    return _News(queues, Gap(gap.low, gap.high, batch.revision))
+                    return _Discoveries(queues, Gap(gap.low, gap.high, batch.revision))
 
     # --- while more queues have jobs ---
 
@@ -290,7 +290,7 @@ class QueueFinder:
             await self._heard.wait()
 
 
-async def _cancel(tasks: Collection[asyncio.Task[_News]]) -> None:
+async def _cancel(tasks: Collection[asyncio.Task[_Discoveries]]) -> None:
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)

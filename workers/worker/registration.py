@@ -8,6 +8,7 @@ import structlog
 
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode, MaybeDone, Refused, Unavailable
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import SessionLost, session_ends
@@ -16,7 +17,7 @@ from coord.recipes.parts.waiting import until_gone, while_kept
 from coord.workers.jobs.features import announcing
 from coord.workers.jobs.functions import KnownFunctions, encode_functions
 from coord.workers.jobs.keys import Places
-from coord.workers.worker_registry import Order, WorkerEntry, read_entry, read_order
+from coord.workers.worker_registry import WorkerCommand, WorkerEntry, read_command, read_entry
 
 UPDATE_S = 1.0  # interval of checks whether the entry has changed
 RETRY_S = 0.2
@@ -33,7 +34,7 @@ class Registration:
         session: KeptLease,
         places: Places,
         look: Callable[[], WorkerEntry],
-        obey: Callable[[Order], None],
+        obey: Callable[[WorkerCommand], None],
         known: Callable[[], KnownFunctions] = KnownFunctions,
     ) -> None:
         """Prepare; nothing is sent.
@@ -94,7 +95,7 @@ class Registration:
             gone = until_gone(self._client, self._key, found.kvs[0].create_revision, reply.revision)
             await while_kept(self._session, gone)
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Update the entry when it has changed, until cancelled.
 
         Raises:
@@ -124,7 +125,7 @@ class Registration:
         key = self._places.functions_of(known.hash, self._name)
         return key, ops.put(key, encode_functions(known), lease=self._session.lease)
 
-    async def follow_orders(self) -> None:
+    async def follow_commands(self) -> None:
         """Carry out each order given since `enter`, until cancelled."""
         while True:
             try:
@@ -147,24 +148,27 @@ class Registration:
         except Refused as error:
             if error.code is not ErrorCode.COMPACTED:
                 raise
-            await self._look_for_order()
+            await self._read_command()
 
-    async def say_under(self, key: bytes, value: bytes) -> None:
+    async def put_ephemeral(self, key: bytes, value: bytes) -> None:
         """Put a key that is deleted when the worker ends; errors are only logged."""
         try:
             await self._client.put(key, value, lease=self._session.lease)
         except CoordError as error:
             log.warning("cannot answer", worker=self._name, error=str(error))
 
-    async def _look_for_order(self) -> None:
+    async def _read_command(self) -> None:
         reply = await self._client.get(self._order)
         self._revision = reply.revision
         for kv in reply.kvs:
             await self._take(kv.value)
 
     async def _take(self, value: bytes) -> None:
-        order = read_order(value)
+        order = read_command(value)
         log.info("ordered", worker=self._name, order=value.decode(errors="replace"))
         if order is not None:
             self._obey(order)
         await self._client.txn(success=[ops.delete(self._order)])
+
+
+add_old_names(__name__)

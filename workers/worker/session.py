@@ -18,6 +18,7 @@ import structlog
 from coord.client import ops
 from coord.client.racing import first_of, join
 from coord.errors import CoordError
+from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
@@ -25,7 +26,14 @@ from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.recipes.progress import Reporter
-from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff, Report, Said
+from coord.workers.child_protocol import (
+    Failed,
+    Finished,
+    LogChunk,
+    Outcome,
+    ProgressReport,
+    Snoozed,
+)
 from coord.workers.flows.recorder import Recorder
 from coord.workers.flows.waker import WakeChore
 from coord.workers.gates.chore import GateChore
@@ -39,12 +47,12 @@ from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.handover import Handover
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.schedules.chore import ScheduleChore
-from coord.workers.statistics.writing import StatisticsWriter
+from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.steward.chore import Chore
 from coord.workers.steward.due import DueChore
 from coord.workers.steward.spawns import SpawnChore
 from coord.workers.steward.steward import Steward
-from coord.workers.worker.child_pool import ChildPool, Pace
+from coord.workers.worker.child_pool import ChildPool, RunTimes
 from coord.workers.worker.committer import Committer
 from coord.workers.worker.fetcher import Fetched, Fetcher, QueueFetcher
 from coord.workers.worker.gatherer import Gatherer
@@ -57,25 +65,25 @@ from coord.workers.worker.held_job import (
     HeldJob,
     Leave,
     PutBack,
-    Retry,
+    RetryLater,
     Settled,
     Verdict,
     before_start,
-    bury,
     claim_of,
+    dead_letter,
     interrupted,
     judge,
 )
 from coord.workers.worker.isolation import spared, startable
-from coord.workers.worker.job_requests import Cancels, LogFeeds, Requests
+from coord.workers.worker.job_requests import CancelRequests, LogFeeds, Requests
 from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
 from coord.workers.worker.start_reports import StartReports
-from coord.workers.worker.telemetry import Tally, count_attempt, log_verdict
+from coord.workers.worker.telemetry import WorkerCounters, count_attempt, log_verdict
 from coord.workers.worker.unrunnable_jobs import UnrunnableJobs
-from coord.workers.worker_registry import JOBS_TOLD_MAX
+from coord.workers.worker_registry import JOBS_LISTED_MAX
 
 LOOK_S = 0.1
 KEEP_S = 0.25  # return a job that has waited for so long, so that another worker can run it
@@ -93,8 +101,8 @@ class WorkerSession:
         session: KeptLease,
         settings: WorkerSettings,
         pool: ChildPool,
-        pace: Pace,
-        tally: Tally,
+        pace: RunTimes,
+        tally: WorkerCounters,
         timer: Timer,
         draw: Draw,
         statistics: StatisticsWriter | None = None,
@@ -124,17 +132,17 @@ class WorkerSession:
         self._starts = StartReports(client, places)
         self._recorder = Recorder(JobStore(client, places, timer), pool, self._spawn)
         self._has_flows = asyncio.Event()
-        self._cancels = Cancels(client, places)
+        self._cancels = CancelRequests(client, places)
         self._stops = PipelineStops(client, places, self._held.values(), self._checked, self._end)
         self._log_feeds = LogFeeds(client, places, settings.name, self._tell_log)
         self._unrunnable = UnrunnableJobs(client, places, settings.name, timer)
         self._gatherer = Gatherer(client, places, settings.name, pool, timer, self)
         self._fetcher = Fetcher(
             client, session, settings,
-            known=self._held, free=lambda: self._free, take=self.fetched,
+            known=self._held, free=lambda: self._free, take=self.on_fetched,
             functions=lambda: pool.known, room_for_left=self._room_for_left,
             for_call=self._room_for_call,
-            wake=self._committer.look,
+            wake=self._committer.flush_soon,
         )  # fmt: skip
         self._group: asyncio.TaskGroup | None = None
         self._claiming = True
@@ -185,14 +193,14 @@ class WorkerSession:
                 following = group.create_task(self._cancels.follow(self._cancel))
                 stops = group.create_task(self._stops.follow())
                 feeding = group.create_task(self._log_feeds.follow())
-                permits = group.create_task(self._permits.keep())
+                permits = group.create_task(self._permits.run())
                 starts = group.create_task(self._starts.send())
-                gathering = group.create_task(self._gatherer.keep())
+                gathering = group.create_task(self._gatherer.run())
                 lost = group.create_task(self._fail_when_lost())
                 steward = group.create_task(self._stand_for_steward())
                 waker = group.create_task(self._stand_for_waker())
-                orders = group.create_task(registration.follow_orders())
-                saying = group.create_task(registration.keep())
+                orders = group.create_task(registration.follow_commands())
+                saying = group.create_task(registration.run())
                 counting = group.create_task(self._keep_statistics())
                 self._fetcher.open(group)
                 self._committer.open(group)
@@ -207,20 +215,20 @@ class WorkerSession:
                 raise SessionLost from None
             raise
 
-    def tell_stacks(self) -> None:
+    def publish_stacks(self) -> None:
         """Collect the stacks of the children, and put them where the program that asked looks."""
         if self._group is not None and self._registration is not None:
-            join(self._group, self._tell_stacks(self._registration))
+            join(self._group, self._publish_stacks(self._registration))
 
-    async def _tell_stacks(self, registration: Registration) -> None:
+    async def _publish_stacks(self, registration: Registration) -> None:
         self._pool.ask_for_stacks()
         await asyncio.sleep(STACKS_S)
-        text = self._pool.words[-VALUE_BYTES_MAX // 4 :]
-        await registration.say_under(self._places.stacks(self._name), text.encode())
+        text = self._pool.last_output[-VALUE_BYTES_MAX // 4 :]
+        await registration.put_ephemeral(self._places.stacks(self._name), text.encode())
 
     async def _keep_statistics(self) -> None:
         if self._statistics is not None:
-            await self._statistics.keep(self._places)
+            await self._statistics.run(self._places)
 
     async def _stand_for_steward(self) -> None:
         if self._settings.steward:
@@ -253,11 +261,11 @@ class WorkerSession:
 
     # --- claiming (called by the committer) ---
 
-    def wanted(self) -> list[tuple[QueueFetcher, int]]:
+    def plan_claims(self) -> list[tuple[QueueFetcher, int]]:
         """See CommitterOwner: divide the free slots among the queues that may have jobs."""
         return self._fetcher.wanted(self._room()) if self._fetcher.is_active else []
 
-    def wanted_although_empty(self, queues: Collection[str]) -> list[tuple[QueueFetcher, int]]:
+    def plan_claims_including(self, queues: Collection[str]) -> list[tuple[QueueFetcher, int]]:
         """See CommitterOwner."""
         return self._fetcher.wanted(self._room(), also=queues)
 
@@ -273,16 +281,16 @@ class WorkerSession:
         """Return how many jobs of a queue may be claimed for one free slot; 0 for just one."""
         return 0 if self._backlog else self._gatherer.missing(queue)
 
-    def fetched(self, source: QueueFetcher, fetched: Fetched) -> None:
+    def on_fetched(self, source: QueueFetcher, fetched: Fetched) -> None:
         """See CommitterOwner: add the claimed jobs."""
         for kv in fetched.kvs:
             self._take(source, kv, fetched)
         if self._pool.application.batches:
             self._gatherer.claimed(source.queue, [self._held[claim_of(kv)] for kv in fetched.kvs])
-            self._gatherer.look()
-        self._fetcher.look(source)
+            self._gatherer.recheck()
+        self._fetcher.update_waits(source)
         self._give()
-        self._committer.look()
+        self._committer.flush_soon()
 
     def _take(self, source: QueueFetcher, kv: KeyValue, fetched: Fetched) -> None:
         if (found := self._held.get(claim_of(kv))) is not None:
@@ -296,10 +304,10 @@ class WorkerSession:
             job = Job(NO_JOB, {"value": kv.value}, attempts_max=1)
         held = HeldJob(job_id, kv, job, job.tries + kv.claims)
         if kv.claims > 1 or job.lost:
-            held.keep_losses()
+            held.record_losses()
             if held.losses > 0 and job.name != NO_JOB:  # earlier ones were told when they happened
                 is_fatal = held.attempt > job.attempts_max
-                self._pool.tell_loss(held, held.attempt - 1, LOST, is_fatal=is_fatal)
+                self._pool.report_loss(held, held.attempt - 1, LOST, is_fatal=is_fatal)
         self._held[claim_of(kv)] = held
         self._note_taken(held, fetched)
         if fetched.cancels:
@@ -319,9 +327,9 @@ class WorkerSession:
             self._queue(held)
         self._give()
         if self._pool.application.batches:  # jobs that were gathered have left their slots
-            self._gatherer.look()
-            self._fetcher.look_for_room()
-            self._committer.look()
+            self._gatherer.recheck()
+            self._fetcher.on_capacity()
+            self._committer.flush_soon()
 
     def _note_taken(self, held: HeldJob, fetched: Fetched) -> None:
         if fetched.taken is not None and held.taken is None:
@@ -383,22 +391,22 @@ class WorkerSession:
         """See GathererOwner."""
         self._put_back(held)
 
-    def gathered(self) -> None:
+    def on_batches_ready(self) -> None:
         """See GathererOwner."""
         self._give()
         self._look_later()
 
     # --- running (called by the child pool) ---
 
-    def room(self) -> None:
+    def on_capacity(self) -> None:
         """See PoolOwner."""
         self._look_for_flows()
-        self._fetcher.look_for_left()
-        self._fetcher.look_for_room()
+        self._fetcher.recheck_left()
+        self._fetcher.on_capacity()
         self._give()
-        self._committer.look()
+        self._committer.flush_soon()
 
-    def ended(self, held: HeldJob, outcome: Outcome) -> None:
+    def on_outcome(self, held: HeldJob, outcome: Outcome) -> None:
         """See PoolOwner: decide on a verdict and send it."""
         if isinstance(outcome, Failed) and outcome.is_misfit and held.cancel_reason is None:
             parameters = self._pool.known.functions.get(held.job.name)
@@ -409,9 +417,9 @@ class WorkerSession:
         now_unix_ms = self._timer.now_unix_ms()
         self._tally.time(held, now_unix_ms)
         if not isinstance(outcome, Finished):
-            held.keep_progress()
-            if isinstance(outcome, PutOff):
-                held.keep_words(outcome, self._name, now_unix_ms)
+            held.record_progress()
+            if isinstance(outcome, Snoozed):
+                held.record_output(outcome, self._name, now_unix_ms)
             if held.flow is not None and held.flow.left.cancelled is not None:
                 held.cancel_reason = held.flow.left.cancelled
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)
@@ -421,23 +429,23 @@ class WorkerSession:
         self._give_soon()
         if isinstance(outcome, Failed) and outcome.is_lost:
             is_fatal = isinstance(verdict, End) and verdict.ending.state is State.DEAD
-            if is_fatal or isinstance(verdict, Retry):
-                self._pool.tell_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
+            if is_fatal or isinstance(verdict, RetryLater):
+                self._pool.report_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
 
-    def started(self, held: HeldJob) -> None:
+    def on_started(self, held: HeldJob) -> None:
         """See PoolOwner."""
         self._starts.add(held)
 
-    def reported(self, held: HeldJob, report: Report) -> None:
+    def on_progress(self, held: HeldJob, report: ProgressReport) -> None:
         """See PoolOwner."""
         self._reported.add(str(held.id))
         self._reporter.report(str(held.id), report.done, report.total, report.message)
 
-    def asked(self, held: HeldJob, body: bytes) -> None:
+    def on_flow_message(self, held: HeldJob, body: bytes) -> None:
         """See PoolOwner."""
         self._recorder.hear(held, body)
 
-    def returned(self, jobs: Sequence[HeldJob]) -> None:
+    def on_returned(self, jobs: Sequence[HeldJob]) -> None:
         """See PoolOwner: returned jobs are the first in the backlog."""
         for held in reversed(jobs):
             if held.cancel_reason is not None or held.needs_token or not self._claiming:
@@ -449,19 +457,19 @@ class WorkerSession:
         self._give()
         self._look_later()
 
-    def freed(self, held: HeldJob) -> list[TxnOp]:
+    def release_ops(self, held: HeldJob) -> list[TxnOp]:
         """See CommitterOwner."""
         entry = [] if held.taken is None else [ops.delete(held.taken[1])]
         return [*self._fetcher.freed(held.id.queue, claim_of(held.kv)), *entry]
 
-    def settled(self, held: HeldJob, verdict: Verdict, how: Settled) -> None:
+    def on_settled(self, held: HeldJob, verdict: Verdict, how: Settled) -> None:
         """See CommitterOwner: this worker no longer holds the job."""
         self._held.pop(claim_of(held.kv), None)
         self._starts.discard(held)
         self._settling -= 1
         self._taken -= held.taken is not None
-        self._fetcher.look_for_room()
-        self._fetcher.let_go(held.id.queue, held.kv)
+        self._fetcher.on_capacity()
+        self._fetcher.on_claim_ended(held.id.queue, held.kv)
         job = str(held.id)
         if job in self._reported:
             self._reported.discard(job)
@@ -483,12 +491,12 @@ class WorkerSession:
             then = partial(self._settle_recorded, held, verdict, is_done=is_done)
             self._recorder.after_writes(held, then, is_done=is_done)
         if held.stage is not None:
-            self._stops.note(held, verdict)
+            self._stops.on_verdict(held, verdict)
 
     def _settle_recorded(self, held: HeldJob, verdict: Verdict, *, is_done: bool) -> None:
         """Send the verdict on a durable function, unless the store has refused its records."""
         if held.flow is not None and held.flow.refusal and not is_done:
-            verdict = bury(held, held.flow.refusal, self._name, self._timer.now_unix_ms())
+            verdict = dead_letter(held, held.flow.refusal, self._name, self._timer.now_unix_ms())
         self._committer.settle(held, verdict)
 
     def _give_soon(self) -> None:
@@ -538,11 +546,11 @@ class WorkerSession:
             if self._log_feeds.requests.keys:
                 for held in given.members:
                     self._log_feeds.started(held)
-            self._fetcher.look_for_room()
-            self._committer.look()  # its jobs now take only one slot
+            self._fetcher.on_capacity()
+            self._committer.flush_soon()  # its jobs now take only one slot
         return count == len(wanted)
 
-    def said(self, held: HeldJob, said: Said) -> None:
+    def on_log(self, held: HeldJob, said: LogChunk) -> None:
         """See PoolOwner."""
         if self._group is not None:
             join(self._group, self._log_feeds.pass_on(held, said))
@@ -550,7 +558,7 @@ class WorkerSession:
     def _tell_log(self, job: str, beyond: int) -> None:
         for held in self._pool.assigned:
             if str(held.id) == job:
-                self._pool.tell_log(held, beyond)
+                self._pool.request_log(held, beyond)
 
     # --- cancelling ---
 
@@ -640,7 +648,7 @@ class WorkerSession:
         # Killed jobs return to the queue at once, and so do those that children have returned
         # since.
         for held in self._pool.abandon("the worker was stopped"):
-            held.keep_progress()
+            held.record_progress()
             self._settle(held, interrupted(held, self._name, self._timer.now_unix_ms()))
         while self._backlog:
             self._settle(self._backlog.popleft(), PutBack())
@@ -648,7 +656,7 @@ class WorkerSession:
         with contextlib.suppress(TimeoutError, CoordError):
             async with asyncio.timeout(self._settings.hand_back_s):
                 await self._recorder.quiet()
-                await self._committer.quiet()
+                await self._committer.wait_idle()
                 if self._statistics is not None:
                     await self._statistics.write(self._places)
         for job in sorted(str(held.id) for held in self._held.values()):
@@ -662,7 +670,7 @@ class WorkerSession:
         )
 
     async def _all_ended(self) -> None:
-        await self._committer.quiet()  # a claim may still be under way
+        await self._committer.wait_idle()  # a claim may still be under way
         while self._held:
             self._empty_handed.clear()
             await self._empty_handed.wait()
@@ -680,8 +688,8 @@ class WorkerSession:
     def _tell_what_runs(self, told: str, for_s: float | str) -> None:
         """Log which jobs may continue, and for how long."""
         running = [f"{held.id} {held.job.name}" for held in self._pool.assigned]
-        more = ["…"] if len(running) > JOBS_TOLD_MAX else []
-        jobs = ", ".join(running[:JOBS_TOLD_MAX] + more) or "none"
+        more = ["…"] if len(running) > JOBS_LISTED_MAX else []
+        jobs = ", ".join(running[:JOBS_LISTED_MAX] + more) or "none"
         self._log.info(told, running=len(running), may_go_on_s=for_s, jobs=jobs)
 
 
@@ -695,3 +703,6 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
         PipelineChore(timer),
         ScheduleChore(timer),
     )
+
+
+add_old_names(__name__)

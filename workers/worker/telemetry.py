@@ -21,12 +21,13 @@ import structlog
 from attrs import Factory, define
 
 from coord.monitoring.histogram import Histogram, doubling
+from coord.old_names.renamed import add_old_names
 from coord.process.echo import LAST_WORDS_S, Echo
 from coord.workers.jobs.headers import trace_id_of
-from coord.workers.jobs.job import headline
 from coord.workers.jobs.states import State
-from coord.workers.statistics.writing import StatisticsWriter
-from coord.workers.worker.held_job import End, HeldJob, Leave, PutBack, Retry, Settled, Verdict
+from coord.workers.jobs.tracebacks import headline
+from coord.workers.statistics.writer import StatisticsWriter
+from coord.workers.worker.held_job import End, HeldJob, Leave, PutBack, RetryLater, Settled, Verdict
 
 _is_plain = re.compile(r"[!-~]+").fullmatch
 _json = msgspec.json.Encoder(enc_hook=str)
@@ -40,7 +41,7 @@ _LEVELS = {State.DEAD: "error"}
 
 
 @define
-class Tally:
+class WorkerCounters:
     """What a worker has done since it started."""
 
     done: int = 0
@@ -96,7 +97,7 @@ class Tally:
                 self.handed_back.append(job)
         elif isinstance(verdict, Leave):
             self.left += 1
-        elif isinstance(verdict, Retry):
+        elif isinstance(verdict, RetryLater):
             self.retried += 1
         elif isinstance(verdict, End):
             state = verdict.ending.state
@@ -116,7 +117,7 @@ def count_attempt(statistics: StatisticsWriter, held: HeldJob, verdict: Verdict)
             statistics.attempt(queue, job, started_unix_ms, ending.ended_unix_ms).done += 1
         elif ending.state is State.DEAD:
             statistics.attempt(queue, job, started_unix_ms, ending.ended_unix_ms).dead += 1
-    elif isinstance(verdict, Retry):
+    elif isinstance(verdict, RetryLater):
         statistics.attempt(queue, job, started_unix_ms, verdict.attempt.ended_unix_ms).retried += 1
 
 
@@ -145,7 +146,7 @@ def log_verdict(
             about["cause"] = headline(cause)
         tell = getattr(log, _LEVELS.get(state, "warning"))
         tell(f"job {state.value}", state=state.value, **about)
-    elif isinstance(verdict, Retry):
+    elif isinstance(verdict, RetryLater):
         cause, again = headline(verdict.attempt.cause), _at(verdict.due_unix_ms)
         log.warning("attempt failed", state=State.LATER.value, **about, again_at=again, cause=cause)
     elif isinstance(verdict, Leave):
@@ -191,7 +192,7 @@ class WorkerLog:
             self._echo.say(b"".join(lines))
 
 
-class RareRepeats:
+class RepeatThrottle:
     """A processor for structlog: logs an error that lasts every REPEAT_S, not at each retry."""
 
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
@@ -226,7 +227,7 @@ def configure_log(level: str, log_format: str) -> WorkerLog:
     """
     log = WorkerLog(Echo())
     structlog.configure(
-        processors=[RareRepeats(), _as_json if log_format == "json" else _as_text],
+        processors=[RepeatThrottle(), _as_json if log_format == "json" else _as_text],
         wrapper_class=structlog.make_filtering_bound_logger(getattr(logging, level.upper())),
         logger_factory=lambda *_: log,
         cache_logger_on_first_use=True,
@@ -268,3 +269,6 @@ def _now() -> str:
 @functools.lru_cache(1)
 def _second(unix_s: int) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(unix_s))
+
+
+add_old_names(__name__)

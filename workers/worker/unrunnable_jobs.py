@@ -19,6 +19,7 @@ from coord.client import ops
 from coord.client.outlasting import outlasting
 from coord.client.racing import join
 from coord.errors import MaybeDone, Unavailable
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply
 from coord.recipes.errors import SessionLost, session_ends
@@ -36,11 +37,11 @@ from coord.workers.jobs.transitions import (
     LIMITED,
     Move,
     line_up,
-    tell_no_more,
+    retract_left,
     unchanged_since,
 )
-from coord.workers.worker.held_job import HeldJob, Leave, Verdict, bury
-from coord.workers.worker_registry import Knowing, knowing_workers
+from coord.workers.worker.held_job import HeldJob, Leave, Verdict, dead_letter
+from coord.workers.worker_registry import WorkerFunctions, knowing_workers
 
 FRESH_S = 1.0  # maximum age of what is known about other workers, unless a job may be given up
 RETRY_S = 0.2
@@ -67,7 +68,7 @@ class UnrunnableJobs:
         self._places = places
         self._worker = worker
         self._timer = timer
-        self._workers: list[Knowing] = []
+        self._workers: list[WorkerFunctions] = []
         self._looked_s = float("-inf")
         self._looking = asyncio.Lock()
 
@@ -86,12 +87,12 @@ class UnrunnableJobs:
         may_be_mistake = held.job.name in known.functions and not held.job.checked
         others = await self._who_may_run(held.id.queue, wanted, 0.0 if may_be_mistake else FRESH_S)
         if may_be_mistake and not others:
-            return bury(held, why, self._worker, self._timer.now_unix_ms())
+            return dead_letter(held, why, self._worker, self._timer.now_unix_ms())
         # Workers of older versions do not publish their functions and only take jobs from the queue
         # itself.
         return Leave(wanted, is_for_all=any(other.known is None for other in others))
 
-    async def _who_may_run(self, queue: str, wanted: Wanted, age_s: float) -> list[Knowing]:
+    async def _who_may_run(self, queue: str, wanted: Wanted, age_s: float) -> list[WorkerFunctions]:
         """Return the other workers that can or may run such a job, known for at most `age_s`."""
         clock = asyncio.get_running_loop().time
         since_s = clock() - age_s
@@ -169,7 +170,7 @@ class LeftJobs:
             async with AsyncExitStack() as following, asyncio.TaskGroup() as self._group:
                 await self._retried(lambda: following.enter_async_context(self._wanted))
                 while True:
-                    self.look()
+                    self.update_waits()
                     await self._retried(self._wanted.change)
         finally:
             self._group = None
@@ -180,7 +181,7 @@ class LeftJobs:
         if self._taking:
             await asyncio.wait(self._taking.values())
 
-    def look(self) -> None:
+    def update_waits(self) -> None:
         """Wait for the kinds that can be run now; called when kinds or functions have changed."""
         if self._group is None:
             return
@@ -240,7 +241,7 @@ class LeftJobs:
 
     async def _forget(self, kind: str) -> None:
         """Delete the announcement of a kind, unless there are jobs of it after all."""
-        move = tell_no_more(self._at, kind)
+        move = retract_left(self._at, kind)
         await self._retried(lambda: self._client.txn(move.compare, move.ops))
 
     async def _take_all(self, wanted: Wanted, entries: Sequence[KeyValue]) -> None:
@@ -308,3 +309,6 @@ class LeftJobs:
                 log.warning("cannot read left jobs", worker=self._worker, error=str(error))
                 await asyncio.sleep(RETRY_S)
         raise SessionLost
+
+
+add_old_names(__name__)

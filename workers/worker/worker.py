@@ -25,19 +25,19 @@ from coord.version import VERSION
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.queue_patterns import best_match, is_pattern
-from coord.workers.statistics.writing import StatisticsWriter
-from coord.workers.worker.child_pool import ChildPool, Pace
+from coord.workers.statistics.writer import StatisticsWriter
+from coord.workers.worker.child_pool import ChildPool, RunTimes
 from coord.workers.worker.clock_check import ClockCheck
 from coord.workers.worker.held_job import Draw
 from coord.workers.worker.registration import Registration
 from coord.workers.worker.session import WorkerSession
 from coord.workers.worker.settings import PLACES_OF_APP, WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
-from coord.workers.worker.telemetry import Tally
+from coord.workers.worker.telemetry import WorkerCounters
 from coord.workers.worker_registry import (
-    JOBS_TOLD_MAX,
+    JOBS_LISTED_MAX,
     CurrentJob,
-    Order,
+    WorkerCommand,
     WorkerEntry,
     living_workers,
 )
@@ -77,7 +77,7 @@ class Worker:
         self._settings = settings
         steady = SteadyTimer()
         self._timer = timer or steady
-        self._pool = crew or ChildPool(settings.crew, self._timer, Pace())
+        self._pool = crew or ChildPool(settings.crew, self._timer, RunTimes())
         self._pool.use_timer(self._timer)
         self._pace = self._pool.pace
         self._draw = draw
@@ -90,7 +90,7 @@ class Worker:
         self._to_tell: dict[str, str] = {}
         """The job functions whose queue this worker does not serve, with that queue."""
         self.shutdown = Shutdown()
-        self.tally = Tally()
+        self.tally = WorkerCounters()
         self._statistics = StatisticsWriter(client, self._timer, self.entry)
 
     @property
@@ -140,7 +140,7 @@ class Worker:
             held=len(held),
             jobs=tuple(
                 CurrentJob(str(job.id), job.job.name, job.attempt, job.started_unix_ms)
-                for job in held[:JOBS_TOLD_MAX]
+                for job in held[:JOBS_LISTED_MAX]
             ),
             done=tally.done,
             failed=tally.failed,
@@ -168,7 +168,7 @@ class Worker:
         Raises:
             AppNotLoaded: the application cannot be imported; no job was claimed.
         """
-        checking = asyncio.create_task(self._clock.keep())
+        checking = asyncio.create_task(self._clock.run())
         try:
             await self._pool.start()
             self._meet_application()
@@ -203,7 +203,7 @@ class Worker:
             why = "modules with jobs have to be included"
             log.warning("the application has no job function", **about, hint=why)
 
-    async def _tell_unserved(self) -> None:
+    async def _log_unserved(self) -> None:
         """Log once which queues of the application no living worker serves."""
         queues, self._to_tell = self._to_tell, {}
         if not queues:
@@ -220,7 +220,7 @@ class Worker:
         try:
             async with contextlib.AsyncExitStack() as stack:
                 making = liveness_session(self._client, settings.ttl_ms)
-                session = await self._unless_told_to_end(stack.enter_async_context(making))
+                session = await self._unless_stopped(stack.enter_async_context(making))
                 if session is not None:
                     await self._work_under(session)
         except SessionLost as error:
@@ -230,7 +230,7 @@ class Worker:
         except (Unavailable, MaybeDone) as error:
             _go_on_unless_cancelled()
             log.warning("cluster unavailable", worker=settings.name, error=str(error))
-            await self._unless_told_to_end(asyncio.sleep(RETRY_S, result=True))
+            await self._unless_stopped(asyncio.sleep(RETRY_S, result=True))
         finally:
             self._session = None
 
@@ -249,10 +249,10 @@ class Worker:
 
     async def _work_under(self, session: KeptLease) -> None:
         client, settings = self._client, self._settings
-        await self._unless_told_to_end(self._end_lease())
+        await self._unless_stopped(self._end_lease())
         self._lease = session.lease
         # The steward's chores must not start with a wrong clock.
-        await self._unless_told_to_end(self._clock.compared.wait())
+        await self._unless_stopped(self._clock.compared.wait())
         self._session = WorkerSession(
             client, session, settings, self._pool, self._pace, self.tally, self._timer, self._draw,
             self._statistics,
@@ -260,24 +260,24 @@ class Worker:
         registration = Registration(
             client, session, settings.places, self.entry, self._obey, lambda: self._pool.known
         )
-        if await self._unless_told_to_end(registration.enter()):
-            await self._unless_told_to_end(self._tell_unserved())
+        if await self._unless_stopped(registration.enter()):
+            await self._unless_stopped(self._log_unserved())
             # This needs a task of its own: a task group that fails while it is ending leaves its
             # task marked as cancelled.
             working = self._session.run(self.shutdown, registration)
             await asyncio.create_task(working, name=f"session of {settings.name}")
 
-    async def _unless_told_to_end(self, work: Coroutine[Any, Any, T]) -> T | None:
+    async def _unless_stopped(self, work: Coroutine[Any, Any, T]) -> T | None:
         """Return the result of `work`, or None if the worker is told to stop first."""
         return await unless(self.shutdown.at_least(Urgency.DRAIN), work, None)
 
-    def _obey(self, order: Order) -> None:
-        if order is Order.DRAIN:
+    def _obey(self, order: WorkerCommand) -> None:
+        if order is WorkerCommand.DRAIN:
             self.shutdown.request(Urgency.DRAIN)
-        elif order is Order.STOP:
+        elif order is WorkerCommand.STOP:
             self.shutdown.request(Urgency.STOP)
         elif self._session is not None:
-            self._session.tell_stacks()
+            self._session.publish_stacks()
 
 
 def _go_on_unless_cancelled() -> None:

@@ -15,12 +15,12 @@ from coord.cli.jobs.job_submit import submit
 from coord.cli.jobs.job_wait import wait
 from coord.cli.jobs.redrawing import shown, watch_option
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.workers.jobs.cancelling import WAITING
+from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.durable import mark_of
-from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import first_jobs
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
 from coord.workers.views.flow_text import journal_json, journal_lines

@@ -14,8 +14,8 @@ from coord.recipes.parts.paging import read_page
 from coord.workers.codecs.chain import RESULT
 from coord.workers.facade.load import load_app
 from coord.workers.jobs.encoded import ENCODED, START, in_words, is_encoded
-from coord.workers.jobs.finding import Found
 from coord.workers.jobs.job import Ending, Job, plain_result
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.store import JobStore
 
 PAGE_KEYS = 5_000

@@ -3,13 +3,13 @@
 from collections.abc import AsyncIterator
 
 from coord.workers.app.handle import AsyncJobHandle
-from coord.workers.jobs.cancelling import WAITING
-from coord.workers.jobs.finding import Found
+from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.order import split_order
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.job_explaining import closed_by, order_reason
+from coord.workers.pipelines.job_explanation import closed_by, order_reason
 from coord.workers.views.job_text import when
 from coord.workers.worker_registry import left_as, why_unrun
 

@@ -11,8 +11,8 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import NUMBER_MAX, Rule, check_rule_name
-from coord.workers.limits.store import LimitStore, LimitView, Standing
-from coord.workers.pipelines.job_explaining import explain_job
+from coord.workers.limits.store import LimitStatus, LimitStore, LimitView
+from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.store import PipelineStore
 
 COLUMNS = ("limit", "at once", "rate", "per s", "burst", "admitted", "waiting", "rule of")
@@ -203,7 +203,7 @@ def _view_json(view: LimitView) -> dict[str, object]:
     }
 
 
-def _standing_json(standing: Standing) -> dict[str, object]:
+def _standing_json(standing: LimitStatus) -> dict[str, object]:
     view = standing.limit
     return {
         "limit": view.name,
@@ -214,7 +214,7 @@ def _standing_json(standing: Standing) -> dict[str, object]:
     }
 
 
-def _sentence(standing: Standing) -> str:
+def _sentence(standing: LimitStatus) -> str:
     view = standing.limit
     state = "full" if standing.is_full else "has free slots"
     counts = f"{view.admitted} admitted, {standing.ahead} ahead"

@@ -13,7 +13,7 @@ from coord.errors import Refused
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.job_explaining import explain_job
+from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.run import RUN_ENDED, Run
 from coord.workers.pipelines.store import LIST_PIPELINES, PipelineStore
 from coord.workers.views.pipeline_text import (

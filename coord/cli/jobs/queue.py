@@ -11,13 +11,14 @@ from coord.cli.jobs.known_names import known_option, known_queues, tell_unknown
 from coord.cli.jobs.redrawing import shown, watch_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.cli.recipes.items import under_former_name
-from coord.workers.jobs.cancelling import WAITING
+from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.finding import find
-from coord.workers.jobs.job import JobId, headline
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lookup import find
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
+from coord.workers.jobs.tracebacks import headline
 from coord.workers.views.job_text import job_json, when
 
 COUNTED = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)

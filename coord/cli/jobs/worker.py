@@ -17,7 +17,13 @@ from coord.recipes.parts.waiting import until_gone
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import when
-from coord.workers.worker_registry import Knowing, Order, give_order, knowing_workers, read_entry
+from coord.workers.worker_registry import (
+    WorkerCommand,
+    WorkerFunctions,
+    knowing_workers,
+    read_entry,
+    send_command,
+)
 
 
 @click.group(name="worker")
@@ -83,7 +89,7 @@ async def inspect(store: JobStore, form: Format, name: str, stacks: bool) -> Non
 worker.add_command(inspect, "show")
 
 
-def _telling(order: Order) -> Any:
+def _telling(order: WorkerCommand) -> Any:
     """Create the command that sends an order to workers."""
 
     @click.argument("names", nargs=-1, required=True)
@@ -111,7 +117,7 @@ drain = worker.command(
     Example:
         coord worker drain box-4711 --wait 600
     """,
-)(_telling(Order.DRAIN))
+)(_telling(WorkerCommand.DRAIN))
 
 stop = worker.command(
     name="stop",
@@ -121,11 +127,11 @@ stop = worker.command(
     Example:
         coord worker stop box-4711
     """,
-)(_telling(Order.STOP))
+)(_telling(WorkerCommand.STOP))
 
 
-async def _order(store: JobStore, name: str, order: Order) -> None:
-    if not await give_order(store.client, store.places, name, order):
+async def _order(store: JobStore, name: str, order: WorkerCommand) -> None:
+    if not await send_command(store.client, store.places, name, order):
         raise _unknown(name)
     await store.activity.note(order.value, "worker", name)
     click.echo(f"{name}: told to {order.value}")
@@ -145,7 +151,7 @@ async def _wait_for_end(store: JobStore, names: Sequence[str], wait_ms: int) -> 
         raise Unavailable(detail, ErrorCode.TIMED_OUT) from None
 
 
-async def _find(client: KeyStore, places: Places, name: str) -> list[Knowing]:
+async def _find(client: KeyStore, places: Places, name: str) -> list[WorkerFunctions]:
     found = only(await client.get(places.workers + name.encode()))
     entry = read_entry(found.value) if found is not None else None
     if entry is None:
@@ -155,7 +161,7 @@ async def _find(client: KeyStore, places: Places, name: str) -> list[Knowing]:
 
 async def _stacks(client: KeyStore, places: Places, name: str) -> str:
     """Ask a worker for its children's stack traces, and wait for the answer."""
-    revision = await give_order(client, places, name, Order.STACKS)
+    revision = await send_command(client, places, name, WorkerCommand.STACKS)
     if not revision:
         raise _unknown(name)
     key = places.stacks(name)
@@ -168,13 +174,13 @@ def _unknown(name: str) -> CoordError:
     return NotDone(f"no living worker named {name!r}")
 
 
-def _json(found: Knowing) -> dict[str, Any]:
+def _json(found: WorkerFunctions) -> dict[str, Any]:
     """Return the state of a worker for JSON; functions are None if unknown."""
     functions = sorted(found.known.functions) if found.known is not None else None
     return {**msgspec.to_builtins(found.worker), "functions": functions}
 
 
-def _row(found: Knowing) -> tuple[object, ...]:
+def _row(found: WorkerFunctions) -> tuple[object, ...]:
     entry, known = found.worker, found.known
     return (
         entry.name,
@@ -190,7 +196,7 @@ def _row(found: Knowing) -> tuple[object, ...]:
     )
 
 
-def _lines(found: Knowing) -> list[str]:
+def _lines(found: WorkerFunctions) -> list[str]:
     entry, known = found.worker, found.known
     functions = "unknown" if known is None else ", ".join(sorted(known.functions)) or "none"
     lines = [

@@ -36,7 +36,7 @@ from coord.recipes.parts.timer import SteadyTimer
 from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.worker.child_pool import ChildPool, Pace
+from coord.workers.worker.child_pool import ChildPool, RunTimes
 from coord.workers.worker.settings import (
     APP_PATTERN,
     CLEANUP_S,
@@ -48,7 +48,7 @@ from coord.workers.worker.settings import (
     usable_processors,
 )
 from coord.workers.worker.shutdown import Shutdown, shut_down_on_signals
-from coord.workers.worker.telemetry import Tally, WorkerLog, configure_log
+from coord.workers.worker.telemetry import WorkerCounters, WorkerLog, configure_log
 from coord.workers.worker.worker import Worker
 
 SECONDS_MAX = LEASE_TTL_MS_MAX // 1000
@@ -336,8 +336,8 @@ async def _work(
     read_from: ReadFrom,
     reload: bool,
     until_empty: bool,
-) -> Tally:
-    shutdown, pool = Shutdown(), ChildPool(settings.crew, SteadyTimer(), Pace())
+) -> WorkerCounters:
+    shutdown, pool = Shutdown(), ChildPool(settings.crew, SteadyTimer(), RunTimes())
     shut_down_on_signals(shutdown)
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(pool.stop)
@@ -390,7 +390,7 @@ async def _served(
         yield
         return
     # Imported here, because most workers do not need the metrics library.
-    from coord.workers.monitoring.serving import listen_for_http
+    from coord.workers.monitoring.server import listen_for_http
 
     server = listen_for_http(address, worker, JobStore(client, settings.places))
     try:
@@ -412,7 +412,7 @@ async def _reloading(worker: Worker, reload: bool) -> AsyncIterator[None]:
             await asyncio.wait((watching,))
 
 
-def _summary(name: str, tally: Tally) -> str:
+def _summary(name: str, tally: WorkerCounters) -> str:
     counts = {
         "done": tally.done,
         "to be retried": tally.retried,

@@ -21,10 +21,10 @@ from coord.workers.jobs.debounce import is_debounced
 from coord.workers.jobs.error_kinds import error_entry, is_retrying
 from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.states import ENDED, STEPS, State
+from coord.workers.jobs.states import ENDED, TRANSITIONS, State
 from coord.workers.limits.rule import rule_for, rule_names, stored_rule
 
-_ALLOWED = {(state, after) for (state, _), afters in STEPS.items() for after in afters}
+_ALLOWED = {(state, after) for (state, _), afters in TRANSITIONS.items() for after in afters}
 _PLACES = {
     Kind.READY: State.READY,
     Kind.HELD: State.HELD,

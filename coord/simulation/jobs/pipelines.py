@@ -33,7 +33,7 @@ from coord.workers.pipelines.run import (
     decode_pipeline,
     decode_run,
 )
-from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.stops import Stop, read_notice
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Once, Overlap, Schedule
@@ -174,8 +174,8 @@ def _drawn(actor: Actor, name: str, now_unix_ms: int) -> Pipeline:
     return Pipeline(name, (listed, second, last, tidy), keep_ms=_KEEP_MS)
 
 
-def _call(actor: Actor, body: str = "") -> Call:
-    return Call(
+def _call(actor: Actor, body: str = "") -> JobTemplate:
+    return JobTemplate(
         FUNCTION,
         {"body": body} if body else {},
         queue=actor.luck.choice(QUEUES),

@@ -16,8 +16,8 @@ from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
-from coord.workers.worker_registry import Order as Command
-from coord.workers.worker_registry import give_order, living_workers
+from coord.workers.worker_registry import WorkerCommand as Command
+from coord.workers.worker_registry import living_workers, send_command
 
 _WAITS = (1, 3, 20)  # waits at once; many of them share a watch
 
@@ -146,7 +146,7 @@ async def _act(actor: Actor, play: Play, store: JobStore) -> None:
         workers = await living_workers(actor.client, play.places)
         if workers:
             told = luck.choice(workers).name, luck.choice(list(Command))
-            await give_order(actor.client, play.places, *told)
+            await send_command(actor.client, play.places, *told)
             actor.count("orders given to workers")
 
 

@@ -15,7 +15,7 @@ from coord.simulation.recipes.key_history import Events
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.schedule import Cause, Firing, Schedule, State, decode
+from coord.workers.schedules.schedule import Cause, Firing, Schedule, ScheduleState, decode
 from coord.workers.schedules.times import dues
 
 
@@ -23,7 +23,7 @@ from coord.workers.schedules.times import dues
 class _Book:
     """The data of one schedule in the log."""
 
-    state: State = Factory(lambda: State(0))
+    state: ScheduleState = Factory(lambda: ScheduleState(0))
     edits: list[tuple[int, Schedule | None]] = Factory(list)
     fired: list[Firing] = Factory(list)
     jobs: int = 0
@@ -66,7 +66,7 @@ def _enter(places: SchedulePlaces, books: dict[str, _Book], events: object) -> N
 
 
 def _take_state(book: _Book, event: Event) -> None:
-    state = decode(event.kv.value, State)
+    state = decode(event.kv.value, ScheduleState)
     if state is None:
         raise Violation(f"{event.kv.key!r} is no state")
     if state.settled_unix_ms < book.state.settled_unix_ms:

@@ -16,10 +16,10 @@ from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.recipes.actor import Actor
 from coord.workers.interfaces import JobClient
 from coord.workers.testing.inline_children import InlineChildPool
-from coord.workers.worker.child_pool import ChildPool, Pace
+from coord.workers.worker.child_pool import ChildPool, RunTimes
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
-from coord.workers.worker.telemetry import Tally
+from coord.workers.worker.telemetry import WorkerCounters
 from coord.workers.worker.worker import Worker
 from coord.workers.worker_registry import WorkerEntry
 
@@ -27,7 +27,7 @@ _URGENCIES = (Urgency.DRAIN, Urgency.STOP, Urgency.NOW)
 _PATIENCE_S = 60.0  # a worker must have ended so long after it was told to
 
 
-class _Ahead(Pace):
+class _Ahead(RunTimes):
     """A pace that does not depend on real run times."""
 
     def __init__(self, jobs: int) -> None:
@@ -121,7 +121,7 @@ async def _live(actor: Actor, play: Play, number: int, over: asyncio.Future[None
             actor.journal.counts[what] += number
 
 
-def _told(tally: Tally) -> dict[str, int]:
+def _told(tally: WorkerCounters) -> dict[str, int]:
     counts = attrs.asdict(tally)
     counts["handed_back"] = len(tally.handed_back)
     return {

@@ -29,7 +29,7 @@ from coord.workers import (
 )  # fmt: skip
 from coord.workers.jobs.job import Job, decode_job, encode_job
 from coord.workers.pipelines.run import encode
-from coord.workers.pipelines.spec import Call
+from coord.workers.pipelines.spec import JobTemplate
 
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
@@ -90,7 +90,7 @@ def test_a_spawned_job_inherits_the_headers_that_it_does_not_set():
 def test_stored_jobs_and_pipelines_have_nothing_that_older_releases_refuse():
     assert encode_job(Job("f")) == b'{"name":"f"}'
     assert decode_job(b'{"name":"f","of_a_later_release":1}') == Job("f")
-    call = Call.of("default", 4, Job("f", tags=("t",), headers={"a": "1"}))
+    call = JobTemplate.of("default", 4, Job("f", tags=("t",), headers={"a": "1"}))
     assert json.loads(encode((call,)))[0].keys() <= {"name", "tags", "backoff"}
     assert (call.job("", 0).tags, call.job("", 0).headers) == (("t",), {"a": "1"})
 

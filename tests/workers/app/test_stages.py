@@ -8,7 +8,7 @@ from coord.workers.facade.app import App
 from coord.workers.jobs.job import Backoff
 from coord.workers.jobs.options import Unique
 from coord.workers.pipelines.run import decode_pipeline, encode
-from coord.workers.pipelines.spec import Call, CheckedCall, Pipeline, Stage
+from coord.workers.pipelines.spec import CheckedCall, JobTemplate, Pipeline, Stage
 
 app = App()
 
@@ -20,7 +20,7 @@ def read(path: str, disk: str) -> int:
 
 def test_a_checked_call_becomes_a_job_with_all_its_options() -> None:
     assert listed(read.options(tags=("t",), backoff=Backoff(5)).call("x", "a")) == (
-        Call(
+        JobTemplate(
             "read",
             {"path": "x", "disk": "a"},
             "io",
@@ -37,7 +37,7 @@ def test_a_checked_call_becomes_a_job_with_all_its_options() -> None:
 def test_it_is_kept_as_any_other_job() -> None:
     (call,) = listed(read.call("x", "a"))
     kept = decode_pipeline(encode(Pipeline("p", (Stage("s", (call,)),)))).stages[0].jobs[0]
-    assert (type(call), type(kept)) == (CheckedCall, Call)
+    assert (type(call), type(kept)) == (CheckedCall, JobTemplate)
     assert kept == call
 
 

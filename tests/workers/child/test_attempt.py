@@ -11,21 +11,21 @@ from coord.workers.child.attempt import (
     SPAWNED_MAX,
     JobContext,
 )
-from coord.workers.child_protocol import Report, Run
+from coord.workers.child_protocol import ProgressReport, RunJob
 from coord.workers.jobs.job import Job
 
-RUN = Run(3, "mail:500000000000000120000", 2, b"")
+RUN = RunJob(3, "mail:500000000000000120000", 2, b"")
 
 
 class Collected:
     """Takes reports from any thread."""
 
     def __init__(self) -> None:
-        self.reports: list[Report] = []
+        self.reports: list[ProgressReport] = []
         self._news = threading.Condition()
 
     def __call__(self, report: object) -> None:
-        assert isinstance(report, Report)
+        assert isinstance(report, ProgressReport)
         with self._news:
             self.reports.append(report)
             self._news.notify_all()

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 from coord.workers.child import sequential
 from coord.workers.child.sequential import SequentialRunner
-from coord.workers.child_protocol import Begin, Recall, Recalled, Run
+from coord.workers.child_protocol import Configure, Recall, Recalled, RunJob
 
 
 class Sent:
@@ -21,9 +21,9 @@ class Sent:
 def test_each_of_several_recalls_read_together_is_answered():
     channel: Any = Sent()
     unused: Any = None
-    runner = SequentialRunner(unused, channel, Begin(False), unused)
+    runner = SequentialRunner(unused, channel, Configure(False), unused)
     runner._take(
-        [Run(1, "a", 1, b""), Run(2, "b", 1, b""), Recall(), Run(3, "c", 1, b""), Recall()]
+        [RunJob(1, "a", 1, b""), RunJob(2, "b", 1, b""), Recall(), RunJob(3, "c", 1, b""), Recall()]
     )
     assert channel.messages == [Recalled((1, 2), (), 2), Recalled((3,), (), 3)]
 
@@ -31,7 +31,7 @@ def test_each_of_several_recalls_read_together_is_answered():
 def test_jobs_that_have_waited_long_for_a_worker_that_stands_still_do_not_begin(monkeypatch):
     channel, begun, now_s = Mock(), [], [0.0]
     unused: Any = None
-    runner = SequentialRunner(unused, channel, Begin(False), Mock())
+    runner = SequentialRunner(unused, channel, Configure(False), Mock())
 
     def run(job):
         begun.append(job.id)
@@ -41,7 +41,7 @@ def test_jobs_that_have_waited_long_for_a_worker_that_stands_still_do_not_begin(
     monkeypatch.setattr(sequential, "signal", Mock())
     monkeypatch.setattr(runner, "_run", run)
     monkeypatch.setattr(runner, "_listener", Mock())
-    runner._take([Run(number, name, 1, b"") for number, name in enumerate("abcd", 1)])
+    runner._take([RunJob(number, name, 1, b"") for number, name in enumerate("abcd", 1)])
     runner._take(None)
     runner.serve()
     assert begun == ["a", "b"]

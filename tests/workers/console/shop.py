@@ -25,11 +25,11 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStore
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Every, Schedule
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.statistics.writing import StatisticsWriter
+from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker_registry import WorkerEntry
 from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.served import Served, serving
@@ -100,7 +100,7 @@ async def fill(jobs: JobStore) -> None:
     await LimitStore(jobs.client, jobs.places).set("payments-api", Limit(4, 100, 60_000, 0))
 
     def stage(name: str, *after: str, gate: Signal | None = None) -> Stage:
-        calls = tuple(Call("send", {"to": f"{name}{n}"}, queue="mail") for n in range(3))
+        calls = tuple(JobTemplate("send", {"to": f"{name}{n}"}, queue="mail") for n in range(3))
         return Stage(name, calls, after=after, gate=gate)
 
     stages = (

@@ -164,13 +164,13 @@ def test_a_gate_says_what_it_waits_for_and_is_approved(browser: Browser) -> None
 
 def test_a_pipeline_shows_its_stages_and_takes_an_approval(browser: Browser) -> None:
     from coord.workers.gates.conditions import Signal
-    from coord.workers.pipelines.spec import Call, Pipeline, Stage
+    from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
     from coord.workers.pipelines.store import PipelineStore
 
     async def work() -> str:
         stages = (
-            Stage("test", (Call("test"),), gate=Signal("go")),
-            Stage("ship", (Call("ship"),), after=("test",)),
+            Stage("test", (JobTemplate("test"),), gate=Signal("go")),
+            Stage("ship", (JobTemplate("ship"),), after=("test",)),
         )
         store = PipelineStore(browser.jobs.client, browser.jobs.places)
         return await store.start(Pipeline("release", stages))

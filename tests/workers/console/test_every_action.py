@@ -13,7 +13,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.run import RunState
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
@@ -214,8 +214,8 @@ def test_a_gate_is_created_edited_approved_opened_and_shut(served: Served, page:
 def test_a_pipeline_is_approved_cancelled_and_retried(shop: Served, page: Page) -> None:
     async def start(jobs: JobStore) -> str:
         stages = (
-            Stage("first", (Call("send", {"to": "ann"}, queue="mail"),)),
-            Stage("last", (Call("resize", {}, queue="nobody"),), after=("first",)),
+            Stage("first", (JobTemplate("send", {"to": "ann"}, queue="mail"),)),
+            Stage("last", (JobTemplate("resize", {}, queue="nobody"),), after=("first",)),
         )
         return await PipelineStore(jobs.client, jobs.places).start(Pipeline("pressed", stages))
 
@@ -260,7 +260,7 @@ def test_the_log_of_a_running_job_is_shown_and_a_worker_is_drained(
 def test_a_schedule_starts_its_pipeline_whose_stage_is_run_anew(shop: Served, page: Page) -> None:
     async def set_schedule(jobs: JobStore) -> None:
         pipeline = Pipeline(
-            "yearly", (Stage("first", (Call("send", {"to": "ann"}, queue="mail"),)),)
+            "yearly", (Stage("first", (JobTemplate("send", {"to": "ann"}, queue="mail"),)),)
         )
         await ScheduleStore(jobs.client, jobs.places).set(
             Schedule.of_pipeline("piped", pipeline, Cron("@yearly"))

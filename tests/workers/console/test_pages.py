@@ -19,7 +19,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
@@ -140,7 +140,7 @@ def test_a_schedule_for_weekday_7_is_shown_as_due_on_sundays(served: Served, pag
 
 def test_all_running_pipelines_can_be_reached(served: Served, page: Page) -> None:
     async def make(jobs: JobStore) -> None:
-        stages = (Stage("test", (Call("test"),), gate=Signal("go")),)
+        stages = (Stage("test", (JobTemplate("test"),), gate=Signal("go")),)
         for number in range(51):
             await PipelineStore(jobs.client, jobs.places).start(Pipeline(f"p{number}", stages))
 

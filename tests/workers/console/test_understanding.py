@@ -12,7 +12,7 @@ from coord.workers.gates.conditions import Signal
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.schedule import Cron, Schedule
 from coord.workers.schedules.store import ScheduleStore
@@ -237,7 +237,9 @@ def test_the_charts_of_the_overview_go_on_while_nothing_changes(served, page):
 
 @in_browser
 def test_pages_tell_what_a_worker_does_and_who_has_approved(endpoints, tmp_path, page):
-    stages = (Stage("publish", (Call("send", {"to": "all"}, queue="mail"),), gate=Signal("go")),)
+    stages = (
+        Stage("publish", (JobTemplate("send", {"to": "all"}, queue="mail"),), gate=Signal("go")),
+    )
 
     async def approve(jobs):
         pipelines = PipelineStore(jobs.client, jobs.places)

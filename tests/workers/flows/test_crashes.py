@@ -14,7 +14,7 @@ from coord.protocol.requests import LeaseRevoke, Put, Txn, WriteOp
 from coord.recipes.mirror import Mirror
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers import AsyncFlow, Job, JobStore, NoRetry, State
-from coord.workers.jobs import enqueueing
+from coord.workers.jobs import enqueue
 from coord.workers.jobs.job import Ending, JobId
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChildPool
@@ -276,7 +276,7 @@ async def test_what_comes_while_the_function_falls_asleep_is_not_missed(
 async def test_the_other_children_follow_and_none_comes_twice(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(enqueueing, "TXN_OPS_MAX", 30)
+    monkeypatch.setattr(enqueue, "TXN_OPS_MAX", 30)
     world = World(shop)
 
     @shop.app.job

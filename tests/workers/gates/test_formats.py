@@ -13,22 +13,22 @@ from coord.workers.gates.conditions import (
     Condition,
     Drained,
     Ended,
-    Given,
     JobThere,
     Leaf,
     LeafState,
     PipelineDone,
     QueueSize,
     Signal,
+    SignalRecord,
     Size,
     Time,
     Waited,
     evaluate,
 )
-from coord.workers.gates.gate import Gate, GateState, Note
+from coord.workers.gates.gate import Gate, GateEvent, GateState
 from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.keys import PipelinePlaces
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.stops import cancel_steps
 
 GOLDEN = Path(__file__).parents[2] / "golden"
@@ -69,21 +69,23 @@ PIPED_JSON = (
             GateState(True, 7, ("by hand",), True, 2),
             '{"is_open":true,"since_unix_ms":7,"by":["by hand"],"by_hand":true,"openings":2}',
         ),
-        (Note(7, "set"), '{"unix_ms":7,"what":"set"}'),
+        (GateEvent(7, "set"), '{"unix_ms":7,"what":"set"}'),
         (
-            Note(7, "signal go", ("by ann",), "ann"),
+            GateEvent(7, "signal go", ("by ann",), "ann"),
             '{"unix_ms":7,"what":"signal go","by":["by ann"],"user":"ann"}',
         ),
         (
-            Given(7, "ann", "green", "bob"),
+            SignalRecord(7, "ann", "green", "bob"),
             '{"unix_ms":7,"by":"ann","message":"green","user":"bob"}',
         ),
         (
             Pipeline(
                 "p",
                 (
-                    Stage("s", (Call("f"),)),
-                    Stage("t", (Call("f"),), gate=AnyOf((Ended("s"), Size("s", 2, well=True)))),
+                    Stage("s", (JobTemplate("f"),)),
+                    Stage(
+                        "t", (JobTemplate("f"),), gate=AnyOf((Ended("s"), Size("s", 2, well=True)))
+                    ),
                 ),
             ),
             PIPED_JSON,

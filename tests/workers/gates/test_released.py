@@ -25,7 +25,7 @@ from coord.workers.gates.chore import GateChore
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import Job
-from coord.workers.worker.child_pool import Pace
+from coord.workers.worker.child_pool import RunTimes
 from coord.workers.worker.session import WorkerSession
 
 
@@ -150,7 +150,7 @@ def test_jobs_behind_a_dead_one_do_not_keep_the_gate_open():
 @in_loop
 async def test_prefetched_jobs_run_although_they_return_after_the_gate_has_closed(monkeypatch):
     monkeypatch.setattr("coord.workers.testing.kit_world.SLOTS", 2)
-    monkeypatch.setattr(Pace, "ahead", lambda *_: 20)
+    monkeypatch.setattr(RunTimes, "ahead", lambda *_: 20)
     app, returned, put_back = App(), asyncio.Event(), WorkerSession._put_back
 
     def noting(*args):

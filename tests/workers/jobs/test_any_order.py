@@ -35,7 +35,7 @@ from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
 from coord.workers.steward.steward import Steward
 from coord.workers.testing.hand_timer import HandTimer
-from coord.workers.worker.fetcher import handed, slot_key
+from coord.workers.worker.offers import handed, slot_key
 
 PLACES = Places()
 QUEUES = ("q", "r")

@@ -5,8 +5,9 @@ import traceback
 import pytest
 
 from coord.workers.errors import JobFailed
-from coord.workers.jobs.job import Ending, JobId, headline
+from coord.workers.jobs.job import Ending, JobId
 from coord.workers.jobs.states import State
+from coord.workers.jobs.tracebacks import headline
 
 
 def told(error: Exception) -> str:

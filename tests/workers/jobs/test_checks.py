@@ -15,7 +15,7 @@ from coord.workers.jobs.job import Backoff, Job, decode_job, encode_job
 from coord.workers.jobs.options import JobOptions, Unique
 from coord.workers.limits.rule import Rule, check_rule
 from coord.workers.pipelines.checks import check as check_pipeline
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.schedules.checks import check_schedule
 from coord.workers.schedules.schedule import Every, Once, Schedule
 
@@ -45,7 +45,7 @@ def test_a_job_that_nobody_could_read_or_end_is_refused_however_it_is_given(
         check_job(msgspec.structs.replace(Job("f"), **changes))
     with pytest.raises(Misuse):
         check_schedule(Schedule("s", Job("f", **changes), Every(1_000)))
-    stages = (Stage("s", (Call("f", **changes),)),)
+    stages = (Stage("s", (JobTemplate("f", **changes),)),)
     with pytest.raises(Misuse):
         check_pipeline(Pipeline("p", stages))
     if changes != {"tags": "text"}:  # one tag, as an option
@@ -151,4 +151,4 @@ def test_a_pipeline_that_could_not_be_read_again_is_refused(
     stage: dict[str, Any], keep_ms: Any
 ) -> None:
     with pytest.raises(Misuse):
-        check_pipeline(Pipeline("p", (Stage("s", (Call("f"),), **stage),), keep_ms))
+        check_pipeline(Pipeline("p", (Stage("s", (JobTemplate("f"),), **stage),), keep_ms))

@@ -10,7 +10,7 @@ from coord.workers.jobs.job import Ending, Job, JobId
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.waiting import LOOK_ENDINGS
+from coord.workers.jobs.waits import READ_ENDINGS
 from coord.workers.testing.hand_timer import HandTimer
 from tests.workers.jobs.test_shared_waiting import CountingClient
 
@@ -59,7 +59,7 @@ async def test_a_job_enqueued_a_moment_ago_is_followed_without_a_look() -> None:
 async def test_a_thousand_ends_are_a_few_reads_and_one_watch() -> None:
     client = CountingClient(LocalCluster())
     store = JobStore(client, timer=HandTimer())
-    ids = await some_jobs(store, 4 * LOOK_ENDINGS)
+    ids = await some_jobs(store, 4 * READ_ENDINGS)
     for _ in range(5):
         await end(store, 1000)
     client.watches = client.reads = 0

@@ -10,7 +10,7 @@ from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import Job, encode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.transitions import HANDED_BYTES_MAX, Move, Slot, assign, enqueue, slot_of
-from coord.workers.worker.fetcher import handed, note_of, slot_key
+from coord.workers.worker.offers import assignment_key, handed, slot_key
 
 PLACES = Places()
 AT = PLACES.queue("q")
@@ -67,7 +67,7 @@ async def test_the_note_tells_the_claimed_key_exactly_as_it_is() -> None:
     (note,) = await world.under(AT.handed_to("w"))
     assert handed(AT, "w", note) == (b"0000", *await world.under(AT.held_by("w")))
     (held,) = await world.under(AT.held_by("w"))
-    assert note_of(AT, "w", held.key) == note.key
+    assert assignment_key(AT, "w", held.key) == note.key
 
 
 @in_loop

@@ -17,7 +17,7 @@ from coord.workers.jobs.store import JobStore
 async def test_each_job_is_found_once_in_order(seed, monkeypatch):
     chance = random.Random(seed)
     monkeypatch.setattr(newest, "FIRST_READ", 2)
-    monkeypatch.setattr(newest, "LOOKED_AT_MAX", chance.choice([3, 30, 1000]))
+    monkeypatch.setattr(newest, "SCANNED_MAX", chance.choice([3, 30, 1000]))
     store = JobStore(client := LocalCluster().client())
     worker = HandWorker(client, (await client.grant(10**6)).lease, store.places)
     ids = []

@@ -8,14 +8,14 @@ from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import LeaseRevoke
 from coord.testing.local import LocalCluster, in_loop
+from coord.workers.jobs.free_slots import QUEUES_MAX, FreeSlots
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.site import QUEUES_MAX, FreeSlots
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import Slot
 from coord.workers.testing.hand_timer import HandTimer
-from coord.workers.worker.fetcher import slot_key
+from coord.workers.worker.offers import slot_key
 
 PLACES = Places()
 AT = PLACES.queue("q")

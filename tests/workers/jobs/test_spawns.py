@@ -31,11 +31,11 @@ from coord.workers.child_protocol import Finished, Spawned
 from coord.workers.jobs.job import encode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.limits.chore import AdmissionChore
-from coord.workers.pipelines.job_explaining import explain_job
+from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.steward.spawns import SpawnChore
-from coord.workers.worker.committer import settling
 from coord.workers.worker.held_job import HeldJob, judge
+from coord.workers.worker.settlement import settlement_txn
 
 POLICIES = ["reject", "keep", "replace", "debounce"]
 GOLDEN = Path(__file__).parents[2] / "golden" / "spawn-entry-1.json"
@@ -262,7 +262,7 @@ class _World(JobWorld):
         outcome = Finished(1, 1, spawned=(Spawned("q", 4, value, policy, 0, unique),))
         verdict = judge(held, outcome, "w", self.in_ms(0), float)
         for _ in range(2):  # as after a lost answer
-            await self.client.txn(success=[settling(self.places, "w", held, verdict, 0, 0)])
+            await self.client.txn(success=[settlement_txn(self.places, "w", held, verdict, 0, 0)])
 
     async def run(self) -> list[object]:
         ran = []

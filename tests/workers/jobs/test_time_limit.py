@@ -9,8 +9,8 @@ from coord.testing.local import LocalCluster, in_loop
 from coord.workers.gates.conditions import Signal
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.waiting import time_limit
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.jobs.waits import time_limit
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 
 
@@ -22,7 +22,7 @@ async def _gate() -> tuple[Callable[[float], Awaitable[object]], str]:
 
 async def _pipeline() -> tuple[Callable[[float], Awaitable[object]], str]:
     pipelines = PipelineStore(LocalCluster().client())
-    made = await pipelines.start(Pipeline("p", (Stage("s", (Call("f"),)),)))
+    made = await pipelines.start(Pipeline("p", (Stage("s", (JobTemplate("f"),)),)))
     return (
         lambda limit_s: pipelines.wait(made, timeout_s=limit_s),
         f"pipeline {made} has not ended",

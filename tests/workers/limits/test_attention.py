@@ -6,13 +6,13 @@ import pytest
 
 from coord.client.racing import first_of
 from coord.testing.local import in_loop, settle
-from coord.workers.limits.chore import Attention
+from coord.workers.limits.chore import WorkQueue
 from coord.workers.testing.hand_timer import HandTimer
 
 
 @in_loop
 async def test_names_are_taken_once_however_often_they_were_called() -> None:
-    attention = Attention(HandTimer())
+    attention = WorkQueue(HandTimer())
     attention.call(["a", "b", "a"])
     attention.call(["a"])
     assert await attention.next(1) == ["a"]
@@ -22,7 +22,7 @@ async def test_names_are_taken_once_however_often_they_were_called() -> None:
 @in_loop
 async def test_a_name_comes_up_at_its_time_or_sooner_when_called() -> None:
     timer = HandTimer(0)
-    attention = Attention(timer)
+    attention = WorkQueue(timer)
     attention.call_at({"a": 10, "b": 20})
     waiting = asyncio.create_task(attention.next(5))
     await settle()
@@ -43,7 +43,7 @@ async def test_a_name_comes_up_at_its_time_or_sooner_when_called() -> None:
 @in_loop
 async def test_a_sooner_time_told_while_waiting_is_waited_for() -> None:
     timer = HandTimer(0)
-    attention = Attention(timer)
+    attention = WorkQueue(timer)
     attention.call_at({"a": 100})
     waiting = asyncio.create_task(attention.next(5))
     await settle()

@@ -4,9 +4,8 @@ import random
 
 import pytest
 
-from coord.workers.limits.rule import (
+from coord.workers.limits.bucket import (
     Bucket,
-    Rule,
     decode_bucket,
     encode_bucket,
     filled,
@@ -15,6 +14,7 @@ from coord.workers.limits.rule import (
     taken,
     tokens,
 )
+from coord.workers.limits.rule import Rule
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -11,8 +11,8 @@ from coord.testing.local import in_loop
 from coord.workers import Gate, Job, Order, Signal
 from coord.workers.jobs.features import announcing
 from coord.workers.jobs.transitions import admit_if
-from coord.workers.limits.rule import Bucket
-from coord.workers.pipelines.spec import Call
+from coord.workers.limits.bucket import Bucket
+from coord.workers.pipelines.spec import JobTemplate
 
 GOLDEN = json.loads((Path(__file__).parents[2] / "golden/admission.json").read_text())
 LIMITS = ("api", "@order.account.7")
@@ -22,7 +22,7 @@ VALUES = {
     ),
     "bucket": Bucket(-500, 1_700_000_000_000, 2),
     "gate": Gate("g", Signal("go"), "q", "empty", hold_returned=True),
-    "call": Call("f", order=Order("account.{id}", "skip")),
+    "call": JobTemplate("f", order=Order("account.{id}", "skip")),
 }
 
 

@@ -28,7 +28,7 @@ from coord.workers import (
 from coord.workers.jobs import order
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.limits.chore import AdmissionChore
-from coord.workers.limits.revoking import CLAIM_TIMEOUT_MS
+from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS
 
 ORDERED = Job("f", limits=("@order.a",))
 

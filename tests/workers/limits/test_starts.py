@@ -11,7 +11,7 @@ from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits import chore
 from coord.workers.limits.chore import AdmissionChore
-from coord.workers.limits.revoking import CLAIM_TIMEOUT_MS
+from coord.workers.limits.revoker import CLAIM_TIMEOUT_MS
 from coord.workers.limits.store import LimitStore, read_limits
 from coord.workers.steward.chore import make_moves_after
 

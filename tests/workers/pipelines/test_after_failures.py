@@ -18,8 +18,8 @@ from coord.workers import (
     template,
 )
 from coord.workers.errors import NothingToRetry
-from coord.workers.pipelines import forgetting, release
-from coord.workers.pipelines.spec import Call
+from coord.workers.pipelines import cleanup, release
+from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.testing.kit import Kit
 from tests.workers.pipelines.shop import Shop
 
@@ -129,7 +129,7 @@ def test_an_alert_is_told_what_failed_wherever_that_was(shop: Shop, broken: str)
 
 @pytest.mark.parametrize("named", ["each", "send"])
 def test_an_alert_is_told_of_a_stage_that_failed_without_a_job(shop: Shop, named: str) -> None:
-    call = Call(shop.step.name, limits=("for.{word[missing]}",))
+    call = JobTemplate(shop.step.name, limits=("for.{word[missing]}",))
     made = shop.start(
         Stage("scan", listed(shop.report.call([], []))),
         Stage("each", collect=Collect(("scan",), call, "word")),
@@ -169,7 +169,7 @@ def test_a_successful_stage_runs_anew_with_what_follows_but_only_on_request(
     shop_and_kit: tuple[Shop, Kit], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop, kit = shop_and_kit
-    monkeypatch.setattr(forgetting, "SLICE_JOBS", 1)
+    monkeypatch.setattr(cleanup, "SLICE_JOBS", 1)
     shop.broken = {"LOAD"}
     made = shop.start(
         shop.stage("first"),

@@ -8,9 +8,9 @@ from coord.testing.local import in_loop
 from coord.workers.gates.conditions import AllOf, Ended, JobThere, Signal, Size
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.run import decode_pipeline, encode
-from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 
-A = (Call("a"),)
+A = (JobTemplate("a"),)
 
 
 def _p(*stages: Stage) -> Pipeline:
@@ -30,26 +30,35 @@ BAD = [
         _p(
             Stage("r", A, after=("t",)),
             Stage("s", A, gate=AllOf((Size("r", 1),))),
-            Stage("t", for_each=ForEach("s", Call("b"), "x")),
+            Stage("t", for_each=ForEach("s", JobTemplate("b"), "x")),
         ),
         "circle: r -> t -> s -> r",
     ),
-    (_p(Stage("s", A), Stage("t", A, collect=Collect(("s",), Call("b")))), "one of jobs"),
-    (_p(Stage("s", A), Stage("t", collect=Collect((), Call("b")))), "collects from no stage"),
-    (_p(Stage("s", A), Stage("t", for_each=ForEach("s", Call("b"), ""))), "needs the argument"),
+    (_p(Stage("s", A), Stage("t", A, collect=Collect(("s",), JobTemplate("b")))), "one of jobs"),
+    (
+        _p(Stage("s", A), Stage("t", collect=Collect((), JobTemplate("b")))),
+        "collects from no stage",
+    ),
+    (
+        _p(Stage("s", A), Stage("t", for_each=ForEach("s", JobTemplate("b"), ""))),
+        "needs the argument",
+    ),
     (_p(Stage("s", A, gate=Size("s", 0))), "asks for nothing"),
     (_p(Stage("s", A, gate=JobThere("q:4"))), "job id 'q:4'"),
     (_p(Stage("s", A, gate=Signal("a b"))), "signal 'a b'"),
     (_p(Stage("s", A, on_failure="retry")), "retries go with"),
     (_p(Stage("s", A, retries=1)), "retries go with"),
     (_p(Stage("s", A, feeds=("t",)), Stage("t")), "does not wait for its end"),
-    (_p(Stage("s", (Call(""),))), "stage 's', job 0: a job's name"),
-    (_p(Stage("s", (Call("a", queue="a/b"),))), "queue 'a/b'"),
-    (_p(Stage("s", (Call("a", priority=10),))), "priority 10"),
-    (_p(Stage("s", (Call("a", limits=("{x}",)),))), "'{x}' cannot be filled in"),
-    (_p(Stage("s", (Call("a", attempts_max=0),))), "attempts_max 0"),
-    (_p(Stage("s", (Call("a", {"x": "y" * 600_000}),))), "bytes are allowed|524288 are allowed"),
-    (_p(Stage("s", (Call("a", {"x": object()}),))), "cannot be kept"),
+    (_p(Stage("s", (JobTemplate(""),))), "stage 's', job 0: a job's name"),
+    (_p(Stage("s", (JobTemplate("a", queue="a/b"),))), "queue 'a/b'"),
+    (_p(Stage("s", (JobTemplate("a", priority=10),))), "priority 10"),
+    (_p(Stage("s", (JobTemplate("a", limits=("{x}",)),))), "'{x}' cannot be filled in"),
+    (_p(Stage("s", (JobTemplate("a", attempts_max=0),))), "attempts_max 0"),
+    (
+        _p(Stage("s", (JobTemplate("a", {"x": "y" * 600_000}),))),
+        "bytes are allowed|524288 are allowed",
+    ),
+    (_p(Stage("s", (JobTemplate("a", {"x": object()}),))), "cannot be kept"),
     (_p(*(Stage(f"s{n}", A) for n in range(201))), "201 stages"),
 ]
 
@@ -66,7 +75,7 @@ async def test_what_cannot_run_is_refused_by_name(pipeline: Pipeline, said: str)
 def test_stages_may_be_named_in_any_order_and_feed_those_after_them() -> None:
     check(
         _p(
-            Stage("last", collect=Collect(("mid",), Call("c"))),
+            Stage("last", collect=Collect(("mid",), JobTemplate("c"))),
             Stage("mid", after=("first",)),
             Stage("first", A, feeds=("mid", "last")),
         )
@@ -81,5 +90,7 @@ def test_what_is_no_pipeline_is_told_as_such(value: bytes) -> None:
 
 @pytest.mark.parametrize("arg", [1, "text", [1, {"a": None}], b"\x00\xff"])
 def test_arguments_come_back_as_they_were(arg: object) -> None:
-    pipeline = _p(Stage("s", (Call("a", {"x": arg}),), gate=AllOf((Signal("go"), Size("s", 1)))))
+    pipeline = _p(
+        Stage("s", (JobTemplate("a", {"x": arg}),), gate=AllOf((Signal("go"), Size("s", 1))))
+    )
     assert decode_pipeline(encode(pipeline)) == pipeline

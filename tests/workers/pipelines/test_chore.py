@@ -7,15 +7,19 @@ from coord.testing.local import in_loop, settle
 from coord.workers.gates.conditions import AllOf, AnyOf, Signal, Size, Time
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import RunState, StageState
-from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.testing.hand_timer import START_UNIX_MS
 
 THREE = Pipeline(
     "build",
     (
-        Stage("scan", (Call("scan"),)),
-        Stage("parse", (Call("parse", {"n": 1}), Call("parse", {"n": 2})), after=("scan",)),
-        Stage("merge", (Call("merge"),), after=("parse",)),
+        Stage("scan", (JobTemplate("scan"),)),
+        Stage(
+            "parse",
+            (JobTemplate("parse", {"n": 1}), JobTemplate("parse", {"n": 2})),
+            after=("scan",),
+        ),
+        Stage("merge", (JobTemplate("merge"),), after=("parse",)),
     ),
 )
 
@@ -37,9 +41,11 @@ async def test_a_result_of_each_job_makes_a_job_and_one_job_gets_all_results() -
     spec = Pipeline(
         "index",
         (
-            Stage("scan", (Call("scan"),)),
-            Stage("parse", for_each=ForEach("scan", Call("parse", {"lang": "en"}), "path")),
-            Stage("merge", collect=Collect(("parse",), Call("merge"), "counts"), id_arg="run"),
+            Stage("scan", (JobTemplate("scan"),)),
+            Stage("parse", for_each=ForEach("scan", JobTemplate("parse", {"lang": "en"}), "path")),
+            Stage(
+                "merge", collect=Collect(("parse",), JobTemplate("merge"), "counts"), id_arg="run"
+            ),
         ),
     )
     world = PipelineWorld()
@@ -63,9 +69,9 @@ async def test_a_result_of_each_job_makes_a_job_and_one_job_gets_all_results() -
 
 @in_loop
 async def test_a_limit_is_named_by_an_argument_when_that_is_there() -> None:
-    call = Call("parse", limits=("{disk[name]}.{lang}",), args={"lang": "en"})
+    call = JobTemplate("parse", limits=("{disk[name]}.{lang}",), args={"lang": "en"})
     spec = Pipeline(
-        "p", (Stage("a", (Call("scan"),)), Stage("b", for_each=ForEach("a", call, "disk")))
+        "p", (Stage("a", (JobTemplate("scan"),)), Stage("b", for_each=ForEach("a", call, "disk")))
     )
     world = PipelineWorld()
     async with world.steward():
@@ -84,8 +90,8 @@ async def test_a_failed_job_stops_the_pipeline_and_ends_what_waits_and_what_runs
     spec = Pipeline(
         "p",
         (
-            Stage("one", (Call("a"), Call("b"), Call("c"))),
-            Stage("two", (Call("d"),), after=("one",)),
+            Stage("one", (JobTemplate("a"), JobTemplate("b"), JobTemplate("c"))),
+            Stage("two", (JobTemplate("d"),), after=("one",)),
         ),
     )
     world = PipelineWorld()
@@ -112,8 +118,8 @@ async def test_failures_do_not_matter_where_the_stage_says_so() -> None:
     spec = Pipeline(
         "p",
         (
-            Stage("one", (Call("a"), Call("b")), on_failure="continue"),
-            Stage("two", (Call("c"),), after=("one",)),
+            Stage("one", (JobTemplate("a"), JobTemplate("b")), on_failure="continue"),
+            Stage("two", (JobTemplate("c"),), after=("one",)),
         ),
     )
     world = PipelineWorld()
@@ -129,7 +135,9 @@ async def test_failures_do_not_matter_where_the_stage_says_so() -> None:
 
 @in_loop
 async def test_a_stage_tries_failed_jobs_anew_for_as_many_rounds_as_it_says() -> None:
-    spec = Pipeline("p", (Stage("one", (Call("a"), Call("b")), on_failure="retry", retries=2),))
+    spec = Pipeline(
+        "p", (Stage("one", (JobTemplate("a"), JobTemplate("b")), on_failure="retry", retries=2),)
+    )
     world = PipelineWorld()
     async with world.steward():
         made = await world.store.start(spec)
@@ -152,9 +160,9 @@ async def test_a_gate_opens_a_stage_by_signal_or_size_and_time() -> None:
     spec = Pipeline(
         "p",
         (
-            Stage("one", (Call("a"), Call("a"), Call("a"))),
-            Stage("two", (Call("b"),), gate=AllOf((Size("one", 2), Time(soon)))),
-            Stage("three", (Call("c"),), gate=AnyOf((Signal("go"), Time(soon + 1)))),
+            Stage("one", (JobTemplate("a"), JobTemplate("a"), JobTemplate("a"))),
+            Stage("two", (JobTemplate("b"),), gate=AllOf((Size("one", 2), Time(soon)))),
+            Stage("three", (JobTemplate("c"),), gate=AnyOf((Signal("go"), Time(soon + 1)))),
         ),
     )
     world = PipelineWorld()
@@ -194,8 +202,8 @@ async def test_retried_it_puts_back_what_did_not_end_well_and_nothing_else(stage
     spec = Pipeline(
         "p",
         (
-            Stage("one", (Call("a"), Call("b"), Call("c"), Call("d"))),
-            Stage("two", (Call("e"),), after=("one",)),
+            Stage("one", (JobTemplate("a"), JobTemplate("b"), JobTemplate("c"), JobTemplate("d"))),
+            Stage("two", (JobTemplate("e"),), after=("one",)),
         ),
     )
     world = PipelineWorld()

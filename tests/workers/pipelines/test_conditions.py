@@ -24,7 +24,7 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.testing.kit import Kit
 from tests.workers.pipelines.shop import Shop
 
@@ -156,7 +156,7 @@ def test_a_stage_fails_if_the_pipeline_it_waits_for_is_deleted(shop: Shop, kit: 
 
 
 def _waiting(gate: Condition) -> Pipeline:
-    return Pipeline("p", (Stage("s", (Call("f"),), gate=gate),))
+    return Pipeline("p", (Stage("s", (JobTemplate("f"),), gate=gate),))
 
 
 @pytest.mark.parametrize(

@@ -11,14 +11,14 @@ from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.pipelines import release
 from coord.workers.pipelines.run import Run, RunState
-from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 
 SPEC = Pipeline(
     "p",
     (
-        Stage("scan", (Call("scan"), Call("broken")), on_failure="retry", retries=1),
-        Stage("parse", for_each=ForEach("scan", Call("parse"), "path")),
-        Stage("merge", collect=Collect(("parse",), Call("merge"), "counts")),
+        Stage("scan", (JobTemplate("scan"), JobTemplate("broken")), on_failure="retry", retries=1),
+        Stage("parse", for_each=ForEach("scan", JobTemplate("parse"), "path")),
+        Stage("merge", collect=Collect(("parse",), JobTemplate("merge"), "counts")),
     ),
 )
 RESULTS: dict[str, object] = {"scan": ["a", "b", "c", "d", "e"], "parse": 1, "broken": []}

@@ -4,26 +4,26 @@ import msgspec
 import pytest
 from attrs import evolve
 
-from coord.workers.gates.conditions import AnyOf, Ended, Given, Signal, Size, Time
+from coord.workers.gates.conditions import AnyOf, Ended, Signal, SignalRecord, Size, Time
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.plan import (
     EndJobs,
     Facts,
     Release,
     Revive,
-    Tally,
     Work,
     advance,
     newly_ended,
-    next_look,
+    next_check_unix_ms,
     next_work,
     verdict,
 )
 from coord.workers.pipelines.run import Run, RunState, StageRun, StageState
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.tally import Tally
 
 NOW = 1_000
-A, B = (Call("a"),), (Call("b"),)
+A, B = (JobTemplate("a"),), (JobTemplate("b"),)
 TWO = Pipeline("p", (Stage("one", A), Stage("two", B, after=("one",))))
 
 
@@ -43,7 +43,7 @@ def _tally(open_count: int = 0, done: int = 0, dead: int = 0) -> Tally:
 
 def _facts(
     tallies: dict[str, Tally] | None = None,
-    signals: dict[str, Given] | None = None,
+    signals: dict[str, SignalRecord] | None = None,
     cancel: str | None = None,
 ) -> Facts:
     known = tallies or {}
@@ -151,7 +151,7 @@ def test_a_stage_that_ended_well_while_the_pipeline_stopped_is_done() -> None:
     [
         (_facts(), False),
         (_facts({"one": _tally(1, 2)}), True),
-        (_facts(signals={"go": Given(5, "ann")}), True),
+        (_facts(signals={"go": SignalRecord(5, "ann")}), True),
     ],
 )
 def test_a_gate_holds_a_stage_until_its_condition_holds(facts: Facts, opens: bool) -> None:
@@ -160,13 +160,15 @@ def test_a_gate_holds_a_stage_until_its_condition_holds(facts: Facts, opens: boo
     run = _run(one=R, two=W).with_stage("one", StageRun(R, released=9, opened_unix_ms=1))
     after = advance(spec, run, facts)
     assert (after.stages["two"].state is P) == opens
-    assert next_look(spec, after, NOW) == (None if opens else NOW + 7)
+    assert next_check_unix_ms(spec, after, NOW) == (None if opens else NOW + 7)
 
 
 def test_the_verdict_tells_what_is_waited_for_and_who_satisfied_it() -> None:
     stage = Stage("two", B, after=("one",), gate=Signal("go"))
     spec = Pipeline("p", (Stage("one", A), stage))
-    found = verdict(stage, _run(one=R, two=W), _facts(signals={"go": Given(5, "ann", "now")}))
+    found = verdict(
+        stage, _run(one=R, two=W), _facts(signals={"go": SignalRecord(5, "ann", "now")})
+    )
     assert list(found.lines()) == [
         "no  all of: 1 of 2",
         "  no  stage one has ended well",

@@ -10,16 +10,16 @@ from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.transitions import enqueue
-from coord.workers.pipelines.plan import Tally
 from coord.workers.pipelines.progress import GroupProgress, PipelineProgress, Rollup, roll_up
-from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.tally import Tally
 
 SPEC = Pipeline(
     "p",
     (
-        Stage("scan", (Call("scan"), Call("scan"))),
-        Stage("parse", for_each=ForEach("scan", Call("parse"), "path")),
-        Stage("merge", collect=Collect(("parse",), Call("merge"))),
+        Stage("scan", (JobTemplate("scan"), JobTemplate("scan"))),
+        Stage("parse", for_each=ForEach("scan", JobTemplate("parse"), "path")),
+        Stage("merge", collect=Collect(("parse",), JobTemplate("merge"))),
     ),
 )
 

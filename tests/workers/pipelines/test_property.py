@@ -26,8 +26,8 @@ from coord.workers.jobs.transitions import enqueue
 from coord.workers.pipelines import release
 from coord.workers.pipelines.keys import stage_of
 from coord.workers.pipelines.run import RunState, StageState
-from coord.workers.pipelines.spawning import adding, joined
-from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
+from coord.workers.pipelines.spawns import adding, joined
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 
 SEEDS = range(100)
 STEPS = 40
@@ -198,10 +198,10 @@ def _pipeline(random: random.Random) -> Pipeline:
 def _sources(random: random.Random, name: str, before: tuple[str, ...]) -> dict[str, object]:
     kind = random.choice(("jobs", "jobs", "for_each", "collect")) if before else "jobs"
     if kind == "for_each":
-        return {"for_each": ForEach(before[0], Call("each"), "x")}
+        return {"for_each": ForEach(before[0], JobTemplate("each"), "x")}
     if kind == "collect":
-        return {"collect": Collect(before, Call("all"), "results")}
-    calls = tuple(Call("listed", {"x": f"{name}.{n}"}) for n in range(random.randint(1, 5)))
+        return {"collect": Collect(before, JobTemplate("all"), "results")}
+    calls = tuple(JobTemplate("listed", {"x": f"{name}.{n}"}) for n in range(random.randint(1, 5)))
     return {"jobs": calls}
 
 

@@ -14,10 +14,10 @@ from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.run import RunState, StageState
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.steward.steward import PAUSE_MS_MIN, Steward
 
-PAIR = Pipeline("p", (Stage("s", (Call("a"), Call("b")), on_failure="continue"),))
+PAIR = Pipeline("p", (Stage("s", (JobTemplate("a"), JobTemplate("b")), on_failure="continue"),))
 
 
 class _LateReads(LocalClient):
@@ -124,7 +124,9 @@ async def test_a_job_whose_record_was_purged_cannot_be_put_back_and_says_so() ->
     world = PipelineWorld()
     jobs = JobStore(world.client, world.places, world.timer)
     async with world.steward():
-        made = await world.store.start(Pipeline("p", (Stage("s", (Call("a"), Call("b"))),)))
+        made = await world.store.start(
+            Pipeline("p", (Stage("s", (JobTemplate("a"), JobTemplate("b"))),))
+        )
         worker = await world.worker()
         dead, other = await world.take(worker)
         await worker.bury(dead)

@@ -34,14 +34,18 @@ from coord.workers.jobs.job import NOT_INLINE, RESULT_BYTES_MAX, decode_ending, 
 from coord.workers.pipelines import result_pages
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.result_pages import LIST_BYTES_MAX, LIST_ITEMS_MAX, paginate
-from coord.workers.pipelines.spec import Call
+from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.worker.committer import Committer
 from coord.workers.worker.held_job import HeldJob, Settled, judge
 
 GOLDEN = Path(__file__).parents[2] / "golden" / "result-pages-1.json"
 LONG = [f"/data/müller/{n}/".ljust(4_000, "x") for n in range(300)]
 FAN_OUT = Pipeline(
-    "p", (Stage("scan", (Call("scan"),)), Stage("parse", for_each=ForEach("scan", Call("f"), "p")))
+    "p",
+    (
+        Stage("scan", (JobTemplate("scan"),)),
+        Stage("parse", for_each=ForEach("scan", JobTemplate("f"), "p")),
+    ),
 )
 
 
@@ -209,7 +213,7 @@ class _Scanner:
         async with asyncio.TaskGroup() as group:
             committer.open(group)
             committer.settle(self.held, judge(self.held, outcome, "w", 0, float))
-            await committer.quiet()
+            await committer.wait_idle()
 
     def wanted(self) -> list[Any]:
         return []

@@ -10,10 +10,10 @@ from coord.recipes.mirror import Mirror
 from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop
 from coord.workers import App, NoRetry, Pipeline, Stage, listed
-from coord.workers.pipelines import explaining as counting
+from coord.workers.pipelines import explanation as counting
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker import session
-from coord.workers.worker.child_pool import Pace
+from coord.workers.worker.child_pool import RunTimes
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
@@ -21,7 +21,7 @@ from coord.workers.worker.worker import Worker
 
 @pytest.fixture(autouse=True)
 def claiming_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Pace, "ahead", lambda self, slots: 10)
+    monkeypatch.setattr(RunTimes, "ahead", lambda self, slots: 10)
     monkeypatch.setattr(session, "KEEP_S", 1000)
 
 

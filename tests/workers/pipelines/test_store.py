@@ -17,12 +17,12 @@ from coord.workers.errors import (
     PipelineRuns,
     UnknownPipeline,
 )
-from coord.workers.pipelines import forgetting, starting
+from coord.workers.pipelines import cleanup, start
 from coord.workers.pipelines.run import RunState
-from coord.workers.pipelines.spec import Call, Collect, Pipeline, Stage
+from coord.workers.pipelines.spec import Collect, JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 
-ONE = Pipeline("p", (Stage("s", (Call("a"),)),), keep_ms=5_000)
+ONE = Pipeline("p", (Stage("s", (JobTemplate("a"),)),), keep_ms=5_000)
 NOBODY = "0" * 20
 
 
@@ -53,7 +53,7 @@ class _Dies(LocalClient):
 
 
 def _many(count: int) -> Pipeline:
-    return Pipeline("many", (Stage("s", tuple(Call("a", {"n": n}) for n in range(count))),))
+    return Pipeline("many", (Stage("s", tuple(JobTemplate("a", {"n": n}) for n in range(count))),))
 
 
 @in_loop
@@ -76,14 +76,14 @@ async def test_many_jobs_are_written_in_pages_and_enqueued_in_their_order() -> N
 async def test_a_starter_that_dies_half_way_leaves_nothing(
     writes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(starting, "SPEC_BYTES_MAX", 0)
-    monkeypatch.setattr(starting, "PAGE_BYTES", 100)
+    monkeypatch.setattr(start, "SPEC_BYTES_MAX", 0)
+    monkeypatch.setattr(start, "PAGE_BYTES", 100)
     world = PipelineWorld()
     store = PipelineStore(_Dies(world.cluster, writes), world.places, world.timer)
     with pytest.raises(MaybeDone):
         await store.start(_many(10))
     assert await world.count(b"coord/pipeline/live/") == 0
-    world.cluster.advance(2 * starting.DRAFT_TTL_MS)
+    world.cluster.advance(2 * start.DRAFT_TTL_MS)
     assert await world.count(b"coord/") == 0
 
 
@@ -130,7 +130,7 @@ async def test_listed_they_come_by_page_and_by_whether_they_live() -> None:
 
 @in_loop
 async def test_after_its_time_nothing_is_left_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(starting, "SPEC_BYTES_MAX", 0)
+    monkeypatch.setattr(start, "SPEC_BYTES_MAX", 0)
     world = PipelineWorld()
     async with world.steward():
         made = await world.store.start(ONE, once="monday")
@@ -167,7 +167,7 @@ class _NotesDeletes(LocalClient):
 
 @in_loop
 async def test_what_many_jobs_left_goes_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(forgetting, "SLICE_KEYS", 7)
+    monkeypatch.setattr(cleanup, "SLICE_KEYS", 7)
     world = PipelineWorld()
     client = _NotesDeletes(world.cluster)
     async with world.steward():
@@ -246,7 +246,10 @@ async def test_results_that_do_not_fit_into_a_job_fail_the_stage_that_collects_t
     world = PipelineWorld()
     spec = Pipeline(
         "p",
-        (Stage("s", (Call("a"), Call("a"))), Stage("t", collect=Collect(("s",), Call("b"), "x"))),
+        (
+            Stage("s", (JobTemplate("a"), JobTemplate("a"))),
+            Stage("t", collect=Collect(("s",), JobTemplate("b"), "x")),
+        ),
     )
     async with world.steward():
         made = await world.store.start(spec)

@@ -8,7 +8,15 @@ import pytest
 from coord.errors import Misuse
 from coord.workers.jobs.job import Attempt, Job
 from coord.workers.schedules.checks import JOB_BYTES_MAX, check_schedule, decode_schedule
-from coord.workers.schedules.schedule import Cron, Every, Once, Schedule, State, decode, encode
+from coord.workers.schedules.schedule import (
+    Cron,
+    Every,
+    Once,
+    Schedule,
+    ScheduleState,
+    decode,
+    encode,
+)
 
 GOOD = Schedule("s", Job("f"), Cron("* * * * *"))
 
@@ -60,7 +68,7 @@ def test_a_good_one_passes_and_comes_back_as_it_was() -> None:
 @pytest.mark.parametrize("value", [b"", b"{}", b"\xff\xff", b"[1]", b'{"name":"s"}'])
 def test_what_is_no_schedule_is_none(value: bytes) -> None:
     assert decode_schedule(value) is None
-    assert decode(value, State) is None or value == b""
+    assert decode(value, ScheduleState) is None or value == b""
 
 
 def test_a_kept_schedule_that_could_not_be_set_is_none() -> None:

@@ -8,10 +8,17 @@ from coord.protocol.requests import Txn
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.checks import JOB_BYTES_MAX, check_schedule
-from coord.workers.schedules.firing import Known, take
+from coord.workers.schedules.firing import ScheduleSnapshot, take
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.plan import DUES_MAX, plan
-from coord.workers.schedules.schedule import Backfill, Every, Overlap, Schedule, State, encode
+from coord.workers.schedules.schedule import (
+    Backfill,
+    Every,
+    Overlap,
+    Schedule,
+    ScheduleState,
+    encode,
+)
 from coord.workers.steward.chore import MOVES_BYTES
 
 PLACES = SchedulePlaces(Places())
@@ -24,8 +31,8 @@ def test_the_largest_step_there_can_be_fits_into_one_request_beside_others(
     job = Job("f", {"text": "x" * (JOB_BYTES_MAX - 100)}, limits=("l",))
     schedule = Schedule("s" * 100, job, Every(1_000), overlap=Overlap.ALLOW, expires_ms=1)
     check_schedule(schedule)
-    state = State(0)
-    known = Known(schedule, 1, state, encode(state), None, backfill)
+    state = ScheduleState(0)
+    known = ScheduleSnapshot(schedule, 1, state, encode(state), None, backfill)
     made = plan(schedule, state, None, backfill, 10**6)
     assert made is not None
     assert len(made.fires) == DUES_MAX
@@ -36,12 +43,12 @@ def test_the_largest_step_there_can_be_fits_into_one_request_beside_others(
 
 def test_a_step_is_guarded_by_all_it_was_decided_from() -> None:
     schedule = Schedule("s", Job("f"), Every(1_000))
-    state = State(0)
-    known = Known(schedule, 7, state, encode(state))
+    state = ScheduleState(0)
+    known = ScheduleSnapshot(schedule, 7, state, encode(state))
     made = plan(schedule, state, None, None, 1_000)
     assert made is not None
     move, after = take(PLACES, known, made, 1_000)
-    assert after == State(1_000, firings=1)
+    assert after == ScheduleState(1_000, firings=1)
     assert set(move.compare) == {
         ops.modified(PLACES.spec("s"), "==", 7),
         ops.value(PLACES.state("s"), "==", encode(state)),

@@ -12,7 +12,7 @@ from coord.workers import (
     Stage,
 )
 from coord.workers.errors import NotEnded
-from coord.workers.pipelines.spec import Call
+from coord.workers.pipelines.spec import JobTemplate
 from coord.workers.schedules.schedule import Overlap
 from coord.workers.testing.kit import Kit
 from tests.workers.pipelines.shop import Shop
@@ -70,7 +70,7 @@ def test_a_pipeline_that_an_older_steward_has_ended_does_not_block_its_schedule(
 
 def test_bytes_are_kept_and_what_cannot_apply_or_fit_is_refused() -> None:
     def with_data(data: bytes) -> Pipeline:
-        return Pipeline("p", (Stage("s", (Call("f", {"data": data}),)),))
+        return Pipeline("p", (Stage("s", (JobTemplate("f", {"data": data}),)),))
 
     app = App()
     with Kit(app) as kit:

@@ -23,7 +23,7 @@ from coord.workers.schedules.schedule import (
     Every,
     Overlap,
     Schedule,
-    State,
+    ScheduleState,
 )
 from coord.workers.schedules.times import dues
 
@@ -36,29 +36,33 @@ def _with(**changes: Any) -> Schedule:
 
 
 def test_nothing_is_to_do_before_the_next_due_time() -> None:
-    state = State(5_000)
+    state = ScheduleState(5_000)
     assert plan(SECONDLY, state, None, None, 5_999) is None
     assert wake_unix_ms(SECONDLY, state) == 6_000
     made = plan(SECONDLY, state, None, None, 6_000)
     assert made is not None
-    assert (made.fires, made.state) == ((Fire(6_000, Cause.DUE),), State(6_000))
+    assert (made.fires, made.state) == ((Fire(6_000, Cause.DUE),), ScheduleState(6_000))
 
 
 def test_a_paused_schedule_has_nothing_to_do_and_no_time() -> None:
     paused = _with(paused=True)
-    assert plan(paused, State(0, buffered_unix_ms=5), None, None, 10**9) is None
-    assert wake_unix_ms(paused, State(0)) is None
+    assert plan(paused, ScheduleState(0, buffered_unix_ms=5), None, None, 10**9) is None
+    assert wake_unix_ms(paused, ScheduleState(0)) is None
 
 
 @pytest.mark.parametrize(
     ("overlap", "buffered", "expected"),
     [
-        (Overlap.SKIP, 0, State(6_000, skipped=1, skipped_in_a_row=1, last_skipped_unix_ms=6_000)),
-        (Overlap.QUEUE, 0, State(6_000, buffered_unix_ms=6_000)),
+        (
+            Overlap.SKIP,
+            0,
+            ScheduleState(6_000, skipped=1, skipped_in_a_row=1, last_skipped_unix_ms=6_000),
+        ),
+        (Overlap.QUEUE, 0, ScheduleState(6_000, buffered_unix_ms=6_000)),
         (
             Overlap.QUEUE,
             4_000,
-            State(
+            ScheduleState(
                 6_000,
                 buffered_unix_ms=4_000,
                 skipped=1,
@@ -69,12 +73,12 @@ def test_a_paused_schedule_has_nothing_to_do_and_no_time() -> None:
         (
             Overlap.CANCEL_OLD,
             0,
-            State(6_000, buffered_unix_ms=6_000, asked_to_end=str(STANDING)),
+            ScheduleState(6_000, buffered_unix_ms=6_000, asked_to_end=str(STANDING)),
         ),
         (
             Overlap.CANCEL_OLD,
             4_000,
-            State(
+            ScheduleState(
                 6_000,
                 buffered_unix_ms=6_000,
                 asked_to_end=str(STANDING),
@@ -86,9 +90,9 @@ def test_a_paused_schedule_has_nothing_to_do_and_no_time() -> None:
     ],
 )
 def test_a_due_time_that_meets_the_job_before_it_gives_way_as_the_policy_says(
-    overlap: Overlap, buffered: int, expected: State
+    overlap: Overlap, buffered: int, expected: ScheduleState
 ) -> None:
-    state = State(5_000, buffered_unix_ms=buffered)
+    state = ScheduleState(5_000, buffered_unix_ms=buffered)
     made = plan(_with(overlap=overlap), state, STANDING, None, 6_000)
     assert made is not None
     assert (made.fires, made.state) == ((), expected)
@@ -97,7 +101,7 @@ def test_a_due_time_that_meets_the_job_before_it_gives_way_as_the_policy_says(
 
 def test_a_job_is_asked_to_end_only_once() -> None:
     schedule = _with(overlap=Overlap.CANCEL_OLD)
-    state = State(5_000, buffered_unix_ms=4_000, asked_to_end=str(STANDING))
+    state = ScheduleState(5_000, buffered_unix_ms=4_000, asked_to_end=str(STANDING))
     made = plan(schedule, state, STANDING, None, 6_000)
     assert made is not None
     assert not made.cancel
@@ -106,18 +110,18 @@ def test_a_job_is_asked_to_end_only_once() -> None:
 
 def test_what_was_buffered_is_fired_before_anything_else() -> None:
     schedule = _with(overlap=Overlap.QUEUE)
-    made = plan(schedule, State(5_000, buffered_unix_ms=4_000), None, None, 9_000)
+    made = plan(schedule, ScheduleState(5_000, buffered_unix_ms=4_000), None, None, 9_000)
     assert made is not None
-    assert (made.fires, made.state) == ((Fire(4_000, Cause.BUFFERED),), State(5_000))
+    assert (made.fires, made.state) == ((Fire(4_000, Cause.BUFFERED),), ScheduleState(5_000))
 
 
 def test_a_backfill_goes_part_by_part_and_leaves_the_state_alone() -> None:
     backfill: Backfill | None = Backfill(0, 40_000)
     parts = []
     while backfill is not None:
-        made = plan(SECONDLY, State(90_000), None, backfill, 90_500)
+        made = plan(SECONDLY, ScheduleState(90_000), None, backfill, 90_500)
         assert made is not None
-        assert made.state == State(90_000)
+        assert made.state == ScheduleState(90_000)
         parts.append(len(made.fires))
         backfill = made.backfill
     assert parts == [DUES_MAX, 40 - DUES_MAX, 0]
@@ -137,7 +141,7 @@ _policies = st.builds(
 def test_step_by_step_every_due_time_is_accounted_for_once(
     schedule: Schedule, stands: bool, waits: list[int]
 ) -> None:
-    state, now, fired = State(0), 0, list[int]()
+    state, now, fired = ScheduleState(0), 0, list[int]()
     standing = STANDING if stands and schedule.overlap is not Overlap.ALLOW else None
     for wait in waits:
         now += wait
@@ -165,39 +169,39 @@ def test_step_by_step_every_due_time_is_accounted_for_once(
 
 def test_an_edit_of_the_rule_counts_what_was_due_before_it_as_missed() -> None:
     new = _with(rule=Every(5_000))
-    assert after_edit(SECONDLY, State(5_000), new, 8_500) == State(8_500, missed=3)
+    assert after_edit(SECONDLY, ScheduleState(5_000), new, 8_500) == ScheduleState(8_500, missed=3)
 
 
 def test_an_edit_of_anything_else_leaves_the_state_alone() -> None:
-    state = State(5_000, firings=3)
+    state = ScheduleState(5_000, firings=3)
     assert after_edit(SECONDLY, state, _with(priority=9), 8_500) == state
 
 
 def test_a_pause_is_nobodys_miss() -> None:
     paused = _with(paused=True)
-    state = after_edit(SECONDLY, State(5_000), paused, 5_500)
-    assert state == State(5_500)
-    assert after_edit(paused, state, SECONDLY, 99_000) == State(99_000)
+    state = after_edit(SECONDLY, ScheduleState(5_000), paused, 5_500)
+    assert state == ScheduleState(5_500)
+    assert after_edit(paused, state, SECONDLY, 99_000) == ScheduleState(99_000)
 
 
 def test_the_clock_of_an_editor_never_takes_back_what_is_settled() -> None:
-    assert after_edit(SECONDLY, State(5_000), None, 1_000) == State(5_000)
-    assert after_edit(None, State(5_000), SECONDLY, 1_000) == State(5_000)
+    assert after_edit(SECONDLY, ScheduleState(5_000), None, 1_000) == ScheduleState(5_000)
+    assert after_edit(None, ScheduleState(5_000), SECONDLY, 1_000) == ScheduleState(5_000)
 
 
 @pytest.mark.parametrize("new", [None, _with(overlap=Overlap.SKIP)])
 def test_what_is_buffered_is_skipped_where_nothing_may_wait_any_more(new: Schedule | None) -> None:
     old = _with(overlap=Overlap.QUEUE)
-    state = State(5_000, buffered_unix_ms=4_000, asked_to_end="x")
-    assert after_edit(old, state, new, 5_000) == State(
+    state = ScheduleState(5_000, buffered_unix_ms=4_000, asked_to_end="x")
+    assert after_edit(old, state, new, 5_000) == ScheduleState(
         5_000, skipped=1, skipped_in_a_row=1, last_skipped_unix_ms=4_000
     )
 
 
 def test_what_a_clock_hours_ahead_has_settled_is_due_again_at_its_time() -> None:
     now, ahead = 1_000_000, 8 * 3_600_000
-    made = plan(SECONDLY, State(now + ahead, firings=3), None, None, now)
+    made = plan(SECONDLY, ScheduleState(now + ahead, firings=3), None, None, now)
     assert made is not None
-    assert (made.fires, made.state) == ((), State(now, firings=3))
+    assert (made.fires, made.state) == ((), ScheduleState(now, firings=3))
     assert wake_unix_ms(SECONDLY, made.state) == now + 1_000
-    assert plan(SECONDLY, State(now + AHEAD_MS_MAX), None, None, now) is None
+    assert plan(SECONDLY, ScheduleState(now + AHEAD_MS_MAX), None, None, now) is None

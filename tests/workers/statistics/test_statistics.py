@@ -11,9 +11,9 @@ from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers import App, Kit
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.store import JobStore
-from coord.workers.statistics import writing
 from coord.workers.statistics.counts import PERIOD_MS, bucket_of, quantile_ms, total
-from coord.workers.statistics.reading import StatisticsReader, deployments
+from coord.workers.statistics.reader import StatisticsReader, deployments
+from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker_registry import WorkerEntry
 
 
@@ -64,7 +64,7 @@ async def test_counts_outlast_an_outage_and_a_new_release_is_marked():
     now = timer.now_unix_ms()
     for tag, at in (("1.3", now - 9 * PERIOD_MS), ("1.4", now), ("1.4", now + 1)):
         entry = WorkerEntry("w", "", 1, "", ("q",), 1, (tag,), at)
-        writer = writing.StatisticsWriter(client, timer, partial(copy, entry))
+        writer = StatisticsWriter(client, timer, partial(copy, entry))
         writer.attempt("q", Job("f"), at - 5, at).done += 1
         for client.is_down in (True, False):
             await writer.write(store.places)

@@ -13,8 +13,8 @@ from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.transitions import Move
 from coord.workers.steward import chore as moving
+from coord.workers.steward.bulk_reads import KEYS_MAX, read_keys
 from coord.workers.steward.chore import make_moves
-from coord.workers.steward.reading import KEYS_MAX, read_keys
 
 
 class _Counting(LocalClient):

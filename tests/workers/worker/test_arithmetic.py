@@ -5,7 +5,7 @@ import pytest
 from coord.workers.child.attempt import BadResult, encode_result
 from coord.workers.child_protocol import Tail
 from coord.workers.jobs.job import Backoff
-from coord.workers.worker.child_pool import AHEAD_IN_CHILD_MAX, AHEAD_IN_WORKER_MAX, Pace
+from coord.workers.worker.child_pool import AHEAD_IN_CHILD_MAX, AHEAD_IN_WORKER_MAX, RunTimes
 from coord.workers.worker.fetcher import shares
 from coord.workers.worker.held_job import wait_ms
 
@@ -36,12 +36,12 @@ def test_room_goes_to_the_first_queue_or_to_all_alike_in_turns() -> None:
 
 
 def test_short_jobs_are_fetched_ahead_and_long_ones_never() -> None:
-    pace = Pace()
+    pace = RunTimes()
     assert (pace.depth("f"), pace.ahead(4)) == (1, 0)
     for _ in range(100):
-        pace.note("short", 20)
+        pace.record("short", 20)
     assert (pace.depth("short"), pace.ahead(4)) == (AHEAD_IN_CHILD_MAX, AHEAD_IN_WORKER_MAX)
-    pace.note("short", 1_000_000)
+    pace.record("short", 1_000_000)
     assert (pace.depth("short"), pace.ahead(4)) == (1, 0)
     assert pace.depth("other") == 1
 

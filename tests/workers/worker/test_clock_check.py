@@ -38,7 +38,7 @@ class _Member:
 async def test_only_what_is_surely_off_is_told(ahead_ms: int, told_ms: int) -> None:
     timer = HandTimer()
     check = ClockCheck(_Member(timer, ahead_ms), timer)
-    keeping = asyncio.create_task(check.keep())
+    keeping = asyncio.create_task(check.run())
     await settle()
     keeping.cancel()
     assert check.ahead_ms == told_ms
@@ -78,7 +78,7 @@ class _Members:
 async def test_what_most_members_say_counts(ahead_ms: tuple[int, ...], told_ms: int) -> None:
     timer, steady = HandTimer(), SteadyTimer()
     check = ClockCheck(_Members(timer, *ahead_ms), timer, steady)
-    keeping = asyncio.create_task(check.keep())
+    keeping = asyncio.create_task(check.run())
     await check.compared.wait()
     keeping.cancel()
     assert check.ahead_ms == told_ms
@@ -89,5 +89,5 @@ async def test_what_most_members_say_counts(ahead_ms: tuple[int, ...], told_ms: 
 @in_loop
 async def test_a_client_without_members_is_not_asked() -> None:
     check = ClockCheck(LocalCluster().client(), HandTimer())
-    await check.keep()
+    await check.run()
     assert check.ahead_ms == 0

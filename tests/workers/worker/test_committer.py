@@ -27,15 +27,10 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import ask_to_end
 from coord.workers.worker import committer as committer_module
-from coord.workers.worker.committer import (
-    FULL_UNDER_WAY_MAX,
-    UNDER_WAY_MAX,
-    Committer,
-    settled,
-    settling,
-)
+from coord.workers.worker.committer import FULL_IN_FLIGHT_MAX, IN_FLIGHT_MAX, Committer
 from coord.workers.worker.fetcher import QueueFetcher
-from coord.workers.worker.held_job import HeldJob, PutBack, Settled, Snooze, Verdict, judge
+from coord.workers.worker.held_job import HeldJob, PutBack, Settled, SnoozeUntil, Verdict, judge
+from coord.workers.worker.settlement import settlement_result, settlement_txn
 
 NOW = 1_700_000_000_000
 PLACES = Places()
@@ -54,9 +49,9 @@ async def claimed(store: JobStore, job: Job) -> HeldJob:
 
 async def carried_out(store: JobStore, held: HeldJob, verdict: Verdict) -> Settled:
     lease = (await store.client.grant(60_000)).lease
-    step = settling(PLACES, "w", held, verdict, lease, NOW)
+    step = settlement_txn(PLACES, "w", held, verdict, lease, NOW)
     reply = await store.client.txn(success=[step])
-    return settled(reply.replies[0], held)
+    return settlement_result(reply.replies[0], held)
 
 
 def done(held: HeldJob, result: bytes = b"1", spawned: tuple[Spawned, ...] = ()) -> Verdict:
@@ -104,7 +99,7 @@ async def test_a_stale_claim_changes_nothing(store: JobStore) -> None:
     held = await claimed(store, Job("f"))
     await store.client.give_back(held.kv.key, held.token)
     before = (await store.client.get("coord/", prefix=True)).kvs
-    for verdict in (done(held), failed(held), Snooze(NOW), PutBack()):
+    for verdict in (done(held), failed(held), SnoozeUntil(NOW), PutBack()):
         assert await carried_out(store, held, verdict) is Settled.STALE
     assert (await store.client.get("coord/", prefix=True)).kvs == before
 
@@ -176,7 +171,7 @@ def test_an_answer_that_tells_of_another_claims_ending_is_stale() -> None:
     held = HeldJob(
         JobId("mail", "500000000000000120000"), KeyValue(b"k", b"", 7, 7, 1), Job("f"), 1
     )
-    assert settled(TxnReply(9, False, ()), held) is Settled.STALE
+    assert settlement_result(TxnReply(9, False, ()), held) is Settled.STALE
 
 
 class Owner:
@@ -185,19 +180,19 @@ class Owner:
     def __init__(self):
         self.settlements = []
 
-    def wanted(self):
+    def plan_claims(self):
         return []
 
-    def wanted_although_empty(self, queues):
+    def plan_claims_including(self, queues):
         return []
 
-    def fetched(self, source, fetched):
+    def on_fetched(self, source, fetched):
         raise AssertionError("nothing was claimed")
 
-    def freed(self, held):
+    def release_ops(self, held):
         return []
 
-    def settled(self, held, verdict, how):
+    def on_settled(self, held, verdict, how):
         self.settlements.append(how)
 
 
@@ -237,11 +232,11 @@ async def test_two_refusals_for_one_ended_lease_of_results_do_not_end_the_sessio
             committer.settle(held, done(held))
             for _ in range(20):
                 await asyncio.sleep(0)  # until it is sent, by itself
-        await committer.quiet()
+        await committer.wait_idle()
     assert owner.settlements == [Settled.DONE, Settled.DONE]
 
 
-@pytest.mark.parametrize(("full", "sent"), [(100, UNDER_WAY_MAX), (2, FULL_UNDER_WAY_MAX)])
+@pytest.mark.parametrize(("full", "sent"), [(100, IN_FLIGHT_MAX), (2, FULL_IN_FLIGHT_MAX)])
 @in_loop
 async def test_only_full_transactions_are_sent_far_ahead(
     store: JobStore, monkeypatch: pytest.MonkeyPatch, full: int, sent: int
@@ -264,7 +259,7 @@ async def test_only_full_transactions_are_sent_far_ahead(
             await settle()
         under_way = len(calls)
         answering.set()
-        await committer.quiet()
+        await committer.wait_idle()
     assert under_way == sent
     assert owner.settlements == [Settled.DONE] * len(jobs)
 
@@ -277,10 +272,10 @@ async def test_claims_under_way_together_may_both_be_too_large(store: JobStore) 
         wishes = [[(source, 1) for source in sources] for _ in range(3)]
 
         class Claiming(Owner):
-            def wanted(self):
+            def plan_claims(self):
                 return wishes.pop() if wishes else []
 
-            def fetched(self, source, _):
+            def on_fetched(self, source, _):
                 fetched.append(source.queue)
 
         client = TwiceRefusing(store.client, ErrorCode.REPLY_TOO_LARGE)

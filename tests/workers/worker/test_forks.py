@@ -80,7 +80,7 @@ async def test_a_child_that_ended_is_told_of_once_though_its_loop_says_it_twice(
     child.connection_made(_Transport())
     child.connection_lost(None)
     child.connection_lost(None)
-    employer.died.assert_called_once_with(child, [], "child process exited with code 0")
+    employer.on_died.assert_called_once_with(child, [], "child process exited with code 0")
 
 
 @in_loop

@@ -3,10 +3,18 @@
 import msgspec
 
 from coord.protocol.model import KeyValue
-from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff
+from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed
 from coord.workers.jobs.job import Backoff, Job, JobId
 from coord.workers.jobs.states import State
-from coord.workers.worker.held_job import End, HeldJob, Retry, Snooze, Verdict, before_start, judge
+from coord.workers.worker.held_job import (
+    End,
+    HeldJob,
+    RetryLater,
+    SnoozeUntil,
+    Verdict,
+    before_start,
+    judge,
+)
 
 NOW = 1_700_000_000_000
 ID = JobId("mail", "500000000000000120000")
@@ -32,7 +40,7 @@ def test_a_return_is_an_ending_with_the_result_and_the_claims_token() -> None:
 def test_a_failure_waits_for_its_backoff_with_jitter_before_the_next_attempt() -> None:
     job = Job("f", tries=1, backoff=Backoff(base_ms=1000, factor=3.0, jitter=0.2))
     verdict = judged(held(job), Failed(1, 10, "why", log="said"))
-    assert isinstance(verdict, Retry)
+    assert isinstance(verdict, RetryLater)
     assert verdict.due_unix_ms == NOW + 2700
     assert (verdict.attempt.number, verdict.attempt.cause, verdict.attempt.log) == (
         2,
@@ -57,17 +65,17 @@ def test_what_no_attempt_can_mend_is_dead_at_the_first() -> None:
 
 def test_a_job_decides_itself_when_to_be_tried_again_or_put_off() -> None:
     again = judged(held(Job("f")), Failed(1, 10, "why", after_ms=0))
-    later = judged(held(Job("f")), PutOff(1, 10, 250))
-    assert isinstance(again, Retry)
+    later = judged(held(Job("f")), Snoozed(1, 10, 250))
+    assert isinstance(again, RetryLater)
     assert again.due_unix_ms == NOW
-    assert later == Snooze(NOW + 250)
+    assert later == SnoozeUntil(NOW + 250)
 
 
 def test_a_failure_after_a_request_to_end_is_a_cancellation_but_a_return_is_not() -> None:
     found = held(Job("f"))
     found.cancel_reason = "not wanted"
     failed = judged(found, Failed(1, 10, "interrupted"))
-    put_off = judged(found, PutOff(1, 10, 5))
+    put_off = judged(found, Snoozed(1, 10, 5))
     done = judged(found, Finished(1, 10))
     assert isinstance(failed, End)
     assert isinstance(put_off, End)

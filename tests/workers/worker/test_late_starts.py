@@ -12,14 +12,14 @@ from coord.workers.child.attempt import JobContext
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.jobs.job import Job
 from coord.workers.testing.hand_timer import HandTimer
-from coord.workers.worker.child_pool import ChildPool, Pace
+from coord.workers.worker.child_pool import ChildPool, RunTimes
 from coord.workers.worker.settings import CrewSettings
 
 
 @in_loop
 async def test_a_prefetched_job_expires_while_it_waits_for_a_slot(monkeypatch):
     monkeypatch.setattr("coord.workers.testing.kit_world.SLOTS", 1)
-    monkeypatch.setattr(Pace, "ahead", lambda *_: 20)
+    monkeypatch.setattr(RunTimes, "ahead", lambda *_: 20)
     app, ran = App(), []
 
     @app.job
@@ -39,8 +39,8 @@ async def test_a_prefetched_job_expires_while_it_waits_for_a_slot(monkeypatch):
 @pytest.mark.parametrize(("left_ms", "may_wait"), [(100, False), (60_000, True)])
 @in_loop
 async def test_a_job_that_expires_soon_does_not_wait_in_a_child(left_ms, may_wait):
-    timer, pace = HandTimer(), Pace()
-    pace.note("f", 10)
+    timer, pace = HandTimer(), RunTimes()
+    pace.record("f", 10)
     pool = ChildPool(CrewSettings("app", slots=1), timer, pace)
     running = SimpleNamespace(job=Job("f"))
     fields = {"concurrent": False, "is_ready": True, "assigned": {1: running}, "head": running}

@@ -13,8 +13,9 @@ from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.worker.fetcher import OFFERS_MAX, Offers, QueueFetcher
+from coord.workers.worker.fetcher import QueueFetcher
 from coord.workers.worker.held_job import Claim, claim_of
+from coord.workers.worker.offers import OFFERS_MAX, Offers
 
 PLACES = Places()
 AT = PLACES.queue("q")
@@ -92,7 +93,7 @@ async def test_a_slot_that_was_used_is_not_offered_until_its_job_is_settled() ->
         await at.do(settling)
         assert await at.offered() == [b"0000", b"0001", b"0002"]
         assert (await at.client.get(AT.handed_to("w"), prefix=True)).count == 0
-        at.offers.let_go(claim)
+        at.offers.on_claim_ended(claim)
         assert at.offers.settling(claim, 3) == []
 
 
@@ -103,7 +104,7 @@ async def test_a_job_that_was_claimed_frees_a_slot_too_while_fewer_are_offered_t
         claimed = (AT.held_by("w") + b"5" + b"0" * 20, 7)
         await at.do(at.offers.settling(claimed, 2))
         assert await at.offered() == [b"0000", b"0001"]
-        at.offers.let_go(claimed)
+        at.offers.on_claim_ended(claimed)
         assert at.offers.settling(claimed, 2) == []
 
 

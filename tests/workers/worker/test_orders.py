@@ -12,7 +12,7 @@ from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.jobs.keys import Places
 from coord.workers.worker import registration as module
 from coord.workers.worker.registration import Registration
-from coord.workers.worker_registry import Order, WorkerEntry, give_order
+from coord.workers.worker_registry import WorkerCommand, WorkerEntry, send_command
 
 PLACES = Places()
 ENTRY = WorkerEntry("w", "host", 1, "1.0", ("default",), 2)
@@ -36,16 +36,16 @@ async def test_a_worker_overtaken_by_compaction_and_cut_off_goes_on_following(
 ) -> None:
     monkeypatch.setattr(module, "RETRY_S", 0.001)
     cluster = LocalCluster()
-    client, obeyed = _Away(cluster), asyncio.Queue[Order]()
+    client, obeyed = _Away(cluster), asyncio.Queue[WorkerCommand]()
     async with client.session() as session:
         registration = Registration(client, session, PLACES, lambda: ENTRY, obeyed.put_nowait)
         await registration.enter()
-        following = asyncio.create_task(registration.follow_orders())
+        following = asyncio.create_task(registration.follow_commands())
         await settle()
         cluster.cut_watches()
-        await give_order(client, PLACES, "w", Order.DRAIN)
+        await send_command(client, PLACES, "w", WorkerCommand.DRAIN)
         cluster.fail_cut_watches()
         async with asyncio.timeout(5.0):
-            assert await obeyed.get() is Order.DRAIN
+            assert await obeyed.get() is WorkerCommand.DRAIN
         following.cancel()
     assert client.is_back

@@ -8,7 +8,7 @@ from structlog.testing import capture_logs
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.workers import App, Kit, Snooze, State
 from coord.workers.views.job_text import attempts_of, job_lines
-from coord.workers.worker import committer
+from coord.workers.worker import settlement
 
 app = App()
 
@@ -29,7 +29,7 @@ def test_the_log_tells_the_stored_state(group: str, size: int) -> None:
 def test_a_job_whose_outcome_the_worker_cannot_store_is_logged_as_dead(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(committer, "SETTLEMENT_BYTES_MAX", 50_000)
+    monkeypatch.setattr(settlement, "SETTLEMENT_BYTES_MAX", 50_000)
     with Kit(app), capture_logs() as logs:
         assert export.enqueue("ann", size=60_000).wait().state is State.DEAD
     assert [each["state"] for each in logs if "state" in each] == ["dead"]

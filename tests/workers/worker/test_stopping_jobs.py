@@ -132,6 +132,9 @@ async def test_a_job_that_holds_the_interpreter_lock_is_named_with_its_stack(
     await store.enqueue("default", Job("hold_interpreter"))
     async with working(store.client, APP) as worker:
         await asyncio.to_thread(
-            wait_for, lambda: "in hold_interpreter" in worker._pool.words, 60.0, lambda: "no stack"
+            wait_for,
+            lambda: "in hold_interpreter" in worker._pool.last_output,
+            60.0,
+            lambda: "no stack",
         )
         assert "(hold_interpreter) holds" in worker.entry().warnings[0]

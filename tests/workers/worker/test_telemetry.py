@@ -9,7 +9,7 @@ import pytest
 import structlog
 
 from coord.process.echo import PIECES_MAX, Echo
-from coord.workers.worker.telemetry import RareRepeats, configure_log
+from coord.workers.worker.telemetry import RepeatThrottle, configure_log
 
 
 def test_lines_for_people_quote_what_has_spaces(capfd: pytest.CaptureFixture[str]) -> None:
@@ -82,7 +82,7 @@ def test_nobody_waits_for_a_reader_that_stands_still(monkeypatch: pytest.MonkeyP
 def test_an_error_that_lasts_is_logged_rarely_and_others_at_once() -> None:
     now_s = 0.0
     written = structlog.testing.LogCapture()
-    log = structlog.wrap_logger(None, [RareRepeats(lambda: now_s), written])
+    log = structlog.wrap_logger(None, [RepeatThrottle(lambda: now_s), written])
     for retry in range(200):
         now_s = retry / 5
         log.warning("cluster unavailable", error=f"no space: {retry} bytes are free")

@@ -6,7 +6,7 @@ import pytest
 import structlog
 
 from coord.protocol.model import KeyValue
-from coord.workers.child_protocol import Failed, Finished, Outcome, PutOff
+from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed
 from coord.workers.jobs.job import Backoff, Job, JobId
 from coord.workers.worker.held_job import HeldJob, PutBack, Settled, judge
 from coord.workers.worker.telemetry import log_verdict
@@ -33,7 +33,7 @@ def line(outcome: Outcome | None, how: Settled = Settled.DONE, attempts_max: int
         (Finished(1, 10), ("info", "job done", "done", None, None)),
         (Failed(1, 10, "why"), ("warning", "attempt failed", "later", "22:13:21.000", "why")),
         (Failed(1, 10, "why", again=False), ("error", "job dead", "dead", None, "why")),
-        (PutOff(1, 10, 2_500), ("info", "job put off", "later", "22:13:22.500", None)),
+        (Snoozed(1, 10, 2_500), ("info", "job put off", "later", "22:13:22.500", None)),
     ],
 )
 def test_a_line_tells_the_state_the_cause_and_when_it_is_tried_again(

@@ -12,8 +12,9 @@ from coord.workers.console.console import Console, console_of
 from coord.workers.console.redaction import redacted, restored
 from coord.workers.console.responses import post, read_body
 from coord.workers.facade.app import App
-from coord.workers.jobs.finding import Found, find_surely
-from coord.workers.jobs.job import NOT_KEPT, BadArguments, JobId, plain_value
+from coord.workers.jobs.bad_arguments import BadArguments
+from coord.workers.jobs.job import NOT_KEPT, JobId, plain_value
+from coord.workers.jobs.lookup import Found, find_surely
 from coord.workers.jobs.options import JobOptions, options_from_data
 from coord.workers.jobs.order import split_order
 from coord.workers.worker_registry import knowing_workers

@@ -12,8 +12,8 @@ from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, post, read_body
 from coord.workers.jobs.encoded import described
 from coord.workers.jobs.error_groups import checked_groups, counts_between, dead_of
-from coord.workers.jobs.finding import find
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lookup import find
 
 BARS = 24
 _MINUTE_MS = 60_000

@@ -11,8 +11,8 @@ from coord.workers.app.json_form import as_json
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, post, read_body
 from coord.workers.gates.conditions import Condition
+from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.gate import Gate
-from coord.workers.gates.reading import GateExplanation
 from coord.workers.views.gate_text import explanation_json, gate_json
 
 EXPLAINED_MAX = 100  # gates of a listing; the others are named with their state only

@@ -24,18 +24,20 @@ from coord.workers.console.responses import (
     read_body,
     server_event,
 )
-from coord.workers.jobs.cancelling import CHUNK_JOBS, WAITING
+from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.encoded import described_args
-from coord.workers.jobs.finding import Found, find, find_all, find_surely
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.listing import Page, search
+from coord.workers.jobs.listing import Page
 from coord.workers.jobs.logs import follow_log
-from coord.workers.jobs.newest import Searched, search_newest
+from coord.workers.jobs.lookup import Found, find, find_all, find_surely
+from coord.workers.jobs.newest import SearchPage, search_newest
+from coord.workers.jobs.purge import CHUNK_JOBS
+from coord.workers.jobs.search import search
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import why_in_short
-from coord.workers.pipelines.job_explaining import explain_job
+from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.views.job_text import attempts_of, job_json
 from coord.workers.views.pipeline_text import explanation_json
 from coord.workers.worker_registry import read_entry
@@ -207,13 +209,13 @@ async def _change_job(
         await jobs.delete(job_id, only_dead=only_dead)
 
 
-async def _newest(console: Console, match: Match, limit: int, after: str) -> Searched:
+async def _newest(console: Console, match: Match, limit: int, after: str) -> SearchPage:
     """Search all queues together; a whole id needs no search."""
     site, states = console.jobs.site, set(match.state or State)
     if match == Match(text=match.text) and not after:
         with suppress(Misuse):  # it is no id
             if (found := await find(site, JobId.parse(match.text))) is not None:
-                return Searched((found,), "", 0)
+                return SearchPage((found,), "", 0)
     queues = set(match.queue or await console.jobs.queues())
     return await search_newest(site, queues, states, match, limit, after, match.may_match)
 

@@ -17,7 +17,7 @@ from coord.workers.statistics.counts import (
     quantile_ms,
     total,
 )
-from coord.workers.statistics.reading import deployments
+from coord.workers.statistics.reader import deployments
 from coord.workers.worker_registry import knowing_workers
 
 _SHOWN_MIN_MS = 12 * PERIOD_MS

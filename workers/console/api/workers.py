@@ -15,7 +15,7 @@ from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, post, read_body
 from coord.workers.overview.reader import read_members
 from coord.workers.overview.text import member_json
-from coord.workers.worker_registry import Order, give_order, knowing_workers
+from coord.workers.worker_registry import WorkerCommand, knowing_workers, send_command
 
 
 class EmptyBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -43,13 +43,13 @@ async def list_members(request: Request) -> dict[str, Any]:
     }
 
 
-def _end_worker(order: Order) -> Callable[[Request], Awaitable[dict[str, Any]]]:
+def _end_worker(order: WorkerCommand) -> Callable[[Request], Awaitable[dict[str, Any]]]:
     """Return the handler that tells a worker to end after its jobs, or within its grace period."""
 
     async def end(request: Request) -> dict[str, Any]:
         jobs, name = console_of(request).jobs, request.path_params["name"]
         await read_body(request, EmptyBody)
-        if not await give_order(jobs.client, jobs.places, name, order):
+        if not await send_command(jobs.client, jobs.places, name, order):
             raise Refused(f"no living worker named {name!r:.200}")
         await jobs.activity.note(order.value, "worker", name)
         return {"worker": name, "told_to": order.value}
@@ -59,7 +59,7 @@ def _end_worker(order: Order) -> Callable[[Request], Awaitable[dict[str, Any]]]:
 
 ROUTES: list[Route] = [
     get("/api/workers", list_workers),
-    post("/api/workers/{name}/drain", _end_worker(Order.DRAIN)),
-    post("/api/workers/{name}/stop", _end_worker(Order.STOP)),
+    post("/api/workers/{name}/drain", _end_worker(WorkerCommand.DRAIN)),
+    post("/api/workers/{name}/stop", _end_worker(WorkerCommand.STOP)),
     get("/api/members", list_members),
 ]

@@ -33,10 +33,8 @@ from coord.workers.flows.steps import (
     encode_value,
     trace_of,
 )
-from coord.workers.jobs.job import (
-    headline,
-    wait_ms,
-)
+from coord.workers.jobs.job import wait_ms
+from coord.workers.jobs.tracebacks import headline
 
 
 class StepCalls:

@@ -15,14 +15,19 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.workers.interfaces import JobClient
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
-from coord.workers.worker.telemetry import Tally
+from coord.workers.worker.telemetry import WorkerCounters
 from coord.workers.worker.worker import Worker
 
 log = structlog.get_logger("builder")
 
 
 async def build_when_elected(
-    client: JobClient, session: KeptLease, name: str, crew: CrewSettings, ttl_ms: int, tally: Tally
+    client: JobClient,
+    session: KeptLease,
+    name: str,
+    crew: CrewSettings,
+    ttl_ms: int,
+    tally: WorkerCounters,
 ) -> None:
     """Take part in the election of the builder; if elected, run merges until the office ends.
 

@@ -24,7 +24,7 @@ from coord.process.parent_death import die_with_parent
 from coord.recipes.errors import SessionLost, session_ends
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency, shut_down_on_signals
-from coord.workers.worker.telemetry import Tally
+from coord.workers.worker.telemetry import WorkerCounters
 from coord.workers.worker.worker import Worker
 
 APP = "coord.cli.demo.index.app:app"
@@ -59,7 +59,7 @@ async def _serve(endpoints: str, name: str, directory: Path) -> None:
             taking_part.cancel()
 
 
-async def _take_part(client: aio.Client, name: str, directory: Path, tally: Tally) -> None:
+async def _take_part(client: aio.Client, name: str, directory: Path, tally: WorkerCounters) -> None:
     """Register as a member and take part in every build, with a new session if one is lost."""
     after = 0
     while True:

@@ -10,7 +10,7 @@ import msgspec
 from coord.cli.demo.index import keys
 from coord.cli.demo.index.keys import Root
 from coord.workers.gates.conditions import Drained
-from coord.workers.pipelines.spec import Call, Collect, Pipeline, Stage
+from coord.workers.pipelines.spec import Collect, JobTemplate, Pipeline, Stage
 
 STAGES = ("scan", "parse", "merge", "publish")
 
@@ -18,9 +18,9 @@ STAGES = ("scan", "parse", "merge", "publish")
 def index_pipeline(roots: list[Root], directory: str) -> Pipeline:
     """Return the pipeline that indexes `roots`, with its files in the shared `directory`."""
     shared: dict[str, object] = {"directory": directory}
-    scan = Call("divide", {"roots": msgspec.to_builtins(roots), **shared}, keys.QUEUE)
-    merge = Collect(("scan",), Call("request_index", shared, keys.BUILD_QUEUE), "scanned")
-    publish = Collect(("merge",), Call("publish", {}, keys.BUILD_QUEUE), "merged")
+    scan = JobTemplate("divide", {"roots": msgspec.to_builtins(roots), **shared}, keys.QUEUE)
+    merge = Collect(("scan",), JobTemplate("request_index", shared, keys.BUILD_QUEUE), "scanned")
+    publish = Collect(("merge",), JobTemplate("publish", {}, keys.BUILD_QUEUE), "merged")
     return Pipeline(
         "index",
         (

@@ -9,10 +9,10 @@ from coord.cli.demo.index.files import digest_of
 from coord.recipes.build import Built
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.worker.telemetry import Tally
+from coord.workers.worker.telemetry import WorkerCounters
 
 
-async def report_copy(client: KeyStore, name: str, built: Built, tally: Tally) -> None:
+async def report_copy(client: KeyStore, name: str, built: Built, tally: WorkerCounters) -> None:
     """Report the copy of an index when that is published; nothing if a later one already is."""
     assert built.path is not None
     digest = await asyncio.to_thread(digest_of, built.path)

@@ -10,10 +10,12 @@ from coord.cli.demo.index import keys
 from coord.cli.demo.index.files import copy_file, digest_of
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.worker.telemetry import Tally
+from coord.workers.worker.telemetry import WorkerCounters
 
 
-async def receive(client: KeyStore, name: str, directory: Path, tallies: Sequence[Tally]) -> None:
+async def receive(
+    client: KeyStore, name: str, directory: Path, tallies: Sequence[WorkerCounters]
+) -> None:
     """Fetch each published index into `directory` and report it to the cluster, until cancelled.
 
     It reads before it watches, so a worker that starts late also gets the newest index.
@@ -36,7 +38,7 @@ async def _fetch(
     name: str,
     directory: Path,
     published: keys.Published,
-    tallies: Sequence[Tally],
+    tallies: Sequence[WorkerCounters],
 ) -> None:
     target = directory / f"{name}.db"
     await asyncio.to_thread(copy_file, Path(published.path), target)

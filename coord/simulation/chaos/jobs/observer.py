@@ -13,7 +13,8 @@ from coord.simulation.jobs.job_keys import Kind, Spot, spot_of
 from coord.simulation.jobs.job_rules import JobRules
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
-from coord.workers.limits.rule import Rule, decode_bucket
+from coord.workers.limits.bucket import decode_bucket
+from coord.workers.limits.rule import Rule
 
 
 class Witness:

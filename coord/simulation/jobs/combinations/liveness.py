@@ -27,7 +27,7 @@ from coord.workers.gates.conditions import Evaluation
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.job_explaining import JobExplanation, explain_job
+from coord.workers.pipelines.job_explanation import JobExplanation, explain_job
 from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED, Run, StageState
 from coord.workers.pipelines.store import PipelineStore
 

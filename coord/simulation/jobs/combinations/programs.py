@@ -46,7 +46,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.pipelines.checks import check
-from coord.workers.pipelines.spec import Call, Collect, ForEach, Pipeline, Stage
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
 
@@ -257,7 +257,7 @@ class User:
     def _pipeline(self, name: str) -> Pipeline:
         luck = self._luck
 
-        def job() -> Call:
+        def job() -> JobTemplate:
             request = self._application.request(self._label(), Way.STAGE)
             return listed(self._application.call(request))[0]
 

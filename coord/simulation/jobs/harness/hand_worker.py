@@ -122,7 +122,7 @@ async def passing_slots(
     places = Places()
     lease = (await client.grant(LEASE_MS)).lease
     async with Requests(client, places.permits) as permits:
-        following = asyncio.create_task(permits.keep())
+        following = asyncio.create_task(permits.run())
         try:
             handover = Handover(client, places, timer, permits.requests)
             yield HandWorker(client, lease, places, name, handover)

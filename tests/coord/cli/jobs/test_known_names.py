@@ -16,7 +16,7 @@ from coord.workers.jobs.functions import (
 )
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import tell
+from coord.workers.jobs.transitions import announce_left
 from coord.workers.worker_registry import WorkerEntry
 
 KNOWN = KnownFunctions(functions={"send": Parameters(("to",))})
@@ -117,7 +117,7 @@ def test_the_doctor_names_what_nobody_runs(coord_command: Any) -> None:
         await store.client.delete(ready.key)
         await store.client.put(at.parked + item, ready.value)
         await store.client.put(at.left(wanted.kind) + item, b"")
-        await store.client.txn(success=tell(store.places, [("mail", wanted)]))
+        await store.client.txn(success=announce_left(store.places, [("mail", wanted)]))
         assert (await store.find(job_id)).state is State.PARKED
 
     asyncio.run(left())

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.fairness import main, run_seed
 from coord.workers.limits import usage
-from coord.workers.limits.chore import Attention
+from coord.workers.limits.chore import WorkQueue
 from coord.workers.limits.lanes import Lanes
 from coord.workers.limits.permits import Permits
 from coord.workers.limits.usage import Usage, room_of
@@ -48,7 +48,7 @@ PLANTED = {
     "whoever waits reserves slots": ((Lanes, "_wait", _reserve_at_once), "slots are idle", 13),
     "nobody reserves a slot": ((Lanes, "_reserve", _nothing), "starves", 7),
     "a lane keeps its turn": ((Lanes, "_begin_turn", _stay_in_front), "out of turn", 4),
-    "new tokens wake nobody": ((Attention, "call_at", _nothing), "slots are idle", 6),
+    "new tokens wake nobody": ((WorkQueue, "call_at", _nothing), "slots are idle", 6),
     "ended jobs stay counted": ((Usage, "release", _nothing), "slots are idle", 4),
     "admitted jobs are not counted": ((usage, "room_of", _room_of_empty), "one too many", 4),
     "a permit outlives a rival": ((Permits, "review", _nothing), "out of turn", 5),

@@ -14,8 +14,8 @@ from coord.workers.jobs import order
 from coord.workers.jobs.keys import Places
 from coord.workers.limits import queue_access
 from coord.workers.limits.chore import _Metering
-from coord.workers.limits.revoking import Revoker
-from coord.workers.pipelines import job_explaining
+from coord.workers.limits.revoker import Revoker
+from coord.workers.pipelines import job_explanation
 from coord.workers.worker.held_job import HeldJob
 
 pytestmark = pytest.mark.slow
@@ -90,7 +90,7 @@ def _pause_is_not_explained(patch: pytest.MonkeyPatch) -> None:
     async def nothing_closes(*_: object) -> dict[str, str]:
         return {}
 
-    patch.setattr(job_explaining, "closed_by", nothing_closes)
+    patch.setattr(job_explanation, "closed_by", nothing_closes)
 
 
 @pytest.mark.parametrize(

@@ -7,10 +7,10 @@ import pytest
 from coord.protocol.requests import Compare
 from coord.simulation.jobs.schedule_programs import SCHEDULES
 from coord.simulation.recipes.campaign import run_seed
-from coord.workers.schedules import editing, firing, plan
-from coord.workers.schedules.firing import Known
+from coord.workers.schedules import edits, firing, plan
+from coord.workers.schedules.firing import ScheduleSnapshot
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.schedule import Schedule, State
+from coord.workers.schedules.schedule import Schedule, ScheduleState
 
 _SEEDS = range(4)
 _MORE_SEEDS = range(40)
@@ -39,7 +39,7 @@ def _finds(words: str) -> bool:
 def test_it_finds_steps_that_do_not_look_whether_the_state_is_as_it_was(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def unguarded(places: SchedulePlaces, known: Known) -> tuple[Compare, ...]:
+    def unguarded(places: SchedulePlaces, known: ScheduleSnapshot) -> tuple[Compare, ...]:
         return ()
 
     monkeypatch.setattr(firing, "unchanged", unguarded)
@@ -49,10 +49,12 @@ def test_it_finds_steps_that_do_not_look_whether_the_state_is_as_it_was(
 @pytest.mark.slow
 def test_it_finds_edits_that_take_back_what_is_settled(monkeypatch: pytest.MonkeyPatch) -> None:
     def settled_by_the_editors_clock(
-        old: Schedule | None, state: State | None, new: Schedule | None, now_unix_ms: int
-    ) -> State:
+        old: Schedule | None, state: ScheduleState | None, new: Schedule | None, now_unix_ms: int
+    ) -> ScheduleState:
         made = plan.after_edit(old, state, new, now_unix_ms)
-        return State(now_unix_ms, firings=made.firings, skipped=made.skipped, missed=made.missed)
+        return ScheduleState(
+            now_unix_ms, firings=made.firings, skipped=made.skipped, missed=made.missed
+        )
 
-    monkeypatch.setattr(editing, "after_edit", settled_by_the_editors_clock)
+    monkeypatch.setattr(edits, "after_edit", settled_by_the_editors_clock)
     assert _finds("what was settled is so no more")

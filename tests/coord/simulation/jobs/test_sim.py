@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-import coord.workers.jobs.enqueueing
+import coord.workers.jobs.enqueue
 import coord.workers.worker.committer
 from coord.client import ops
 from coord.errors import MaybeDone
@@ -21,7 +21,7 @@ from coord.workers.flows.waker import _Waker
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.transitions import Move, end_held
-from coord.workers.limits.chore import Attention
+from coord.workers.limits.chore import WorkQueue
 from coord.workers.limits.usage import Usage
 from coord.workers.steward.due import DueChore
 from coord.workers.worker.fetcher import QueueFetcher
@@ -102,10 +102,10 @@ def test_a_steward_before_its_time_is_noticed(monkeypatch: pytest.MonkeyPatch) -
 def test_a_steward_that_forgets_when_to_look_again_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def forget(self: Attention, times: Mapping[str, int]) -> None:
+    def forget(self: WorkQueue, times: Mapping[str, int]) -> None:
         """Look when something happens only."""
 
-    monkeypatch.setattr(Attention, "call_at", forget)
+    monkeypatch.setattr(WorkQueue, "call_at", forget)
     assert "still wait" in _first_failure("limited jobs", 12)
 
 
@@ -113,7 +113,7 @@ def test_a_steward_that_forgets_when_to_look_again_is_noticed(
 def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    honest = coord.workers.jobs.enqueueing.enqueue
+    honest = coord.workers.jobs.enqueue.enqueue
 
     async def repeat(*args: Any) -> JobId:
         while True:
@@ -122,7 +122,7 @@ def test_an_enqueuer_that_repeats_what_is_in_doubt_is_noticed(
             except MaybeDone:
                 continue
 
-    monkeypatch.setattr(coord.workers.jobs.enqueueing, "enqueue", repeat)
+    monkeypatch.setattr(coord.workers.jobs.enqueue, "enqueue", repeat)
     assert "was made twice" in _first_failure("jobs", 20)
 
 

@@ -24,7 +24,7 @@ from coord.recipes.mirror import Mirror
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers import Kit
 from coord.workers.pipelines.checks import check
-from coord.workers.worker.telemetry import Tally
+from coord.workers.worker.telemetry import WorkerCounters
 
 
 @pytest.fixture
@@ -114,7 +114,7 @@ async def test_a_worker_says_whether_its_copy_is_what_was_published(tmp_path: Pa
 
     async def told(revision: int, published: Published) -> keys.Received:
         await asyncio.gather(
-            report_copy(client, "w9", Built(b"", revision, path=copy), Tally(done=4)),
+            report_copy(client, "w9", Built(b"", revision, path=copy), WorkerCounters(done=4)),
             client.put(keys.PUBLISHED, msgspec.json.encode(published)),
         )
         async with Mirror(client, keys.ROOT) as mirror:

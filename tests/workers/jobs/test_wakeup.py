@@ -2,7 +2,7 @@
 
 from coord.protocol.model import KeyValue
 from coord.workers import App, Backoff, Context, Kit, Snooze, State
-from coord.workers.child_protocol import PutOff
+from coord.workers.child_protocol import Snoozed
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.transitions import DueKind, due_put
 from coord.workers.worker.held_job import HeldJob
@@ -60,5 +60,5 @@ def test_a_wake_up_is_not_lost_on_a_running_job_and_leaves_no_entry() -> None:
 def test_the_logs_of_snoozed_runs_share_one_entry() -> None:
     held = HeldJob(JobId("q", "5" + "0" * 20), KeyValue(b"k", b"", 1, 1, 1), Job("poll"), 1)
     for log in ("first\n", "", "second\n"):
-        held.keep_words(PutOff(1, 0, 0, log), "w", 5)
+        held.record_output(Snoozed(1, 0, 0, log), "w", 5)
     assert [(each.cause, each.log) for each in held.job.history] == [("", "first\nsecond\n")]

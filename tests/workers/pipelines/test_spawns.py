@@ -8,15 +8,15 @@ from coord.testing.local import in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.transitions import enqueue
 from coord.workers.pipelines.run import RunState, StageState
-from coord.workers.pipelines.spawning import adding, joined
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.spawns import adding, joined
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 
 SPEC = Pipeline(
     "p",
     (
-        Stage("walk", (Call("walk"),), feeds=("read",)),
+        Stage("walk", (JobTemplate("walk"),), feeds=("read",)),
         Stage("read", after=("walk",)),
-        Stage("last", (Call("last"),), after=("read",)),
+        Stage("last", (JobTemplate("last"),), after=("read",)),
     ),
 )
 

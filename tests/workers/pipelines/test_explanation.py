@@ -13,19 +13,23 @@ from coord.workers.gates.store import GateStore
 from coord.workers.jobs.functions import KnownFunctions, Parameters, encode_functions, wanted_by
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.store import JobStore
-from coord.workers.jobs.transitions import leave, tell
+from coord.workers.jobs.transitions import announce_left, leave
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
-from coord.workers.pipelines.job_explaining import explain_job
-from coord.workers.pipelines.spec import Call, Pipeline, Stage
+from coord.workers.pipelines.job_explanation import explain_job
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.testing.hand_timer import START_UNIX_MS
 
 GATE = AllOf((Signal("go"), Time(START_UNIX_MS + 60_000)))
 SPEC = Pipeline(
     "nightly",
     (
-        Stage("load", (Call("load"), Call("load"), Call("load")), on_failure="continue"),
-        Stage("send", (Call("send"),), after=("load",), gate=GATE),
+        Stage(
+            "load",
+            (JobTemplate("load"), JobTemplate("load"), JobTemplate("load")),
+            on_failure="continue",
+        ),
+        Stage("send", (JobTemplate("send"),), after=("load",), gate=GATE),
     ),
 )
 
@@ -129,7 +133,9 @@ async def test_a_job_and_its_stage_tell_that_no_living_worker_runs_it() -> None:
     worker = msgspec.structs.replace(entry("w", "default"), functions=knows.hash)
     await on_the_roll(world.client, worker)
     async with world.steward():
-        made = await world.store.start(Pipeline("p", (Stage("s", (Call("lode"), Call("load"))),)))
+        made = await world.store.start(
+            Pipeline("p", (Stage("s", (JobTemplate("lode"), JobTemplate("load"))),))
+        )
         await settle()
         held, _ = await world.take(await world.worker())
         job = held.job
@@ -137,7 +143,7 @@ async def test_a_job_and_its_stage_tell_that_no_living_worker_runs_it() -> None:
         wanted = wanted_by(job, why="no job function named 'lode'")
         token, kind = held.kv.create_revision, wanted.kind
         move = leave(world.places, held.id, job, "w", token, 1, kind, START_UNIX_MS)
-        told = tell(world.places, [("default", wanted)])
+        told = announce_left(world.places, [("default", wanted)])
         await world.client.txn(move.compare, [*move.ops, *told])
         said = "no living worker runs lode (no job function named 'lode')"
         assert [each.words for each in (await explain_job(world.store, held.id)).reasons] == [said]

@@ -7,8 +7,8 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.job import PRIORITY_MAX, decode_job, rank
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore

@@ -17,17 +17,17 @@ from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.condition_reads import run_prefix
-from coord.workers.jobs.finding import range_replies
+from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.run_info import RunInfo
-from coord.workers.jobs.sending import send
 from coord.workers.jobs.transitions import Move, purge_dead
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of
 from coord.workers.pipelines.run import decode_run
 from coord.workers.pipelines.spec import Stage
-from coord.workers.steward.chore import SoonerNews, Tenure
-from coord.workers.steward.reading import read_keys
+from coord.workers.steward.bulk_reads import read_keys
+from coord.workers.steward.chore import EarliestDueWatch, Tenure
 
 PAGE_ENTRIES = 64
 SLICE_KEYS = 2_000  # deleted at once, in a few milliseconds
@@ -43,13 +43,15 @@ async def forget_for_ever(term: Tenure, timer: Timer) -> None:
         NotLeader: the term is over.
     """
     places = PipelinePlaces(term.places)
-    news = SoonerNews(term.client, places.forget, lambda kv: forget_unix_ms(places, kv.key))
+    news = EarliestDueWatch(term.client, places.forget, lambda kv: forget_unix_ms(places, kv.key))
     # Before the first read of the entries, so that each is either read or reported.
     revision = (await term.client.get(places.forget)).revision
     await first_of(news.follow(revision), _forget(term, places, news, timer))
 
 
-async def _forget(term: Tenure, places: PipelinePlaces, news: SoonerNews, timer: Timer) -> None:
+async def _forget(
+    term: Tenure, places: PipelinePlaces, news: EarliestDueWatch, timer: Timer
+) -> None:
     while True:
         news.clear()
         head = await term.client.get(places.forget, prefix=True, limit=PAGE_ENTRIES)

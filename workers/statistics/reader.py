@@ -10,7 +10,7 @@ from coord.client import ops
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.paging import read_page
 from coord.workers.jobs.site import Site
-from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, Report
+from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, PeriodCounts
 
 _OPEN_MS = 2 * PERIOD_MS  # workers may be late, or their clocks behind
 _PAGE_REPORTS = 500
@@ -25,7 +25,7 @@ class Period:
     counts: dict[tuple[str, str], Counts] = field(factory=dict)
     releases: dict[Release, int] = field(factory=dict)
 
-    def add(self, report: Report) -> None:
+    def add(self, report: PeriodCounts) -> None:
         """Add the report of one worker."""
         for each in report.counts:
             self.counts.setdefault((each.queue, each.name), Counts(each.queue, each.name)).add(each)
@@ -63,7 +63,7 @@ class StatisticsReader:
                 reply, limit = await read_page(self._site.client, start, end, limit)
                 for kv in reply.kvs:
                     try:
-                        report = msgspec.json.decode(kv.value, type=Report)
+                        report = msgspec.json.decode(kv.value, type=PeriodCounts)
                     except UNREADABLE:
                         continue
                     fresh.setdefault(report.unix_ms, Period()).add(report)

@@ -33,7 +33,7 @@ from coord.workers.schedules.plan import after_edit
 from coord.workers.schedules.schedule import (
     Edit,
     Schedule,
-    State,
+    ScheduleState,
     decode,
     encode,
 )
@@ -47,7 +47,7 @@ Change = Callable[[Schedule | None], Schedule | None]
 
 
 @frozen
-class Signed:
+class EditAuthor:
     """The kind, author and reason of an edit; `user` is the logged-in user.
 
     If there is neither author nor user, the edit is signed with the process's user and machine.
@@ -61,7 +61,7 @@ class Signed:
 
 
 @frozen
-class Desk:
+class EditContext:
     """What all edits need: client, keys and clock."""
 
     client: KeyStore
@@ -69,7 +69,7 @@ class Desk:
     timer: Timer
 
     async def edit(
-        self, name: str, signed: Signed, change: Change, revision: int | None = None
+        self, name: str, signed: EditAuthor, change: Change, revision: int | None = None
     ) -> int:
         """Carry out an edit, and repeat it after a concurrent change.
 
@@ -115,7 +115,9 @@ class Desk:
         was = None if number == 0 else find_version(history, number).edit.schedule
         # Required below, so that an edit made since the history was read is not overwritten.
         stands_at = 0 if history[-1].edit.schedule is None else history[-1].revision
-        return await self.edit(name, Signed("undo", by, why, number), lambda old: was, stands_at)
+        return await self.edit(
+            name, EditAuthor("undo", by, why, number), lambda old: was, stands_at
+        )
 
     def check_ever_due(self, schedule: Schedule) -> None:
         """Check that a rule has a due time in the future.
@@ -130,7 +132,7 @@ class Desk:
     def _edited(
         self,
         name: str,
-        signed: Signed,
+        signed: EditAuthor,
         read: tuple[KeyValue | None, KeyValue | None],
         old: Schedule | None,
         new: Schedule | None,
@@ -146,7 +148,7 @@ class Desk:
                 edited_user=signed.user,
             )
             check_schedule(new)
-        state = after_edit(old, decode(kept.value, State) if kept else None, new, now)
+        state = after_edit(old, decode(kept.value, ScheduleState) if kept else None, new, now)
         edit = Edit(signed.what, new, signed.by, signed.why, now, signed.restores, signed.user)
         steps: list[TxnOp] = [
             ops.put(places.history(name), encode(edit), sequence=True),

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from coord.workers.jobs.job import JobId
-from coord.workers.limits.deciding import Candidate, Line, decide, order
+from coord.workers.limits.fifo import Candidate, Line, decide, order
 
 
 def _job(number: int, queue: str = "q") -> JobId:

@@ -16,7 +16,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
-from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, Report, bucket_of
+from coord.workers.statistics.counts import KEPT_MS, PERIOD_MS, Counts, PeriodCounts, bucket_of
 from coord.workers.worker_registry import WorkerEntry
 
 WRITE_MS = 5_000
@@ -56,7 +56,7 @@ class StatisticsWriter:
                 counts.waits[bucket] = counts.waits.get(bucket, 0) + 1
         return counts
 
-    async def keep(self, places: Places) -> None:
+    async def run(self, places: Places) -> None:
         """Write some seconds after each change, until cancelled."""
         while True:
             await self._has_news.wait()
@@ -93,6 +93,8 @@ class StatisticsWriter:
     def _report(self, places: Places, period: int) -> tuple[bytes, bytes]:
         own, unix_ms = self._look(), period * PERIOD_MS
         counts = list(self._periods.get(period, {}).values())
-        report = Report(unix_ms, own.name, own.started_unix_ms, own.tags, own.functions, counts)
+        report = PeriodCounts(
+            unix_ms, own.name, own.started_unix_ms, own.tags, own.functions, counts
+        )
         key = places.statistics_at(unix_ms) + f"{own.name}/{own.started_unix_ms}".encode()
         return key, msgspec.json.encode(report)

@@ -9,16 +9,16 @@ from coord.workers.gates.conditions import time_text
 from coord.workers.gates.released import is_passable, is_released
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.checks import UNIX_MS_MAX
-from coord.workers.jobs.finding import Found, find
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lookup import Found, find
 from coord.workers.jobs.names import ORDER_LIMITS
 from coord.workers.jobs.order import first_in_line, line_key, order_limit
 from coord.workers.jobs.queues import view
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.spawns import is_pending
 from coord.workers.jobs.states import ENDED, State
-from coord.workers.limits.store import LimitStore, Standing
-from coord.workers.pipelines.explaining import PipelineExplanation
+from coord.workers.limits.store import LimitStatus, LimitStore
+from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.keys import stage_of
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.worker_registry import left_as, why_unrun
@@ -167,7 +167,7 @@ async def closed_by(site: Site, found: Found, shut: dict[str, str]) -> dict[str,
     return {why: said for why, said in shut.items() if why not in passed}
 
 
-def _limit(standing: Standing) -> Reason:
+def _limit(standing: LimitStatus) -> Reason:
     limit = standing.limit
     rule = "no rule" if limit.rule is None else str(limit.rule)
     target = 0 if limit.rule is None else limit.rule.concurrency

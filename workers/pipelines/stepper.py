@@ -1,8 +1,8 @@
-"""What the steward knows of living pipelines, and how it carries out one step of each.
+"""Carries out the next step of a pipeline for the steward.
 
-A step reads the pipeline from the `View`, decides with `plan`, and writes. Every change of a run
-requires that the run is as it was read and that this process is still the steward. If two stewards
-act at once, or a step is sent twice, only one of them takes effect.
+A step reads the pipeline from the `PipelineCache`, decides with `plan`, and writes. Every change of
+a run requires that the run is as it was read and that this process is still the steward. If two
+stewards act at once, or a step is sent twice, only one of them takes effect.
 """
 
 import asyncio
@@ -14,32 +14,29 @@ from attrs import evolve, field, frozen
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.protocol.model import Event, KeyValue
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, RangeReply, TxnOp
-from coord.recipes.mirror import Mirror, read_all
-from coord.recipes.parts.interfaces import KeyStore, next_batch, only
+from coord.recipes.parts.interfaces import only
 from coord.workers.gates.condition_reads import Observation
-from coord.workers.gates.conditions import Given, decode_given
-from coord.workers.jobs.cancelling import cancelled
-from coord.workers.jobs.finding import Found, find
+from coord.workers.jobs.cancellation import cancelled
 from coord.workers.jobs.job import Ending, JobId, decode_job, encode_ending
+from coord.workers.jobs.lookup import Found, find
 from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.transitions import Move, ask_to_end, replay
-from coord.workers.pipelines.forgetting import clear_stage
+from coord.workers.pipelines.cache import PipelineCache
+from coord.workers.pipelines.cleanup import clear_stage
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.plan import (
     Clear,
     EndJobs,
     Facts,
-    FollowedTallies,
     Release,
     Revive,
-    Tallies,
     advance,
     newly_ended,
-    next_look,
+    next_check_unix_ms,
     next_work,
     stopped_stages,
     with_failure,
@@ -51,144 +48,18 @@ from coord.workers.pipelines.run import (
     Run,
     RunState,
     StageState,
-    decode_pipeline,
     decode_run,
     encode_run,
 )
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.pipelines.stage_gates import StageGates
 from coord.workers.pipelines.stops import STOPPED, failed_stages
 from coord.workers.steward.chore import Tenure, make_moves
 
-ID_CHARS = 20
 JOBS_A_STEP = 1024  # cancelled or retried at once; other pipelines wait meanwhile
 ASK_AGAIN_MS = 10_000  # interval of checks for the open jobs of a stopping pipeline
 JOBS_AT_ONCE = 256
 
 log = structlog.get_logger("pipelines")
-
-
-class View:
-    """The runs and job counts of living pipelines; run `follow_runs` and `follow_groups` as tasks.
-
-    These two watches keep all of it up to date, without polling. Job counts may be slightly older
-    or newer than the runs; `plan` explains why that does no harm.
-    """
-
-    def __init__(self, client: KeyStore, places: PipelinePlaces, runs: Mirror) -> None:
-        """Prepare; nothing is sent.
-
-        Args:
-            client: connection to the store.
-            places: the keys of pipelines.
-            runs: a mirror of `places.live`, already entered.
-        """
-        self._client = client
-        self._places = places
-        self._runs = runs
-        self._tallies: dict[str, FollowedTallies] = {}
-        self._specs: dict[str, Pipeline] = {}
-        self._changed: set[str] = {self._id_of(key) for key in runs.keys}
-        self.news = asyncio.Event()
-        self.gates = StageGates(client, places.space, self.look_again)
-        """What stages wait for outside of their pipelines; run its `follow` as a task too."""
-
-    def take_changed(self) -> list[str]:
-        """Return the pipelines that have changed since the last call."""
-        changed, self._changed = sorted(self._changed), set()
-        self.news.clear()
-        return changed
-
-    def look_again(self, pipeline: str) -> None:
-        """Treat a pipeline as changed."""
-        self._changed.add(pipeline)
-        self.news.set()
-
-    def run(self, pipeline: str) -> KeyValue | None:
-        """Return the key of a pipeline's run; None once it has ended."""
-        return self._runs.keys.get(self._places.run(pipeline))
-
-    async def spec(self, pipeline: str) -> Pipeline | None:
-        """Return the definition of a pipeline; None if it is missing or unreadable."""
-        if pipeline not in self._specs:
-            kv = only(await self._client.get(self._places.spec(pipeline)))
-            if kv is None:
-                return None
-            try:
-                self._specs[pipeline] = decode_pipeline(kv.value)
-            except Misuse:
-                return None
-        return self._specs[pipeline]
-
-    async def tallies(self, pipeline: str) -> FollowedTallies:
-        """Return the job counts of a pipeline, read on the first call."""
-        tallies = self._tallies.get(pipeline)
-        if tallies is None:
-            groups = self._places.groups(pipeline)
-            # Register it with the watch before reading, so that no change is missed in between.
-            tallies = self._tallies[pipeline] = FollowedTallies(groups)
-            found, revision = await read_all(self._client, groups, prefix=True)
-            tallies.read(found.values(), revision)
-        return tallies
-
-    def facts(self, pipeline: str, spec: Pipeline, tallies: Tallies, now_unix_ms: int) -> Facts:
-        """Return what is known about a pipeline besides its run."""
-        hard = self._reason(self._places.cancel(pipeline))
-        soft = self._reason(self._places.soft_cancel(pipeline))
-        return Facts(tallies.of, self._signals(pipeline, spec), hard, now_unix_ms, soft_cancel=soft)
-
-    def absent_cancels(self, pipeline: str) -> tuple[bytes, ...]:
-        """Return the keys of the kinds of cancel that are not known to be requested."""
-        keys = (self._places.cancel(pipeline), self._places.soft_cancel(pipeline))
-        return tuple(key for key in keys if key not in self._runs.keys)
-
-    def forget(self, pipeline: str) -> None:
-        """Forget a pipeline that has ended."""
-        self._tallies.pop(pipeline, None)
-        self._specs.pop(pipeline, None)
-        self.gates.forget(pipeline)
-
-    async def follow_runs(self) -> None:
-        """Follow changes of the runs, until cancelled."""
-        while True:
-            self._tell(await self._runs.change())
-
-    async def follow_groups(self, revision: int) -> None:
-        """Follow changes of the groups after `revision`, until cancelled.
-
-        Raises:
-            Refused: COMPACTED; start again.
-        """
-        prefix = self._places.groups("").removesuffix(b".")
-        async with self._client.watch(prefix, prefix=True, start_revision=revision + 1) as watch:
-            while True:
-                for event in (await next_batch(watch)).events:
-                    pipeline = event.kv.key[len(prefix) :][:ID_CHARS].decode(errors="replace")
-                    tallies = self._tallies.get(pipeline)
-                    if tallies is not None:
-                        tallies.take(event)
-                        self._changed.add(pipeline)
-                        self.news.set()
-
-    def _reason(self, key: bytes) -> str | None:
-        kv = self._runs.keys.get(key)
-        return None if kv is None else kv.value.decode(errors="replace")
-
-    def _signals(self, pipeline: str, spec: Pipeline) -> dict[str, Given]:
-        given = {}
-        for name in spec.signal_names:
-            kv = self._runs.keys.get(self._places.signal(pipeline, name))
-            if kv is not None:
-                given[name] = decode_given(kv.value)
-        return given
-
-    def _tell(self, events: tuple[Event, ...]) -> None:
-        for event in events:
-            self._changed.add(self._id_of(event.kv.key))
-        self.news.set()
-
-    def _id_of(self, key: bytes) -> str:
-        return key.removeprefix(self._places.live)[:ID_CHARS].decode(errors="replace")
 
 
 @frozen
@@ -208,7 +79,7 @@ class _At:
 class Stepper:
     """Carries out steps of pipelines during one term."""
 
-    def __init__(self, term: Tenure, site: Site, view: View) -> None:
+    def __init__(self, term: Tenure, site: Site, view: PipelineCache) -> None:
         self._term = term
         self._site = site
         self._view = view
@@ -255,9 +126,9 @@ class Stepper:
         after = advance(spec, at.run, facts)
         if at.run.state is RunState.RUNNING:
             self.ask_again(at.id)  # those asked before the pipeline was retried
-        self._look_at(at.id, next_look(spec, after, now_unix_ms))
+        self._check_at(at.id, next_check_unix_ms(spec, after, now_unix_ms))
         for each in observed.values():
-            self._look_at(at.id, each.wake_unix_ms)
+            self._check_at(at.id, each.wake_unix_ms)
         match next_work(after, facts):
             case Release(stage):
                 await self._release(at, spec, after, stage)
@@ -274,7 +145,7 @@ class Stepper:
             case None:
                 pass
 
-    def _look_at(self, pipeline: str, unix_ms: int | None) -> None:
+    def _check_at(self, pipeline: str, unix_ms: int | None) -> None:
         if unix_ms is not None:
             self.looks[pipeline] = min(unix_ms, self.looks.get(pipeline, unix_ms))
 
@@ -317,15 +188,15 @@ class Stepper:
                 ending = StageJobs(self._term, self._site, at.id, name)
                 asked.update(await ending.end(jobs[:JOBS_A_STEP], cause))
             if len(jobs) > JOBS_A_STEP:
-                self._view.look_again(at.id)
+                self._view.mark_changed(at.id)
         if asked:
-            self._look_at(at.id, facts.now_unix_ms + ASK_AGAIN_MS)
+            self._check_at(at.id, facts.now_unix_ms + ASK_AGAIN_MS)
 
     async def _clear(self, at: _At, spec: Pipeline, facts: Facts, name: str) -> None:
         """Delete a slice of what a stage has left; once nothing is left, let it wait."""
         guards = [*self._guards(at), open_jobs(self._places, at.id, name)]
         if await clear_stage(self._site.client, self._places, at.id, spec.stage(name), guards):
-            self._view.look_again(at.id)
+            self._view.mark_changed(at.id)
         elif not facts.tally(name).total:
             waiting = msgspec.structs.replace(at.run.stages[name], state=StageState.WAITING)
             await self._commit(at, at.run.with_stage(name, waiting))

@@ -29,7 +29,7 @@ from coord.workers.jobs.site import Site
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.run import Calls, Run, StageRun, encode, encode_run
-from coord.workers.pipelines.spec import Call, CheckedCall, Pipeline, Stage
+from coord.workers.pipelines.spec import CheckedCall, JobTemplate, Pipeline, Stage
 
 SPEC_BYTES_MAX = 256 * 1024  # a larger pipeline has its listed jobs in pages
 PAGE_BYTES = 64 * 1024
@@ -146,7 +146,7 @@ async def _start_small(site: Site, places: PipelinePlaces, spec: bytes, run: Run
     made = reply.replies[0]
     if isinstance(made, PutReply):
         return made.key.removeprefix(places.specs).decode()
-    return _standing(made)
+    return _existing(made)
 
 
 async def _start_large(
@@ -186,13 +186,13 @@ async def _start_large(
     if reply.succeeded:
         return made
     if run.once:
-        return _standing(reply.replies[0])
+        return _existing(reply.replies[0])
     raise Unavailable("writing it took too long; nothing was started", ErrorCode.TIMED_OUT)
 
 
 def _pages(jobs: Calls) -> Iterator[bytes]:
     """Yield listed jobs as pages of at most `PAGE_BYTES`, or with a single job."""
-    page: list[Call] = []
+    page: list[JobTemplate] = []
     size_bytes = 0
     for call in jobs:
         call_bytes = len(encode((call,)))
@@ -213,7 +213,7 @@ def _taken(places: PipelinePlaces, run: Run) -> list[TxnOp]:
     return [ops.get(places.once(run.once), prefix=True, limit=1)] if run.once else []
 
 
-def _standing(answer: object) -> str:
+def _existing(answer: object) -> str:
     """Return the pipeline that was started earlier with the same key."""
     assert isinstance(answer, RangeReply), answer
     found = only(answer)

@@ -22,7 +22,7 @@ from coord.version import VERSION
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
-from coord.workers.monitoring.counting import JobNumbers, count_jobs
+from coord.workers.monitoring.job_counts import JobNumbers, count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS, OF_WORKER
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
@@ -44,7 +44,7 @@ def listen_for_http(address: str, worker: Worker, store: JobStore) -> HttpServer
 
     def find() -> Iterator[Family]:
         yield from read_metrics(OF_WORKER, worker)
-        if worker.is_steward and (found := numbers.look(worker.places)) is not None:
+        if worker.is_steward and (found := numbers.read(worker.places)) is not None:
             yield from read_metrics(OF_ALL_JOBS, found)
 
     pages = {**_health_pages(loop, worker, store), "/metrics": metrics_page(find)}
@@ -131,7 +131,7 @@ class _Numbers:
         self._kept: JobNumbers | None = None
         self._until_s = 0.0
 
-    def look(self, places: Places) -> JobNumbers | None:
+    def read(self, places: Places) -> JobNumbers | None:
         """Return the numbers of a space; None if the cluster does not answer."""
         with self._one_at_a_time:
             if time.monotonic() >= self._until_s:

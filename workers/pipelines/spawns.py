@@ -17,7 +17,7 @@ from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.run_info import inherit_run
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of, stage_of
 from coord.workers.pipelines.run import encode
-from coord.workers.pipelines.spec import Call
+from coord.workers.pipelines.spec import JobTemplate
 
 
 def joined(own: Job, job: Job, stage: str = "", when_taken: WhenTaken = WhenTaken.REJECT) -> Job:
@@ -67,7 +67,7 @@ def adding(
     family = stage_of(job.group)
     assert family is not None, "joined gave it a stage"
     pages = PipelinePlaces(places).pages(*family)
-    value = encode((Call.of(queue, priority, job),))
+    value = encode((JobTemplate.of(queue, priority, job),))
     if not job.unique:
         return ops.put(pages + b"s", value, sequence=True)
     name = KEYED_PAGES + job.unique.encode()

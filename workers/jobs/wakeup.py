@@ -7,10 +7,10 @@ from coord.errors import ErrorCode, Misuse, Refused
 from coord.process.user import this_person
 from coord.recipes.errors import Contended
 from coord.workers.jobs import transitions
-from coord.workers.jobs.durable import Act, FlowKeys, SentSignal
-from coord.workers.jobs.finding import Found, find_surely
+from coord.workers.jobs.durable import FlowKeys, SentSignal, UserAction
+from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.sending import send
+from coord.workers.jobs.lookup import Found, find_surely
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.transitions import Move
@@ -23,9 +23,9 @@ def author(site: Site, by: str) -> str:
     return (by or str(getattr(site.client, "user", "")) or this_person())[:200]
 
 
-def act(site: Site, what: str, by: str) -> Act:
+def act(site: Site, what: str, by: str) -> UserAction:
     """Return what somebody does now."""
-    return Act(what, author(site, by), site.timer.now_unix_ms())
+    return UserAction(what, author(site, by), site.timer.now_unix_ms())
 
 
 async def resuming(site: Site, found: Found) -> Move:

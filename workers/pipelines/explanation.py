@@ -23,20 +23,21 @@ from coord.workers.gates.conditions import (
     time_text,
 )
 from coord.workers.jobs.encoded import described_args
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.job import JobId, decode_ending, decode_job, own_args, plain_value
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.names import ORDER_LIMITS
 from coord.workers.jobs.order import dead_heads, order_limit
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
-from coord.workers.pipelines.plan import EMPTY, Facts, verdict
+from coord.workers.pipelines.plan import Facts, verdict
 from coord.workers.pipelines.results import PAGE_FAILURES, Failure, endings, failure_of
 from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED_WELL, Run, StageRun, StageState
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.stops import STOPPED
-from coord.workers.steward.reading import read_keys
-from coord.workers.worker_registry import Knowing, knowing_workers, left_unrun, unrun_text
+from coord.workers.pipelines.tally import EMPTY
+from coord.workers.steward.bulk_reads import read_keys
+from coord.workers.worker_registry import WorkerFunctions, knowing_workers, left_unrun, unrun_text
 
 FAILED_TOLD = 10  # failed jobs listed
 ARGS_CHARS_MAX = 500
@@ -261,7 +262,7 @@ async def _errors(
 
 
 async def _unrun(
-    site: Site, pipeline: str, stage: str, living: Sequence[Knowing]
+    site: Site, pipeline: str, stage: str, living: Sequence[WorkerFunctions]
 ) -> tuple[str, ...]:
     """Return messages about a stage's open jobs that wait for a worker that can run them."""
     said = []

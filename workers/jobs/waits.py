@@ -1,4 +1,9 @@
-"""Waits for the end of jobs with watches, never by polling, and at most for a given time."""
+"""Waits for the end of jobs with watches, never by polling, and at most for a given time.
+
+The ending of a job is one key, written when the job ends. A wait reads the job once, and watches
+that key from the revision of the read, so jobs that ended long ago cost no more than others. For a
+job enqueued a moment ago, the read is not needed: the watch starts at its creation.
+"""
 
 import asyncio
 from collections import Counter, defaultdict, deque
@@ -14,8 +19,8 @@ from coord.protocol.model import EventKind
 from coord.protocol.requests import Range
 from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch, only
 from coord.workers.jobs.errors import NotKept, UnknownJob
-from coord.workers.jobs.finding import Found, find_all, find_at, range_replies
 from coord.workers.jobs.job import Ending, JobId, decode_ending
+from coord.workers.jobs.lookup import Found, find_all, find_at, range_replies
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
 
@@ -41,14 +46,9 @@ async def time_limit(timeout_s: float | None, late: str) -> AsyncIterator[None]:
         raise TimeoutError(f"{late} after {timeout_s} s") from None
 
 
-# The ending of a job is one key, written when the job ends. A wait reads the job once, and watches
-# that key from the revision of the read, so jobs that ended long ago cost no more than others. For
-# a job enqueued a moment ago, the read is not needed: the watch starts at its creation.
-
-
 SOON_S = 0.05  # most jobs that a program waits for end within this time
-LOOK_ENDINGS = TXN_OPS_MAX  # endings per read
-LOOK_JOBS = 128  # jobs without an ending per read; these are searched in all places
+READ_ENDINGS = TXN_OPS_MAX  # endings per read
+READ_JOBS = 128  # jobs without an ending per read; these are searched in all places
 Told = tuple[int, Ending | CoordError | TimeoutError]
 """The index of a job in the request, and its ending or the reason why that is unknown."""
 
@@ -132,7 +132,7 @@ class SharedWaits:
         self._waiters: Counter[bytes] = Counter()
         self._unseen: deque[bytes] = deque()
         """Items to read; nobody may be waiting for some of them any more."""
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._serving: asyncio.Task[None] | None = None
         self._count = 0
 
@@ -176,7 +176,7 @@ class SharedWaits:
         if item not in self._expected:
             self._expected[item] = asyncio.get_running_loop().create_future()
             self._unseen.append(item)
-            self._news.set()
+            self._wakeup.set()
         if self._serving is None:
             name = f"endings of {self._queue}"
             self._serving = asyncio.create_task(self._serve(), name=name)
@@ -197,9 +197,9 @@ class SharedWaits:
         async with self._site.client.watch(self._at.done, prefix=True, no_delete=True) as watch:
             # The watch reports the endings from now on. Earlier ones must be read.
             self._unseen = deque(self._expected)
-            self._news.set()
+            self._wakeup.set()
             try:
-                await first_of(self._follow(watch), self._look_for_ever())
+                await first_of(self._follow(watch), self._read_forever())
             except Refused as error:
                 if error.code is not ErrorCode.COMPACTED:
                     raise
@@ -211,34 +211,34 @@ class SharedWaits:
                 if event.kind is EventKind.PUT and item in self._expected:
                     self._take(item, event.kv.value)
 
-    async def _look_for_ever(self) -> None:
+    async def _read_forever(self) -> None:
         while True:
-            await self._news.wait()
-            self._news.clear()
+            await self._wakeup.wait()
+            self._wakeup.clear()
             while wanted := self._next_unseen():
-                await self._look_or_fail(wanted)
+                await self._read_or_fail(wanted)
 
     def _next_unseen(self) -> list[bytes]:
         wanted: list[bytes] = []
-        while self._unseen and len(wanted) < LOOK_ENDINGS:
+        while self._unseen and len(wanted) < READ_ENDINGS:
             item = self._unseen.popleft()
             if item in self._expected:
                 wanted.append(item)
         return wanted
 
-    async def _look_or_fail(self, items: list[bytes]) -> None:
+    async def _read_or_fail(self, items: list[bytes]) -> None:
         try:
-            await self._look(items)
+            await self._read_endings(items)
         except CoordError as error:
             if error.code is ErrorCode.REPLY_TOO_LARGE and len(items) > 1:
                 half = len(items) // 2
-                await self._look_or_fail(items[:half])
-                await self._look_or_fail(items[half:])
+                await self._read_or_fail(items[:half])
+                await self._read_or_fail(items[half:])
                 return
             for item in items:
                 self._fail(item, error)
 
-    async def _look(self, items: list[bytes]) -> None:
+    async def _read_endings(self, items: list[bytes]) -> None:
         """Read the existing endings; jobs that are unknown or have no stored ending fail."""
         reads = [Range(self._at.done + item) for item in items]
         answers = range_replies(await self._site.client.txn(success=reads))
@@ -248,11 +248,11 @@ class SharedWaits:
                 self._take(item, kv.value)
             else:
                 others.append(item)
-        for first in range(0, len(others), LOOK_JOBS):
-            await self._look_up([self._id(item) for item in others[first : first + LOOK_JOBS]])
+        for first in range(0, len(others), READ_JOBS):
+            await self._look_up([self._id(item) for item in others[first : first + READ_JOBS]])
 
     async def _look_up(self, job_ids: list[JobId]) -> None:
-        """Like `_look`, for jobs that had not ended a moment ago."""
+        """Like `_read_endings`, for jobs that had not ended a moment ago."""
         found = await find_all(self._site, job_ids)
         for job_id, job in zip(job_ids, found, strict=True):
             item = job_id.item.encode()

@@ -4,12 +4,12 @@ from collections.abc import Container, Sequence
 
 from coord.protocol.requests import TxnOp
 from coord.workers.child_protocol import Spawned
-from coord.workers.jobs.enqueueing import limited, placing
+from coord.workers.jobs.enqueue import limited, placing
 from coord.workers.jobs.job import Job, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.spawns import merged, spawning
-from coord.workers.pipelines.spawning import adding
+from coord.workers.pipelines.spawns import adding
 
 
 def spawn_steps(

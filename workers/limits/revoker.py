@@ -16,14 +16,14 @@ from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare
 from coord.recipes.parts.timer import Timer
-from coord.workers.jobs.finding import range_replies
 from coord.workers.jobs.job import Job, JobId, decode_job
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.transitions import Move, revoke
-from coord.workers.limits.lanes import Ticket, job_of, queue_in
 from coord.workers.limits.mirror import LimitMirror
 from coord.workers.limits.queue_access import QueueAccess
+from coord.workers.limits.tickets import Ticket, job_of, queue_in
+from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import Tenure, make_moves
-from coord.workers.steward.reading import read_keys
 
 PAGE_JOBS = 256  # per round, so that other limits go on
 CLAIM_TIMEOUT_MS = 500  # also the interval of the checks, while a limit is contended

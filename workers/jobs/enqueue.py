@@ -20,24 +20,24 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, PutReply, Range, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
-from coord.workers.jobs.cancelling import WAITING, cancelled
+from coord.workers.jobs.cancellation import WAITING, cancelled
 from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.debounce import can_join, can_stand_for, debounced, is_debounced, join
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable
 from coord.workers.jobs.features import Feature
-from coord.workers.jobs.finding import Found, find, find_surely, range_replies
+from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId, rank
 from coord.workers.jobs.keys import Places, QueuePlaces
+from coord.workers.jobs.lookup import Found, find, find_surely, range_replies
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.order import check_order, order_limit
-from coord.workers.jobs.sending import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import DueKind, Move, assign, due_delete, queue_limit
 from coord.workers.jobs.transitions import enqueue as enqueue_step
-from coord.workers.jobs.waking import act, resuming
+from coord.workers.jobs.wakeup import act, resuming
 
 _POLICIES = tuple(WhenTaken)
 CHUNK_BYTES = 1_000_000  # per transaction; REQUEST_BYTES_MAX leaves room for the rest
@@ -85,7 +85,7 @@ async def _try(site: Site, new: NewJob, move: Move) -> TxnReply:
     if new.origin is not None:  # an assignment would give it a new id
         return await site.client.txn(move.compare, move.ops, obstacles(site, new))
     at, slots = site.places.queue(new.queue), site.slots
-    looks = slots.looks(new.queue)
+    looks = slots.reads(new.queue)
     slot = slots.take(new.queue, new.job)
     handing = assign(at, slot, move) if slot is not None else None
     if slot is None:

@@ -24,7 +24,7 @@ Key = tuple[str, str, int, int]
 
 
 @define(eq=False)
-class Gathering:
+class PendingBatch:
     """The jobs that wait for one call.
 
     Attributes:
@@ -74,11 +74,11 @@ def _latest_unix_ms(job: Job, wait_ms: int, now_unix_ms: int) -> int:
     return now_unix_ms + min([max(wait_ms, CLAIMING_MS), *halves_ms])
 
 
-class Gatherings:
+class PendingBatches:
     """The gatherings of one worker."""
 
     def __init__(self) -> None:
-        self.open: dict[Key, Gathering] = {}
+        self.open: dict[Key, PendingBatch] = {}
         self.count = 0
         """How many jobs they have."""
 
@@ -93,14 +93,16 @@ class Gatherings:
         found = self.open.get(key)
         if found is None:
             limits = frozenset(job.limits)
-            found = Gathering(key, batching.size, now_unix_ms, due_unix_ms, latest_unix_ms, limits)
+            found = PendingBatch(
+                key, batching.size, now_unix_ms, due_unix_ms, latest_unix_ms, limits
+            )
             self.open[key] = found
         found.due_unix_ms = min(found.due_unix_ms, due_unix_ms)
         found.latest_unix_ms = min(found.latest_unix_ms, latest_unix_ms)
         if not found.limits.issubset(job.limits):
             found.limits, found.size_by_limits = found.limits.intersection(job.limits), None
         found.jobs[held] = None
-        self._note(found, held, 1)
+        self._account(found, held, 1)
         is_full = len(found.jobs) >= found.size or found.size_bytes >= CALL_BYTES_MAX
         return [self.close(found)] if is_full else []
 
@@ -110,12 +112,14 @@ class Gatherings:
         if found is None or held not in found.jobs:
             return False
         del found.jobs[held]
-        self._note(found, held, -1)
+        self._account(found, held, -1)
         if not found.jobs:
             self.close(found)
         return True
 
-    def due(self, now_unix_ms: int, is_drained: Callable[[Gathering], bool]) -> list[Gathering]:
+    def due(
+        self, now_unix_ms: int, is_drained: Callable[[PendingBatch], bool]
+    ) -> list[PendingBatch]:
         """Return those whose wait is over; `is_drained` tells that no more jobs are coming now."""
         due, kept, kept_bytes = [], 0, 0
         for each in reversed(self.open.values()):
@@ -137,7 +141,7 @@ class Gatherings:
         times += [time for time in waits if time > now_unix_ms]
         return min(times, default=None)
 
-    def close(self, found: Gathering) -> list[HeldJob]:
+    def close(self, found: PendingBatch) -> list[HeldJob]:
         """End a wait, and return its jobs; none if it has ended already."""
         if self.open.get(found.key) is not found:
             return []
@@ -145,7 +149,7 @@ class Gatherings:
         self.count -= len(found.jobs)
         return list(found.jobs)
 
-    def _note(self, found: Gathering, held: HeldJob, sign: int) -> None:
+    def _account(self, found: PendingBatch, held: HeldJob, sign: int) -> None:
         self.count += sign
         found.size_bytes += sign * len(held.kv.value)
         found.taken = max(0, found.taken + sign * (held.taken is not None))

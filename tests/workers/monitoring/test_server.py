@@ -11,9 +11,8 @@ from coord.monitoring.server import HttpServer
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.store import JobStore
-from coord.workers.monitoring import serving
-from coord.workers.monitoring.counting import JobNumbers
-from coord.workers.monitoring.serving import listen_for_http
+from coord.workers.monitoring.job_counts import JobNumbers
+from coord.workers.monitoring.server import listen_for_http
 from coord.workers.testing.running_worker import ended, working
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker_registry import living_workers
@@ -75,7 +74,7 @@ async def test_many_scrapes_have_the_cluster_count_once(
         counted += 1
         return JobNumbers((), {}, {}, 1, 0)
 
-    monkeypatch.setattr(serving, "count_jobs", count)
+    monkeypatch.setattr("coord.workers.monitoring.server.count_jobs", count)
     store = JobStore(LocalCluster().client())
     async with working(store.client, app) as worker:
         async with asyncio.timeout(20):

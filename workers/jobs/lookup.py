@@ -91,7 +91,7 @@ class Found:
         yield "ending", dict(ending) if ending else None
 
 
-def standing(job_id: JobId, state: State, kv: KeyValue, worker: str = "") -> Found:
+def status_from_key(job_id: JobId, state: State, kv: KeyValue, worker: str = "") -> Found:
     """Return a job that has not ended or is dead, from its key."""
     return Found(job_id, state, kv, decode_job(kv.value), None, worker)
 
@@ -148,15 +148,15 @@ def _found(job_id: JobId, at: QueuePlaces, kvs: list[KeyValue | None]) -> Found 
     for state, kv in ((State.READY, ready), (State.LATER, later), (State.PARKED, parked)):
         if kv is not None:
             # The request was for a worker that has returned the job; the next one will cancel it.
-            return evolve(standing(job_id, state, kv), cancel_reason=reason)
+            return evolve(status_from_key(job_id, state, kv), cancel_reason=reason)
     if dead is not None:
-        found = standing(job_id, State.DEAD, dead)
+        found = status_from_key(job_id, State.DEAD, dead)
         return evolve(found, ending=decode_ending(done.value) if done else None)
     if done is not None:
         return ended(job_id, done)
     if held is None:
         return None
-    found = standing(job_id, State.HELD, held, holder_of(at.held, held.key))
+    found = status_from_key(job_id, State.HELD, held, holder_of(at.held, held.key))
     return evolve(found, cancel_reason=reason)
 
 

@@ -8,7 +8,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
-from coord.workers.monitoring.counting import count_jobs
+from coord.workers.monitoring.job_counts import count_jobs
 from coord.workers.testing.hand_timer import HandTimer
 
 

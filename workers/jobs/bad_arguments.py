@@ -1,0 +1,31 @@
+"""The error for arguments that do not fit a job function, or cannot be stored."""
+
+from collections.abc import Callable, Mapping
+
+from coord.errors import ErrorCode, Misuse
+
+
+class BadArguments(Misuse):
+    """Arguments that do not match the job function; the message names one. Nothing was enqueued."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, ErrorCode.INVALID_OPTION)
+
+
+def not_kept(
+    job: str, args: Mapping[str, object], encode: Callable[[object], bytes], error: Exception
+) -> BadArguments:
+    """Return the error for arguments that cannot be encoded; it names the first of them.
+
+    Args:
+        job: the name of the job function.
+        args: its arguments.
+        encode: encodes one value, or raises an exception.
+        error: what encoding all of them raised.
+    """
+    for name, value in args.items():
+        try:
+            encode(value)
+        except (TypeError, ValueError, OverflowError, RecursionError) as reason:
+            return BadArguments(f"{job}: argument {name!r} cannot be kept: {reason}")
+    return BadArguments(f"{job}: its arguments cannot be kept: {error}")

@@ -1,0 +1,97 @@
+"""A client's cache of the free slots that idle workers offer.
+
+There is no watch for slots. If the client knows no slot, or one that was already taken, the
+transaction that enqueues a job also reads the current slots, for use by the next job. A slot
+contains a hash of the job functions that its worker knows; the functions themselves are read once
+per hash. If this data is out of date, the job is enqueued like any other.
+"""
+
+from collections import deque
+from collections.abc import Sequence
+from functools import lru_cache
+
+from coord.client import ops
+from coord.protocol.requests import Range, RangeReply, TxnOpReply
+from coord.workers.jobs.functions import KnownFunctions, decode_functions
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places, QueuePlaces
+from coord.workers.jobs.transitions import Slot, slot_of
+
+KNOWN_MAX = 16  # slots per queue
+QUEUES_MAX = 1000
+RELEASES_MAX = 100
+
+
+class FreeSlots:
+    """The known slots of one client, by queue."""
+
+    def __init__(self, places: Places) -> None:
+        self._places = places
+        self._known: dict[str, deque[Slot]] = {}
+        self._functions: dict[str, KnownFunctions | None] = {"": None}
+        """By their hash; None if unknown."""
+        self._unread: tuple[str, ...] = ()
+        self._is_allowed = True
+
+    def forget(self) -> None:
+        """Hand over no more jobs, because this user is not allowed to."""
+        self._is_allowed = False
+        self._known.clear()
+
+    def take(self, queue: str, job: Job) -> Slot | None:
+        """Remove and return the slot for a job that was used longest ago; None if there is none.
+
+        Slots of workers that cannot run the job are skipped.
+        """
+        known = self._known.get(queue, ())
+        for at, slot in enumerate(known):
+            functions = self._functions.get(slot.functions)
+            if functions is None or not functions.fault(job.name, job.args):
+                del self._known[queue][at]
+                return slot
+        return None
+
+    def used(self, queue: str, slot: Slot) -> None:
+        """Record that a job was handed over to a slot, which will be free again."""
+        self._known.setdefault(queue, deque()).append(slot)
+
+    def reads(self, queue: str) -> tuple[Range, ...]:
+        """Return the reads whose replies `learn` expects.
+
+        The first one reads slots. The replies to the others can also be given to `learn_functions`.
+        """
+        look = _read_slots(self._places.queue(queue))
+        if not self._unread:
+            return (look,)
+        records = (self._places.functions_of(each) for each in self._unread)
+        return (look, *(ops.get(record, prefix=True, limit=1) for record in records))
+
+    def learn(self, queue: str, answers: Sequence[TxnOpReply]) -> None:
+        """Replace the known slots of a queue; without replies, no slot is known."""
+        if len(self._known) >= QUEUES_MAX:
+            self._known.clear()
+        self.learn_functions(answers[1:])
+        free = answers[0] if answers else None
+        at = self._places.queue(queue)
+        kvs = free.kvs if isinstance(free, RangeReply) and self._is_allowed else ()
+        slots = [slot_of(at, kv) for kv in kvs]
+        self._known[queue] = deque(slots)
+        unread = {slot.functions for slot in slots} - self._functions.keys()
+        self._unread = tuple(sorted(unread))
+
+    def learn_functions(self, answers: Sequence[TxnOpReply]) -> None:
+        """Record which functions workers know."""
+        if not answers:
+            return
+        if len(self._functions) >= RELEASES_MAX:
+            self._functions = {"": None}
+        for answer in answers:
+            for kv in answer.kvs if isinstance(answer, RangeReply) else ():
+                known, _, _ = kv.key.removeprefix(self._places.functions).partition(b"/")
+                self._functions[known.decode(errors="replace")] = decode_functions(kv.value)
+        self._unread = ()
+
+
+@lru_cache(maxsize=1024)
+def _read_slots(at: QueuePlaces) -> Range:
+    return ops.get(at.free, prefix=True, limit=KNOWN_MAX)

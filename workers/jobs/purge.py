@@ -1,0 +1,94 @@
+"""Removes jobs: a single one, or all of one state in a queue.
+
+Each transaction handles many jobs, each in a nested transaction with its own conditions: a job that
+has changed its state meanwhile is skipped.
+"""
+
+from collections.abc import Sequence
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse, Refused
+from coord.protocol.requests import TxnOp, TxnReply
+from coord.recipes.errors import Contended
+from coord.workers.jobs.cancellation import WAITING, cancelled
+from coord.workers.jobs.durable import FlowKeys
+from coord.workers.jobs.functions import wanted_by
+from coord.workers.jobs.index_fallback import send
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.listing import every_job
+from coord.workers.jobs.lookup import Found, find_surely
+from coord.workers.jobs.site import TRIES_MAX, Site
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import Move, purge_dead, retract_left
+
+CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
+REASON = "purged"
+
+
+async def purge(site: Site, queue: str, state: State) -> int:
+    """Remove the jobs of one state from a queue; see `JobStore.purge`."""
+    if state is State.HELD:
+        detail = "cancel running jobs instead"
+        raise Misuse(f"nothing is purged from {state.value!r}: {detail}", ErrorCode.INVALID_OPTION)
+    chunk: list[Found] = []
+    gone = 0
+    kinds: set[str] = set()
+    async for found in every_job(site, queue, state):
+        chunk.append(found)
+        if state is State.PARKED and found.job is not None:
+            kinds.add(wanted_by(found.job).kind)
+        if len(chunk) == CHUNK_JOBS:
+            gone += await drop(site, chunk)
+            chunk = []
+    gone += await drop(site, chunk) if chunk else 0
+    for kind in sorted(kinds):
+        move = retract_left(site.places.queue(queue), kind)
+        await site.client.txn(move.compare, move.ops)
+    return gone
+
+
+async def delete(site: Site, job_id: JobId, *, only_dead: bool = False) -> None:
+    """Remove one job; see `JobStore.delete`."""
+    found = await find_surely(site, job_id)
+    if only_dead and found.state is not State.DEAD:
+        raise Refused(f"job {job_id} is no longer dead")
+    if found.state is State.HELD:
+        raise Refused("the job is running; cancel it first")
+    if not await drop(site, [found]):
+        raise Refused("the job has changed in the meantime; try again")
+
+
+async def drop(site: Site, chunk: Sequence[Found]) -> int:
+    """Remove at most 64 jobs as `purge` does; return how many were removed."""
+    for _ in range(TRIES_MAX):
+        try:
+            return await _drop_at_once(site, chunk)
+        except Refused as error:
+            # The lease for endings has expired, such as after this machine was suspended; nothing
+            # was done.
+            if error.code is not ErrorCode.LEASE_NOT_FOUND:
+                raise
+            site.leases.forget()
+        except Misuse as error:
+            # A durable function and one of its children cannot end in the same transaction.
+            if error.code is not ErrorCode.DUPLICATE_KEY or len(chunk) == 1:
+                raise
+            return sum([await drop(site, [found]) for found in chunk])
+    raise Contended
+
+
+async def _drop_at_once(site: Site, chunk: Sequence[Found]) -> int:
+    steps: list[TxnOp] = [(await _dropping(site, found)).nested() for found in chunk]
+    reply = await send(site.client, site.places, (), steps)
+    return sum(isinstance(each, TxnReply) and each.succeeded for each in reply.replies)
+
+
+async def _dropping(site: Site, found: Found) -> Move:
+    if found.state in WAITING and found.job is not None:
+        return await cancelled(site, found, REASON)
+    if found.state is State.DEAD:
+        return purge_dead(site.places, found.id, found.kv, found.job)
+    unchanged = ops.modified(found.kv.key, "==", found.kv.mod_revision)
+    is_durable = found.job is not None and found.job.is_durable
+    journal = FlowKeys(site.places, found.id).forgetting() if is_durable else ()
+    return Move((unchanged,), (ops.delete(found.kv.key), *journal))

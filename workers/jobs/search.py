@@ -1,0 +1,104 @@
+"""Searches the jobs of several queues, with a bounded amount of work per call.
+
+After SCANNED_MAX jobs, the search returns with the position to continue from. A page without
+results may therefore be followed by others.
+"""
+
+from collections.abc import AsyncIterator, Callable, Iterable, Set
+
+from coord.client import ops
+from coord.errors import ErrorCode, error_from
+from coord.protocol.requests import SortOrder
+from coord.recipes.parts.paging import read_page
+from coord.workers.jobs.job import ending_prefix
+from coord.workers.jobs.listing import Page, found_at, place_of
+from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.site import Site
+from coord.workers.jobs.states import ENDED, State
+
+SCANNED_MAX = 2_000  # jobs read per search
+READ_AT_ONCE = 200
+PLACES: tuple[frozenset[State], ...] = (
+    frozenset({State.HELD}),
+    frozenset({State.READY}),
+    frozenset({State.PARKED}),
+    frozenset({State.LATER}),
+    frozenset({State.DEAD}),
+    frozenset({State.DONE, State.CANCELLED, State.EXPIRED}),
+)
+"""States that share one place, in the order in which they are searched."""
+
+
+async def search(
+    site: Site,
+    queues: Iterable[str],
+    states: Set[State],
+    wanted: Callable[[Found], bool],
+    limit: int,
+    after: str = "",
+) -> Page:
+    """Return a page of matching jobs: queue by queue, running jobs first, ended ones last.
+
+    Waiting jobs are in the order in which they will run, ended ones newest first.
+
+    Args:
+        site: the store to search.
+        queues: the names of the queues, in ascending order.
+        states: the states to search.
+        wanted: returns whether a job matches.
+        limit: maximum number of jobs per page.
+        after: `after` of the previous page. A page with a non-empty `after` is not the last, even
+            if it has no jobs.
+
+    Raises:
+        Misuse: `after` is not from a page, or the name of a queue is invalid.
+    """
+    begin = _parse_cursor(after)
+    jobs: list[Found] = []
+    looked_at = 0
+    for queue in queues:
+        for number, place in enumerate(PLACES):
+            if (queue, number) < begin[:2] or not states & place:
+                continue
+            start = begin[2] if (queue, number) == begin[:2] else ""
+            value_prefix = ending_prefix(states & place)
+            async for found, at in _scan_place(site, queue, place, start, value_prefix):
+                looked_at += 1
+                if found.state in states and wanted(found):
+                    jobs.append(found)
+                if len(jobs) == limit or looked_at == SCANNED_MAX:
+                    return Page(tuple(jobs), f"{queue}/{number}/{at}")
+    return Page(tuple(jobs), "")
+
+
+async def _scan_place(
+    site: Site, queue: str, states: frozenset[State], after: str, value_prefix: bytes
+) -> AsyncIterator[tuple[Found, str]]:
+    """Yield the jobs of one place, each with the position to continue after it."""
+    prefix = place_of(site, queue, next(iter(states)))
+    first, end = prefix, ops.prefix_end(prefix)
+    newest_first = states <= ENDED
+    order = SortOrder.DESCEND if newest_first else SortOrder.NONE
+    limit, last, more = READ_AT_ONCE, prefix + after.encode() if after else b"", True
+    while more:
+        if last and newest_first:
+            end = last
+        elif last:
+            first = last + b"\0"
+        reply, limit = await read_page(site.client, first, end, limit, order, value_prefix)
+        for kv in reply.kvs:
+            found = found_at(queue, states, prefix, kv)
+            if found is not None:
+                yield found, kv.key.removeprefix(prefix).decode()
+        more = reply.more
+        last = reply.kvs[-1].key if reply.kvs else last
+
+
+def _parse_cursor(after: str) -> tuple[str, int, str]:
+    if not after:
+        return "", 0, ""
+    queue, _, rest = after.partition("/")
+    number, _, place = rest.partition("/")
+    if not number.isdecimal() or not place:
+        raise error_from(ErrorCode.INVALID_OPTION, f"after {after!r:.200}: not from a page")
+    return queue, int(number), place

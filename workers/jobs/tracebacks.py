@@ -1,0 +1,38 @@
+"""Finds the line of a traceback that names the error."""
+
+from coord.workers.jobs.encoded import described
+
+_AFTER_ANOTHER = (
+    "During handling of the above exception, another exception occurred:",
+    "The above exception was the direct cause of the following exception:",
+)
+_GROUP = "  + Exception Group Traceback"
+_GROUP_MARGIN = "  | "
+
+
+def headline(cause: str) -> str:
+    """Return the line with the exception; without a traceback, the first line.
+
+    Further lines of the message and notes are left out. For a group of exceptions, it is the line
+    of the group. An empty cause returns "".
+    """
+    lines = [line for line in described(cause).strip("\n").splitlines() if line.strip()]
+    if not lines:
+        return ""
+    if lines[1:] and _opens(lines[1]) and not _opens(lines[0]):
+        return lines[0].strip()  # a description added by the worker comes first
+    starts = [at + 1 for at, line in enumerate(lines) if line in _AFTER_ANOTHER]
+    last = lines[starts[-1] :] if starts and starts[-1] < len(lines) else lines
+    group = next((at for at, line in enumerate(last) if line.startswith(_GROUP)), None)
+    if group is not None:
+        margin = [line for line in last[group + 1 :] if line.startswith(_GROUP_MARGIN)]
+        last = [line.removeprefix(_GROUP_MARGIN) for line in margin]
+    frames = [at for at, line in enumerate(last) if line.startswith('  File "')]
+    raised = last[frames[-1] + 1 :] if frames else last
+    return next(
+        (line for line in raised if line[:1] != " " and not _opens(line)), lines[-1]
+    ).strip()
+
+
+def _opens(line: str) -> bool:
+    return line.startswith(("Traceback", _GROUP))

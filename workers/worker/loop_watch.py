@@ -1,0 +1,60 @@
+"""Decides when to probe a child's event loop, and what to do if it stays blocked. No I/O."""
+
+from collections.abc import Iterable
+from enum import Enum
+
+import structlog
+
+from coord.workers.worker.held_job import HeldJob
+
+PROBE_S = 0.5
+SILENT_PROBES = 10  # without an answer; then not even the thread that answers them can run
+
+log = structlog.get_logger("workers")
+
+
+class LoopAction(Enum):
+    """What to do next."""
+
+    WAIT = "wait"
+    PROBE = "probe"
+    DUMP_STACKS = "dump stacks"  #: by a signal, whose handler needs no interpreter lock
+
+
+class LoopWatch:
+    """The probes of one child; logs each blockage once.
+
+    Attributes:
+        trouble: what blocks the loop, for people; "" if nothing does.
+    """
+
+    def __init__(self) -> None:
+        self.trouble = ""
+        self._due_s = 0.0
+        self._unanswered = 0
+
+    def step(self, now_s: float, jobs: Iterable[HeldJob]) -> LoopAction:
+        """Return what to do about a child that runs these jobs; call this often."""
+        if now_s < self._due_s:
+            return LoopAction.WAIT
+        self._due_s = now_s + PROBE_S
+        self._unanswered += 1
+        if self._unanswered == 1:
+            return LoopAction.PROBE
+        if self._unanswered != SILENT_PROBES:
+            return LoopAction.WAIT
+        names = ", ".join(sorted({held.job.name for held in jobs}))
+        self.trouble = f"a job ({names}) holds the interpreter lock; the log has the stacks"
+        log.warning("a job holds the interpreter lock; stacks follow", names=names)
+        return LoopAction.DUMP_STACKS
+
+    def answered(self, held: HeldJob | None, line: str) -> None:
+        """Take the answer to a probe: the job and the line that block the loop, if any."""
+        self._unanswered = 0
+        who = f"job {held.job.name} ({held.id})" if held else "a task"
+        start = f"{who} blocks the event loop"
+        if line and not self.trouble.startswith(start):
+            about = {"job": str(held.id), "name": held.job.name} if held else {}
+            hint = "await asyncio.to_thread(...), or declare the job without async"
+            log.warning("the event loop is blocked", **about, at=line, hint=hint)
+        self.trouble = f"{start} at {line}" if line else ""

@@ -1,0 +1,275 @@
+"""Turns a verdict into its transaction, and the reply into its result. No I/O."""
+
+import contextlib
+
+import msgspec
+from attrs import evolve
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse
+from coord.protocol.limits import REQUEST_BYTES_MAX
+from coord.protocol.requests import Compare, Put, RangeReply, Reply, Txn, TxnOp, TxnReply
+from coord.workers.flows.messages import Sleep
+from coord.workers.jobs.durable import FlowKeys
+from coord.workers.jobs.job import Job, decode_ending, decode_job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
+from coord.workers.jobs.transitions import (
+    Move,
+    end_held,
+    leave,
+    put_back,
+    retry,
+    snooze,
+)
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.result_pages import keeping, pages_prefix
+from coord.workers.worker.held_job import (
+    End,
+    HeldJob,
+    Leave,
+    PutBack,
+    RetryLater,
+    Settled,
+    SnoozeUntil,
+    Verdict,
+    cancelled,
+    claim_of,
+    dead_letter,
+)
+from coord.workers.worker.pipeline_stops import stop_by
+from coord.workers.worker.spawns import spawn_steps
+
+SETTLEMENT_BYTES_MAX = REQUEST_BYTES_MAX - 128 * 1024  # the rest is for keys and a claim
+TWICE_BYTES_MAX = 512 * 1024  # of an ending whose copy for its group is in the same transaction
+_KEYS_BYTES = 2_000
+
+
+# Pure functions: a verdict as a transaction, fenced by the claim, and the meaning of its reply.
+#
+# Each is nested in a larger transaction. If its conditions fail, the others are still carried out,
+# and its reply tells whether an earlier attempt to send it had succeeded.
+def settlement_txn(
+    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
+) -> Txn:
+    """Return the transaction that carries out a verdict.
+
+    If the job is too large for the store, the least important parts are left out first: the logs of
+    earlier attempts, then its history, and finally the result. Without its result, the job is dead,
+    with that as the cause.
+
+    Args:
+        places: the keys of the space.
+        worker: the name of the worker that holds the job.
+        held: the job.
+        verdict: what to do with it.
+        lease: the lease for its ending; 0 for none.
+        now_unix_ms: the current time.
+    """
+    return storable(places, worker, held, verdict, lease, now_unix_ms)[1]
+
+
+def storable(
+    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
+) -> tuple[Verdict, Txn]:
+    """Return the verdict that is stored, which logs and counters tell, and its transaction."""
+    try:
+        return _fitting(places, worker, held, verdict, lease, now_unix_ms)
+    except Misuse as error:
+        if isinstance(verdict, End) and verdict.attempt is None:
+            with contextlib.suppress(Misuse):  # the first error tells the cause
+                return _fitting(places, worker, held, _only_result(verdict), lease, now_unix_ms)
+            cause = f"the result cannot be kept: {error}"
+            verdict = dead_letter(held, cause, worker, now_unix_ms)
+    forgetful = msgspec.structs.replace(held.job, history=())
+    as_new = msgspec.structs.replace(forgetful, position="", started_unix_ms=0, progress=None)
+    for job in (_without_logs(held.job), forgetful, as_new):
+        lighter = HeldJob(held.id, held.kv, job, held.attempt, flow=held.flow)
+        lighter.was_aborted = held.needs_token
+        try:
+            return _fitting(places, worker, lighter, _without_log(verdict, job), lease, now_unix_ms)
+        except Misuse:
+            continue
+    bare = msgspec.structs.replace(held.job, history=(), args={}, tags=())
+    cause = "its arguments leave no room for its result"
+    lighter = HeldJob(held.id, held.kv, bare, held.attempt)
+    verdict = dead_letter(lighter, cause, worker, now_unix_ms)
+    return _fitting(places, worker, lighter, verdict, lease, now_unix_ms)
+
+
+def settlement_result(reply: Reply, held: HeldJob) -> Settled:
+    """Return the result of a verdict from the reply to its transaction."""
+    assert isinstance(reply, TxnReply)
+    if reply.succeeded:
+        return Settled.DONE
+    for answer in reply.replies:
+        if isinstance(answer, TxnReply) and answer.succeeded:
+            return Settled.CANCELLED
+        for kv in answer.kvs if isinstance(answer, RangeReply) else ():
+            if kv.key != held.kv.key and _is_ours(kv.value, held):
+                ending = decode_ending(kv.value)
+                is_cancelled = ending is not None and ending.state is State.CANCELLED
+                return Settled.CANCELLED if is_cancelled else Settled.DONE
+    return Settled.STALE
+
+
+def is_woken(reply: Reply, held: HeldJob) -> bool:
+    """Tell whether a job could not wait although it is still held, as a signal has come for it."""
+    assert isinstance(reply, TxnReply)
+    kvs = (kv for answer in reply.replies if isinstance(answer, RangeReply) for kv in answer.kvs)
+    return any(claim_of(kv) == claim_of(held.kv) for kv in kvs)
+
+
+def size_bytes(settlement: Txn) -> int:
+    """Return the approximate size of a verdict's transaction in a request."""
+    size = _KEYS_BYTES
+    for step in settlement.success:
+        if type(step) is Put:
+            size += len(step.value)
+        elif type(step) is Txn and not step.failure:
+            size += size_bytes(step) - _KEYS_BYTES
+    return size
+
+
+def _fitting(
+    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
+) -> tuple[Verdict, Txn]:
+    found = _transaction(places, worker, held, verdict, lease, now_unix_ms)
+    if (
+        size_bytes(found) > SETTLEMENT_BYTES_MAX
+        and size_bytes(split_oversized(places, held, found)[1]) > SETTLEMENT_BYTES_MAX
+    ):
+        detail = f"{size_bytes(found)} bytes; {SETTLEMENT_BYTES_MAX} are allowed"
+        raise Misuse(detail, ErrorCode.REQUEST_TOO_LARGE)
+    return verdict, found
+
+
+def split_oversized(places: Places, held: HeldJob, settlement: Txn) -> tuple[list[TxnOp], Txn]:
+    """Return what must be written ahead of a verdict, under the same conditions, and the rest.
+
+    A group has a copy of each ending, and a request has no room for a large result twice. The copy
+    does not count while the job is open in its group, and any later ending replaces it.
+    """
+    key = places.group_ended(held.job.group) + str(held.id).encode()
+    steps = list(settlement.success)
+    for at, step in enumerate(steps):
+        if isinstance(step, Put) and step.key == key and len(step.value) > TWICE_BYTES_MAX:
+            steps[at] = ops.put(key, lease=step.lease, ignore_value=True)
+            return [step], Txn(settlement.compare, tuple(steps), settlement.failure)
+        if isinstance(step, Txn) and held.job.has_parent:  # the copy has a condition of its own
+            ahead, steps[at] = split_oversized(places, held, step)
+            if ahead:
+                rest = Txn(settlement.compare, tuple(steps), settlement.failure)
+                return [ops.txn(step.compare, ahead)], rest
+    return [], settlement
+
+
+def _transaction(
+    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
+) -> Txn:
+    at, item = places.queue(held.id.queue), held.id.item.encode()
+    otherwise: tuple[TxnOp, ...] = ()
+    if isinstance(verdict, End):
+        move = _ending(places, worker, held, verdict, lease)
+        otherwise = (ops.get(at.done + item),)
+    elif isinstance(verdict, PutBack):
+        job = held.job.with_run(verdict.interrupted) if verdict.interrupted else held.job
+        move = put_back(
+            places, held.id, job, worker, held.token, held.attempt, readmit=held.needs_token
+        )
+    else:
+        move = _waiting(places, worker, held, verdict, now_unix_ms)
+        otherwise = (ops.get(at.later + item), ops.get(at.done + item))
+        if not held.job.is_durable:  # which must run to be cancelled
+            # If the cancellation of the job was requested, it ends instead.
+            end = cancelled(held, worker, now_unix_ms)
+            ended = end_held(places, held.id, held.job, worker, end.ending, lease)
+            otherwise += (ops.txn((*ended.compare, ops.exists(places.cancel(held.id))), ended.ops),)
+        otherwise += (ops.get(held.kv.key, keys_only=True),)
+    return Txn(move.compare, move.ops, otherwise)
+
+
+def _waiting(
+    places: Places,
+    worker: str,
+    held: HeldJob,
+    verdict: RetryLater | SnoozeUntil | Leave,
+    now_unix_ms: int,
+) -> Move:
+    """Return the step after which the job waits: for a time, or for a worker that can run it."""
+    if isinstance(verdict, Leave):
+        return leave(
+            places, held.id, held.job, worker, held.token, held.attempt,
+            "" if verdict.is_for_all else verdict.wanted.kind, now_unix_ms,
+        )  # fmt: skip
+    if isinstance(verdict, RetryLater):
+        return retry(
+            places, held.id, held.job, worker, held.token, verdict.attempt, verdict.due_unix_ms
+        )
+    return _snoozing(places, worker, held, verdict.due_unix_ms)
+
+
+def _snoozing(places: Places, worker: str, held: HeldJob, due_unix_ms: int) -> Move:
+    """Return the step of a snooze; it fails if anything has come that would wake the job."""
+    job, flow, version = held.job, held.flow, max(held.kv.version, 1)
+    unwoken: list[Compare] = []
+    more: list[TxnOp] = []
+    if flow is not None:
+        keys, sleep = FlowKeys(places, held.id), flow.left.sleep or Sleep()
+        job, version = msgspec.structs.replace(job, signals=sleep.signals), version + flow.rewrites
+        unwoken = [ops.missing(keys.signals_named(name), prefix=True) for name in sleep.signals]
+        unwoken += [] if sleep.knows_cancel else [ops.missing(keys.undo)]
+        more = [keys.awaiting(sleep.jobs)]
+    unwoken.append(ops.version(held.kv.key, "<", version + 1))
+    move = snooze(places, held.id, job, worker, held.token, held.attempt, due_unix_ms)
+    return Move((*move.compare, *unwoken), (*move.ops, *more))
+
+
+def _ending(places: Places, worker: str, held: HeldJob, verdict: End, lease: int) -> Move:
+    job = held.job if verdict.attempt is None else held.job.with_attempt(verdict.attempt)
+    move = end_held(places, held.id, job, worker, verdict.ending, lease)
+    if held.stage is not None and (stop := stop_by(held, verdict)) is not None:
+        return Move(move.compare, (*move.ops, stop.notice(PipelinePlaces(places), held.id)))
+    if verdict.pages:
+        move = Move(
+            move.compare,
+            (*move.ops, keeping(result_pages_prefix(places, held), len(verdict.pages))),
+        )
+    if not verdict.spawned:
+        return move
+    now_unix_ms = verdict.ending.ended_unix_ms
+    spawned = spawn_steps(places, held.job, verdict.spawned, verdict.contested, now_unix_ms)
+    return Move(move.compare, (*move.ops, *spawned))
+
+
+def result_pages_prefix(places: Places, held: HeldJob) -> bytes:
+    """Return the prefix for the pages of a result that are written under this claim."""
+    return pages_prefix(places, held.job.group, str(held.id), held.token)
+
+
+def _is_ours(value: bytes, held: HeldJob) -> bool:
+    ending = decode_ending(value)
+    if ending is not None:
+        return ending.token == held.token
+    job = decode_job(value)
+    return job is not None and (job.tries, job.snoozes) != (held.job.tries, held.job.snoozes)
+
+
+def _only_result(verdict: End) -> End:
+    ending = msgspec.structs.replace(verdict.ending, log="", history=(), tags=(), journal=())
+    return evolve(verdict, ending=ending)
+
+
+def _without_logs(job: Job) -> Job:
+    history = tuple(msgspec.structs.replace(attempt, log="") for attempt in job.history)
+    return msgspec.structs.replace(job, history=history)
+
+
+def _without_log(verdict: Verdict, job: Job) -> Verdict:
+    if isinstance(verdict, End):
+        ending = msgspec.structs.replace(verdict.ending, log="", history=job.history)
+        attempt = verdict.attempt and msgspec.structs.replace(verdict.attempt, log="")
+        return evolve(verdict, ending=ending, attempt=attempt)
+    if isinstance(verdict, RetryLater):
+        return RetryLater(msgspec.structs.replace(verdict.attempt, log=""), verdict.due_unix_ms)
+    return PutBack() if isinstance(verdict, PutBack) else verdict
