@@ -12,7 +12,7 @@ import hashlib
 import os
 import secrets
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -166,14 +166,29 @@ class BlobStore:
 
 @contextmanager
 def replacing(path: Path) -> Iterator[BinaryIO]:
-    """Open a draft that durably replaces `path` at the end of the block, unless that raises."""
+    """Open a draft that durably replaces `path` at the end of the block, unless that raises.
+
+    A file that is replaced keeps its mode.
+    """
     draft = path.with_name(f"{path.name}.{secrets.token_hex(4)}")
     try:
-        with draft.open("xb") as file:
+        mode = path.stat().st_mode & 0o777
+    except FileNotFoundError:
+        mode = None
+    try:
+        # Private at first, because whoever opens the draft keeps access after a chmod.
+        with open(draft, "xb", opener=None if mode is None else _open_private) as file:
+            if mode is not None:
+                with suppress(OSError):  # some file systems have no modes
+                    draft.chmod(mode)
             yield file
             file.flush()
             sync_file(file.fileno())
         draft.replace(path)
+    except OSError as error:
+        if error.filename != str(draft):
+            raise
+        raise OSError(error.errno, error.strerror, str(path)) from error
     finally:
         draft.unlink(missing_ok=True)
     if os.name == "posix":
@@ -182,6 +197,10 @@ def replacing(path: Path) -> Iterator[BinaryIO]:
             sync_file(folder)
         finally:
             os.close(folder)
+
+
+def _open_private(path: str, flags: int) -> int:
+    return os.open(path, flags, 0o600)
 
 
 class _Folder:

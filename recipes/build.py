@@ -29,7 +29,7 @@ from coord.client import ops
 from coord.client.ops import Text
 from coord.client.outlasting import outlasting
 from coord.client.racing import unless
-from coord.errors import MaybeDone, Unavailable
+from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Reply, TxnOp
@@ -37,6 +37,7 @@ from coord.recipes.blobs import Blob, BlobStore
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader, StorageUnavailable, Undecodable
 from coord.recipes.parts.build_results import BuildResults, decode_blob, encode_blob
+from coord.recipes.parts.hold import task_lock
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.threads import calls_in_thread, in_thread, is_async
 from coord.recipes.parts.waiting import pause_before_retry, while_kept
@@ -88,9 +89,15 @@ class Build:
         client: sends the requests.
         prefix: begins its keys; it is its own and should end with a slash.
         blobs: keeps results above 1 MiB. All who take part or wait need the same place.
+
+    Raises:
+        Misuse: `blobs` is a path or URL instead of a `BlobStore`.
     """
 
     def __init__(self, client: KeyStore, prefix: Text, *, blobs: BlobStore | None = None) -> None:
+        if isinstance(cast("object", blobs), str | PathLike):
+            detail = f"blobs {blobs!r:.200}: pass a BlobStore of this place"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
         self._client = client
         prefix = ops.key_bytes(prefix)
         self.key: bytes = prefix + b"result"
@@ -117,7 +124,7 @@ class Build:
         Args:
             after: wait for a version published after this revision, such as `built.revision`.
             into: write the result to this file instead of returning it, in constant memory. The
-                file is replaced at once, after the result has been checked.
+                file is replaced at once, after the result has been checked, and keeps its mode.
 
         Raises:
             Undecodable: a large result is damaged or has been deleted.
@@ -152,7 +159,8 @@ class Build:
 
         Raises:
             SessionLost: the session ended first.
-            Misuse: the result is too large for a build without `blobs`.
+            Misuse: the result has another type, or is too large for a build without `blobs`; or
+                the cluster has not reached the revision `after`. Nothing was published.
             Exception: any error of `compute`; the next in line then tries.
         """
         ops.natural(after=after)
@@ -192,13 +200,9 @@ class Build:
                 continue  # the next attempt finds the place in line
             leadership = Leadership(self._client, session, hold.key, hold.token)
             try:
-                # The previous leader may have published. This read is later than its end.
-                found, _ = await self._newest()
-                if found is not None and found.kv.mod_revision > after:
-                    return found
-                tokens.append(hold.token)
-                result = await _while_leading(leadership, self._result_of(leadership, compute))
-                return await self._publish(leadership, result, after)
+                async with task_lock(hold):  # all tasks of a session are elected together
+                    if not self._abandoned:
+                        return await self._build(leadership, compute, after, tokens)
             except NotLeader:
                 continue
             finally:
@@ -206,12 +210,26 @@ class Build:
                 # Not `resign`: another call of this session may lead now.
                 await hold.abandon()
 
+    async def _build(
+        self, leadership: Leadership, compute: Compute, after: int, tokens: list[int]
+    ) -> _Publication:
+        # The previous leader may have published. This read is later than its end.
+        found, revision = await self._newest()
+        if found is not None and found.kv.mod_revision > after:
+            return found
+        if after > revision:  # no version that is published now would be new enough
+            detail = f"after {after} is in the future: the cluster is at revision {revision}"
+            raise Misuse(f"{detail}; pass that of `Build.revision()`", ErrorCode.INVALID_OPTION)
+        tokens.append(leadership.token)
+        result = await _while_leading(leadership, self._result_of(leadership, compute))
+        return await self._publish(leadership, result, after)
+
     async def _result_of(self, leadership: Leadership, compute: Compute) -> bytes | Blob:
         await self._tidy(leadership.token)  # leaders that die one by one must not fill the store
         made = compute(leadership) if is_async(compute) else await self._call(compute, leadership)
         if inspect.isawaitable(made):
             made = await made
-        result = Path(made) if isinstance(made, PathLike) else ops.text_bytes(made)
+        result = _checked_result(made)
         if isinstance(result, bytes) and len(result) <= VALUE_BYTES_MAX:
             return result
         return await _transfer(partial(self._results.store, result, leadership.token))
@@ -313,6 +331,15 @@ class Build:
                 if newer is None or newer.kv.mod_revision == kv.mod_revision:
                     raise
                 found = newer
+
+
+def _checked_result(made: object) -> bytes | Path:
+    if isinstance(made, PathLike):
+        return Path(made)
+    if isinstance(made, str | bytes | bytearray | memoryview):
+        return ops.text_bytes(cast("Text", made))
+    detail = f"compute returned {type(made).__name__}; a result is text, bytes or a Path"
+    raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
 async def _while_leading(leadership: Leadership, awaited: Coroutine[Any, Any, T]) -> T:

@@ -104,6 +104,11 @@ class Hold:
                 raise
 
 
+def task_lock(hold: Hold) -> asyncio.Lock:
+    """Return a lock with which the tasks that share an unreleased hold can exclude each other."""
+    return hold._holds._shares(hold._session)[hold.key].work
+
+
 @attrs.define(eq=False)
 class _Share:
     """The tasks of one session that hold one place or wait for its turn."""
@@ -112,6 +117,7 @@ class _Share:
     token: int = 0  # of the latest place with this key
     kept: int = 0  # token of a place that only its owner deletes, see `keep`
     turn: asyncio.Lock = attrs.field(factory=asyncio.Lock)  # one task enters or leaves at a time
+    work: asyncio.Lock = attrs.field(factory=asyncio.Lock)  # see `task_lock`
     leaving: set[asyncio.Task[None]] = attrs.field(factory=set)
 
 

@@ -247,3 +247,57 @@ async def test_a_stored_reference_of_the_first_format_is_read(tmp_path) -> None:
     assert (await build.wait()).value == b"the index"
     await client.put("b/result", "by hand")
     assert (await build.wait()).value == b"by hand"
+
+
+@in_loop
+async def test_a_revision_of_the_future_is_refused_before_anything_is_published() -> None:
+    cluster = LocalCluster()
+    build = Build(cluster.client(), "b/")
+    with pytest.raises(Misuse, match="after 50 is in the future"):
+        await publish(cluster, build, "one", after=50)
+    assert (await cluster.client().get("b/", prefix=True)).count == 0
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+@in_loop
+async def test_of_the_tasks_of_one_session_one_computes_at_a_time(is_cancelled) -> None:
+    client, let, begun = LocalCluster().client(), asyncio.Event(), []
+
+    async def compute(leadership: Leadership) -> str:
+        begun.append(leadership)
+        await let.wait()
+        return "index"
+
+    async with client.session() as session:
+        tasks = []
+        for _ in range(3):
+            tasks.append(asyncio.create_task(Build(client, "b/").take_part(session, compute)))
+            await settle(200)
+        if is_cancelled:
+            tasks.pop(0).cancel()
+            await settle(200)
+        let.set()
+        assert {built.value for built in await asyncio.gather(*tasks)} == {b"index"}
+        assert len(begun) == 1 + is_cancelled
+
+
+@pytest.mark.parametrize("mode", [0o600, 0o775, 0o400])
+@in_loop
+async def test_a_replaced_file_keeps_its_permissions(tmp_path, mode) -> None:
+    cluster, path = LocalCluster(), tmp_path / "index.db"
+    path.touch()
+    path.chmod(mode)
+    await publish(cluster, Build(cluster.client(), "b/"), "new", into=path)
+    assert (path.read_text(), path.stat().st_mode & 0o777) == ("new", mode)
+
+
+@in_loop
+async def test_errors_name_the_argument_that_is_wrong(tmp_path) -> None:
+    cluster = LocalCluster()
+    with pytest.raises(Misuse, match=r"blobs 'folder'.*BlobStore"):
+        Build(cluster.client(), "b/", blobs="folder")  # type: ignore[arg-type]
+    build = Build(cluster.client(), "b/")
+    with pytest.raises(Misuse, match="compute returned NoneType"):
+        await publish(cluster, build, None)
+    with pytest.raises(FileNotFoundError, match=r"missing/index\.db'"):
+        await publish(cluster, build, "one", into=tmp_path / "missing" / "index.db")
