@@ -233,7 +233,8 @@ class Keeper:
             return GateState(True, now_unix_ms, by, openings=state.openings + 1)
         if await self._is_needed(state, reading) if batches else reading.verdict.holds:
             return None
-        by = ("its queue is empty" if batches else "its condition does not hold any more",)
+        emptied = "no job of its queue waits for it" if reading.ready else "its queue is empty"
+        by = (emptied if batches else "its condition does not hold any more",)
         return msgspec.structs.replace(state, is_open=False, since_unix_ms=now_unix_ms, by=by)
 
     async def _is_needed(self, state: GateState, reading: GateReading) -> bool:

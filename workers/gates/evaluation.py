@@ -37,6 +37,8 @@ from coord.workers.gates.gate import Gate, GatePlaces, GateState
 from coord.workers.gates.released import held_back
 from coord.workers.jobs.job import Job
 
+EXPLAINED_JOBS_MAX = 1_000  # waiting jobs that are read only to show an exact count
+
 # --- evaluating -----------------------------------------------------------------------------------
 
 
@@ -67,19 +69,26 @@ async def read_gate(
     gate: Gate,
     now_unix_ms: int,
     gate_state: GateState | None = None,
+    *,
+    exact_up_to: int = 0,
 ) -> GateReading:
     """Evaluate a gate's condition at one revision.
 
     With its state, a closed batch gate is not opened by jobs that it does not hold back. They are
-    read only if the condition holds with them.
+    read only if the condition holds with them, or if at most `exact_up_to` jobs wait.
     """
     while True:
         with UntilCompacted():
-            return await _read_gate(client, places, gate, now_unix_ms, gate_state)
+            return await _read_gate(client, places, gate, now_unix_ms, gate_state, exact_up_to)
 
 
 async def _read_gate(
-    client: KeyStore, places: GatePlaces, gate: Gate, now_unix_ms: int, gate_state: GateState | None
+    client: KeyStore,
+    places: GatePlaces,
+    gate: Gate,
+    now_unix_ms: int,
+    gate_state: GateState | None,
+    exact_up_to: int,
 ) -> GateReading:
     own = [QueueSize(gate.queue, 1, "claimable"), QueueSize(gate.queue, 1, "parked")]
     wanted = [*store_leaves(gate.condition), *(own if gate.queue else ())]
@@ -96,10 +105,20 @@ async def _read_gate(
         return states.get(leaf, LeafState(0, 1, by="has no meaning here"))
 
     claimable, parked = (state(leaf).value for leaf in own)
+    ready = claimable + parked
+    if parked and gate_state is not None and not gate_state.is_open:
+        by = f"without {parked} parked, which no limit admits while the gate is shut"
+        for leaf in store_leaves(gate.condition):
+            if isinstance(leaf, QueueSize) and (leaf.queue, leaf.place) == (
+                gate.queue,
+                "claimable",
+            ):
+                states[leaf] = msgspec.structs.replace(states[leaf], by=by)
     wakes = [found.wake_unix_ms, next_time(gate.condition, now_unix_ms)]
     verdict = evaluate(gate.condition, state)
     batch = _NextBatch(gate)
-    if verdict.holds and batch.leaves and gate_state is not None and not gate_state.is_open:
+    is_counted = verdict.holds or 0 < ready <= exact_up_to
+    if is_counted and batch.leaves and gate_state is not None and not gate_state.is_open:
         reading = held_back(client, places.space, gate, gate_state, found.revision)
         async with aclosing(reading) as pages:
             async for jobs, others in pages:
@@ -110,7 +129,6 @@ async def _read_gate(
             verdict = evaluate(gate.condition, batch.states(now_unix_ms, state))
             wakes += batch.wakes_unix_ms(now_unix_ms)
     wake_unix_ms = min((each for each in wakes if each is not None), default=None)
-    ready = claimable + parked
     return GateReading(verdict, ready, found.revision, parked, wake_unix_ms, found.guards)
 
 
@@ -218,6 +236,9 @@ class GateExplanation(msgspec.Struct, frozen=True):
             parked = f", {self.parked} parked" if self.parked else ""
             counts = f"{self.ready - self.parked} jobs ready{parked}"
             yield f"it {holds} {self.gate.queue} {end}, {counts}"
+        is_releasing = self.gate.rearm == "empty" and self.state.is_open and not self.state.by_hand
+        if is_releasing and 0 < self.parked == self.ready:
+            yield "only parked jobs keep it open; new jobs pass until those have been claimed"
         for other in self.others:
             yield f"queue {self.gate.queue} is also held shut by {other}"
         yield self._next_change()
@@ -238,7 +259,9 @@ async def explain(
     client: KeyStore, places: GatePlaces, gate: Gate, state: GateState, now_unix_ms: int
 ) -> GateExplanation:
     """Return an explanation of a gate from its condition and its queue."""
-    reading = await read_gate(client, places, gate, now_unix_ms, state)
+    reading = await read_gate(
+        client, places, gate, now_unix_ms, state, exact_up_to=EXPLAINED_JOBS_MAX
+    )
     others: tuple[str, ...] = ()
     if gate.queue:
         prefix = places.space.queue(gate.queue).shut

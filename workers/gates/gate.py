@@ -31,6 +31,7 @@ from coord.workers.jobs.names import check_name
 
 ALLOWED = (*get_args(StoreLeaf), Signal, Time)
 NOTE_CHARS_MAX = 1000
+_UNIX_SECONDS = range(10**9, 10**10)  # the years 2001 to 2286; as milliseconds, early 1970
 V = TypeVar("V")
 
 
@@ -104,6 +105,10 @@ def check_gate(gate: Gate) -> None:
     check_name("gate", gate.name)
     what = f"gate {gate.name!r}"
     check(what, gate.condition, ALLOWED)
+    for leaf in leaves(gate.condition):
+        if isinstance(leaf, Time) and leaf.at_unix_ms in _UNIX_SECONDS:
+            detail = f"{what}: time {leaf.at_unix_ms} is in 1970; give milliseconds, not seconds"
+            raise error_from(ErrorCode.INVALID_OPTION, detail)
     if gate.queue:
         check_name("queue", gate.queue)
     if Drained(gate.queue) in leaves(gate.condition):

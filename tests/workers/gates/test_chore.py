@@ -295,6 +295,7 @@ async def test_explained_when_open_it_tells_what_would_shut_it(
         (Gate("g", Signal("")), "signal ''"),
         (Gate("g", JobThere("nothing")), "job id 'nothing'"),
         (Gate("g", Time(0)), "time 0"),
+        (Gate("g", Time(1_800_000_000)), "milliseconds, not seconds"),
         (Gate("g", Signal("go"), rearm="empty"), "needs the queue"),
         (Gate("g", AnyOf(tuple(Signal(f"s{n}") for n in range(101)))), "101 conditions"),
     ],

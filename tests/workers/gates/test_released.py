@@ -217,3 +217,36 @@ def test_jobs_behind_a_dead_one_count_for_neither_size_nor_wait():
         assert "1 of 3 (without 2 that" in "".join(app.gates.explain("batch").lines())
         kit.advance(seconds=1)
         assert ran == [7]
+
+
+def test_an_explanation_counts_the_next_batch_also_while_it_is_far_from_full():
+    app, parse, _, fates = _app()
+    fates[0] = NoRetry("no")
+    with Kit(app) as kit:
+        app.gates.set(_batches(5))
+        app.enqueue_many(parse.options(order="a").call(number) for number in range(5))
+        kit.run()
+        found = app.gates.explain("batch")
+        assert (found.verdict.value, found.parked) == (0, 4)
+        assert found.state.by == ("no job of its queue waits for it",)
+
+
+def test_an_explanation_tells_that_parked_jobs_never_become_claimable_behind_the_gate():
+    app, parse, *_ = _app(limits=("disk",))
+    with Kit(app) as kit:
+        app.gates.set(Gate("batch", QueueSize("parse", 1, "claimable"), queue="parse"))
+        parse.enqueue(0)
+        kit.run()
+        assert "1 parked, which no limit admits" in app.gates.explain("batch").verdict.by
+
+
+def test_an_explanation_tells_that_a_parked_job_keeps_the_gate_open_for_all():
+    app, parse, ran, _ = _app()
+    with Kit(app) as kit:
+        app.gates.set(_batches(2))
+        parse.options(order="a", delay_ms=60_000).enqueue(0)
+        app.enqueue_many([parse.options(order="a").call(1), parse.call(2)])
+        kit.run()
+        assert "only parked jobs keep it open" in "".join(app.gates.explain("batch").lines())
+        kit.advance(minutes=1)
+        assert (ran, _is_open(app)) == ([2, 0, 1], False)
