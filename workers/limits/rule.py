@@ -25,6 +25,7 @@ BURST_MS = 50  # default burst: what the rate allows in this time, the interval 
 QUEUE = "queue."
 PATTERN_DOTS_MAX = 8  # each pattern that a limit could fit is a condition of its admissions
 _WILDCARD = re.compile(r"\*(\.|\Z)")  # any other * is plain text
+_PLACEHOLDER = re.compile(r"\{[^\W\d]\w*\}")
 
 
 class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -74,6 +75,18 @@ def check_rule(rule: Limit) -> Limit:
             ErrorCode.INVALID_OPTION, "a limit needs a concurrency or a rate; to stop, pause"
         )
     return rule
+
+
+def rule_warnings(name: str, rule: Limit) -> list[str]:
+    """Return why a valid rule may limit less than was meant, given its name as typed."""
+    found = []
+    if placeholder := _PLACEHOLDER.search(name):
+        start, dot, _ = name[: placeholder.start()].rpartition(".")
+        advice = f"; for each value, set the pattern '{start}.*'" if dot else ""
+        found.append(f"{placeholder[0]} is plain text here, not a template{advice}")
+    if not rule.rate and (rule.burst or rule.period_ms != Limit().period_ms):
+        found.append("a burst or period has no effect without a rate")
+    return found
 
 
 def is_pattern(name: str) -> bool:

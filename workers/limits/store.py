@@ -1,6 +1,7 @@
 """LimitStore: sets limits, and reads them at one revision. The steward enforces them."""
 
 import asyncio
+import logging
 from collections.abc import Mapping, Sequence
 
 from attrs import frozen
@@ -28,12 +29,15 @@ from coord.workers.limits.rule import (
     queue_of,
     rule_for,
     rule_names,
+    rule_warnings,
     stored_rule,
 )
 from coord.workers.limits.usage import bucket_of, room_of
 
 LIMITS_MAX = 200  # per read
 QUEUES_MAX = 100  # queues whose first jobs are merged
+
+log = logging.getLogger("coord.workers")
 
 
 @frozen
@@ -248,13 +252,15 @@ class LimitStore:
         Raises:
             Misuse: the name or the rule is invalid.
         """
-        name = check_rule_name(name)
+        typed, name = name, check_rule_name(name)
         user = await user_of(self._client)
         key, value = self._places.rule(name), encode_rule(check_rule(rule), user)
         steps: list[TxnOp] = [ops.put(key, value), ops.delete(self._places.bucket(name))]
         if queue := self._queue(name):
             steps.append(ops.put(self._places.queue(queue).limit, name))
         await self._client.txn([ops.value(key, "==", value)], failure=steps)
+        for warning in rule_warnings(typed, rule):
+            log.warning("limit %.200r: %s", typed, warning)
 
     @recorded("limit")
     async def remove(self, name: str) -> bool:

@@ -79,3 +79,24 @@ async def test_setting_a_rule_anew_starts_its_rate_anew() -> None:
         await _store(world).set("api", Rule(rate=1, period_ms=1_000))
         await settle()
         assert len(await world.items(world.q.ready)) == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "rule", "warning"),
+    [
+        ("tenant.{tenant}", Rule(concurrency=1), "set the pattern 'tenant.*'"),
+        ("{host}", Rule(concurrency=1), "is plain text here"),
+        ("disk", Rule(concurrency=1, burst=5), "no effect without a rate"),
+        ("disk", Rule(concurrency=1, period_ms=60_000), "no effect without a rate"),
+        ("tenant.*", Rule(rate=1, period_ms=60_000, burst=5), ""),
+        (r"tenant.\x7btenant\x7d", Rule(concurrency=1), ""),
+    ],
+)
+@in_loop
+async def test_a_rule_that_limits_less_than_it_seems_to_is_set_with_a_warning(
+    caplog, name: str, rule: Rule, warning: str
+) -> None:
+    store = _store(JobWorld())
+    await store.set(name, rule)
+    assert (await store.show(name)).rule == rule
+    assert [warning in each for each in caplog.messages] == ([True] if warning else [])
