@@ -13,6 +13,7 @@ import importlib
 import sys
 from typing import TYPE_CHECKING
 
+from coord.lazy_names import public_dir
 from coord.old_names.moved import MovedModules, moved_attribute
 
 sys.meta_path.append(MovedModules())
@@ -30,5 +31,4 @@ else:
             return offered
         return globals()[name] if name in globals() else moved_attribute(__name__, name)
 
-    def __dir__() -> list[str]:
-        return sorted({*__getattr__("__all__"), *globals()})
+    __dir__ = public_dir(__name__)

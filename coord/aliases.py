@@ -15,7 +15,7 @@ import inspect
 import math
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar, cast
 
 import msgspec
 import msgspec.inspect
@@ -37,6 +37,7 @@ _IRREGULAR = {
     "catch_up_ms": "catch_up_window",
     "expires_ms": "expires_after",
     "for_ms": "duration",
+    "tries_max": "max_attempts",
     "wait_max_ms": "max_wait",
 }
 
@@ -85,7 +86,7 @@ def to_ms(
 
     Args:
         name: the name of the first.
-        duration: its value; None if it was not given.
+        duration: its value; None if it was not given. `math.inf` is returned as it is.
         ms: the value of the second, which is a `timedelta` if one was passed by position.
         default: the default of the second.
 
@@ -94,9 +95,8 @@ def to_ms(
     """
     if duration is None:
         return milliseconds(name, ms) if isinstance(ms, timedelta) else ms
-    if ms != default:
-        raise _given_twice(name)
-    return milliseconds(name, duration)
+    converted = duration if duration == math.inf else milliseconds(name, duration)
+    return cast("int", either(name, converted, ms, default))
 
 
 def to_seconds(
@@ -105,9 +105,15 @@ def to_seconds(
     """Like `to_ms`, for arguments such as `timeout` and `timeout_s`."""
     if duration is None:
         return s.total_seconds() if isinstance(s, timedelta) else s
-    if s != default:
+    converted = duration if duration == math.inf else seconds(name, duration)
+    return cast("float", either(name, converted, s, default))
+
+
+def either(name: str, value: T | None, other: T, default: object) -> T:
+    """Like `to_ms`, for two spellings that need no conversion."""
+    if value is not None and other != default:
         raise _given_twice(name)
-    return seconds(name, duration)
+    return other if value is None else value
 
 
 def required(name: str, value: T | None) -> T:

@@ -4,13 +4,14 @@ This keeps the start of commands fast. Type checkers read `__init__.pyi`, which 
 """
 
 import importlib
+import sys
 from collections.abc import Callable, Mapping
 
 
 def lazy_names(
     package: str, modules: Mapping[str, str]
 ) -> tuple[list[str], Callable[[str], object]]:
-    """Return the `__all__` and the `__getattr__` of a package.
+    """Return the `__all__` and the `__getattr__` of a package, and give it its `__dir__`.
 
     Args:
         package: its full name.
@@ -24,4 +25,11 @@ def lazy_names(
             raise AttributeError(f"module {package!r} has no attribute {name!r}")
         return getattr(importlib.import_module(home), name)
 
+    vars(sys.modules[package])["__dir__"] = public_dir(package)
     return sorted(homes), find
+
+
+def public_dir(module: str) -> Callable[[], list[str]]:
+    """Return a module's `__dir__`, which `help` and completion use: its `__all__`."""
+    found = sys.modules[module]
+    return lambda: sorted({*found.__all__, *(name for name in vars(found) if name[:2] == "__")})

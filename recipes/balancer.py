@@ -17,6 +17,7 @@ from contextlib import contextmanager
 from enum import Enum
 from typing import Protocol
 
+from coord.aliases import Duration, to_seconds
 from coord.errors import ErrorCode, Unavailable
 from coord.recipes.registry import Instance
 
@@ -55,9 +56,11 @@ class Balancer:
         instances: Listed,
         policy: Policy = Policy.ROUND_ROBIN,
         *,
+        pause: Duration | None = None,
         pause_s: float = PAUSE_S,
         now_s: Callable[[], float] = time.monotonic,
     ) -> None:
+        pause_s = to_seconds("pause", pause, pause_s, PAUSE_S)
         self._instances = instances
         self._policy = policy
         self._pause_s = pause_s

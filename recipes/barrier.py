@@ -16,10 +16,12 @@ of things are done; use a gate.
 """
 
 from collections.abc import Iterable, Mapping
+from datetime import timedelta
 from typing import Self
 
 from attrs import frozen
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse
@@ -88,15 +90,22 @@ class DoubleBarrier:
         self._together = self._folder + b"together"
         self._holds = Holds(client)
 
-    async def enter(self, session: KeptLease, timeout_ms: float | None = None) -> "Inside":
+    async def enter(
+        self,
+        session: KeptLease,
+        timeout_ms: float | timedelta | None = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> "Inside":
         """Enter, and wait until all participants have. If cancelled, this one has not entered.
 
         Raises:
             BarrierFull: all participants are already inside.
-            StillHeld: some were missing after `timeout_ms` milliseconds; this one has not entered.
-            Unavailable: no member answered for `timeout_ms` milliseconds; this one has not entered.
+            StillHeld: some were missing after `timeout`; this one has not entered.
+            Unavailable: no member answered for `timeout`; this one has not entered.
             SessionLost: the session ended.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         check_timeout(timeout_ms)
         return await within(timeout_ms, self._enter(session))
 

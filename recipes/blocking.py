@@ -1,10 +1,11 @@
-"""All recipes for programs that use threads; see `face` for how they work.
+"""The recipes for programs that use threads; see `face` for how they work.
 
 `blocking.Lock(client, ...)` takes the blocking client and creates a blocking `Lock`. Programs with
 an event loop use the recipes themselves. Type checkers and editors read `blocking.pyi`, which `make
 api` generates.
 """
 
+from coord.lazy_names import public_dir
 from coord.recipes.face import Face as Face
 from coord.recipes.face import face as face
 from coord.recipes.face import faces
@@ -44,6 +45,15 @@ RECIPES = {
     "ShardedQueue": "sharded_queue",
     "SignalGate": "gates.signal_gate",
 }
+_RETURNED = {
+    "Hold": "parts.hold",
+    "Inside": "barrier",
+    "Instances": "registry",
+    "Leadership": "election",
+    "MultiHold": "multilock",
+    "Transaction": "stm",
+}
 
-__all__ = ["Face", "face", "transact", *RECIPES]
-__getattr__ = faces("coord.recipes", RECIPES)
+__all__ = ["Face", "face", "transact", *RECIPES, *_RETURNED]
+__getattr__ = faces("coord.recipes", RECIPES | _RETURNED)
+__dir__ = public_dir(__name__)

@@ -1,9 +1,11 @@
 """Made by `make api` from the classes behind the faces; not to be edited."""
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from datetime import timedelta
 from os import PathLike
 from typing import Self, TypeVar
 
+from coord.aliases import Duration
 from coord.client.blocking import Client, Session
 from coord.client.ops import Text
 from coord.errors import CoordError
@@ -31,7 +33,7 @@ from coord.recipes.queue import Claimed, Counts, QueueSettings
 from coord.recipes.registry import Instance
 from coord.recipes.stm import Isolation
 
-T = TypeVar("T")
+_T = TypeVar("_T")
 
 class AtomicValue:
     """One key that is replaced only if it has not changed since it was read."""
@@ -127,7 +129,7 @@ class Config:
     @property
     def problems(self) -> dict[str, str]:
         """For each setting whose newest value is invalid, the reason."""
-    def setting(self, name: str, kind: type[T], default: T) -> Setting[T]:
+    def setting(self, name: str, kind: type[_T], default: _T) -> Setting[_T]:
         """Declare a setting."""
     def on_change(
         self, name: str, handler: Callable[[Change], None], *, prefix: bool = ...
@@ -194,11 +196,23 @@ class DelayQueue(Queue):
     def later(self) -> bytes:
         """The prefix of items that are not yet due."""
     def putting(
-        self, body: Text, *, first: bool = ..., delay_ms: int = ..., at_unix_ms: int = ...
+        self,
+        body: Text,
+        *,
+        first: bool = ...,
+        delay: Duration | None = ...,
+        delay_ms: int = ...,
+        at_unix_ms: int = ...,
     ) -> Put:
         """Return the operation that puts an item, for a transaction of your own."""
     def put(
-        self, body: Text, *, first: bool = ..., delay_ms: int = ..., at_unix_ms: int = ...
+        self,
+        body: Text,
+        *,
+        first: bool = ...,
+        delay: Duration | None = ...,
+        delay_ms: int = ...,
+        at_unix_ms: int = ...,
     ) -> str:
         """Put an item that is due now or later, and return its ID. Arguments as for `putting`."""
     def bringing(self, kv: KeyValue) -> list[TxnOp]:
@@ -211,7 +225,13 @@ class DelayQueue(Queue):
 class DoubleBarrier:
     """One double barrier. Its keys are NAME/inside/LEASE and NAME/together."""
     def __init__(self, client: Client | Face, /, name: Text, participants: int) -> None: ...
-    def enter(self, session: Session, timeout_ms: float | None = ...) -> Inside:
+    def enter(
+        self,
+        session: Session,
+        timeout_ms: float | timedelta | None = ...,
+        *,
+        timeout: Duration | None = ...,
+    ) -> Inside:
         """Enter, and wait until all participants have. If cancelled, this one has not entered."""
 
 class Election:
@@ -263,7 +283,9 @@ class Gate:
 class Group:
     """One group. Its keys begin with `prefix`, best with a final slash. `async with` follows it."""
     def __init__(self, client: Client | Face, /, prefix: Text) -> None: ...
-    def join(self, name: str, value: Text = ..., *, ttl_ms: int = ...) -> Presence:
+    def join(
+        self, name: str, value: Text = ..., *, ttl: Duration | None = ..., ttl_ms: int = ...
+    ) -> Presence:
         """Create a membership for `async with`. Entering it waits until the name is free."""
     def list(self) -> tuple[Member, ...]:
         """Return the current members, the oldest first. One read."""
@@ -293,7 +315,13 @@ class HandOver:
     def asked(self, token: int) -> Request:
         """Wait for a request to the holder with this token, and return the first one."""
     def take_over(
-        self, lock: Lock, session: Session, message: str = ..., timeout_ms: float | None = ...
+        self,
+        lock: Lock,
+        session: Session,
+        message: str = ...,
+        timeout_ms: float | timedelta | None = ...,
+        *,
+        timeout: Duration | None = ...,
     ) -> Hold:
         """Acquire `lock`. If somebody holds it, ask for its release. Others in line come first."""
 
@@ -367,6 +395,7 @@ class Latch:
         prefix: Text,
         value: Text = ...,
         *,
+        ttl: Duration | None = ...,
         ttl_ms: int = ...,
         on_leading: Callable[[Leadership], object] | None = ...,
         on_ended: Callable[[], object] | None = ...,
@@ -399,7 +428,13 @@ class Leadership:
 class Lock:
     """One lock. Its keys are NAME/LEASE, the layout of etcd's lock."""
     def __init__(self, client: Client | Face, /, name: Text, value: Text = ...) -> None: ...
-    def acquire(self, session: Session, timeout_ms: float | None = ...) -> Hold:
+    def acquire(
+        self,
+        session: Session,
+        timeout_ms: float | timedelta | None = ...,
+        *,
+        timeout: Duration | None = ...,
+    ) -> Hold:
         """Wait until this session holds the lock. If cancelled, no place in line is left behind."""
     def try_acquire(self, session: Session) -> Hold | None:
         """Take the lock if it is free and nobody waits, else return None and leave no place."""
@@ -460,7 +495,13 @@ class MultiLock:
     def __init__(
         self, client: Client | Face, /, names: Iterable[Text], value: Text = ...
     ) -> None: ...
-    def acquire(self, session: Session, timeout_ms: float | None = ...) -> MultiHold:
+    def acquire(
+        self,
+        session: Session,
+        timeout_ms: float | timedelta | None = ...,
+        *,
+        timeout: Duration | None = ...,
+    ) -> MultiHold:
         """Wait until all locks are held. If cancelled, none is held."""
     def try_acquire(self, session: Session) -> MultiHold | None:
         """Take all locks if each is free. Otherwise, return None and hold none."""
@@ -488,6 +529,7 @@ class Presence:
         key: Text,
         value: Text = ...,
         *,
+        ttl: Duration | None = ...,
         ttl_ms: int = ...,
         exclusive: bool = ...,
     ) -> None: ...
@@ -567,11 +609,23 @@ class Queue:
 class RWLock:
     """One read-write lock. Its keys are NAME/read/LEASE and NAME/write/LEASE."""
     def __init__(self, client: Client | Face, /, name: Text, value: Text = ...) -> None: ...
-    def read(self, session: Session, timeout_ms: float | None = ...) -> Hold:
+    def read(
+        self,
+        session: Session,
+        timeout_ms: float | timedelta | None = ...,
+        *,
+        timeout: Duration | None = ...,
+    ) -> Hold:
         """Wait until no earlier writer holds it or waits, and hold it together with other readers."""
     def try_read(self, session: Session) -> Hold | None:
         """Hold it for reading if that is possible at once, else return None and leave no place."""
-    def write(self, session: Session, timeout_ms: float | None = ...) -> Hold:
+    def write(
+        self,
+        session: Session,
+        timeout_ms: float | timedelta | None = ...,
+        *,
+        timeout: Duration | None = ...,
+    ) -> Hold:
         """Wait until all earlier holders and waiters are gone, and hold it alone."""
     def try_write(self, session: Session) -> Hold | None:
         """Hold it for writing if that is possible at once, else return None and leave no place."""
@@ -579,7 +633,9 @@ class RWLock:
 class Registry:
     """The services under one prefix. The keys are PREFIX + SERVICE/ADDRESS, the values JSON."""
     def __init__(self, client: Client | Face, /, prefix: Text = ...) -> None: ...
-    def register(self, service: str, instance: Instance, *, ttl_ms: int = ...) -> Presence:
+    def register(
+        self, service: str, instance: Instance, *, ttl: Duration | None = ..., ttl_ms: int = ...
+    ) -> Presence:
         """Create a registration for `async with`, which lasts while the instance serves."""
     def lookup(self, service: str) -> tuple[Instance, ...]:
         """Return the living instances, by address."""
@@ -605,7 +661,13 @@ class Semaphore:
     def __init__(self, client: Client | Face, /, name: Text, limit: int) -> None: ...
     @property
     def limit(self) -> int: ...
-    def acquire(self, session: Session, timeout_ms: float | None = ...) -> Hold:
+    def acquire(
+        self,
+        session: Session,
+        timeout_ms: float | timedelta | None = ...,
+        *,
+        timeout: Duration | None = ...,
+    ) -> Hold:
         """Wait until a permit is free. If cancelled, no place in line is left behind."""
     def try_acquire(self, session: Session) -> Hold | None:
         """Take a permit if one is free. Otherwise, return None and leave no place in line."""
@@ -667,10 +729,11 @@ class Transaction:
 def face(recipe: type) -> Callable[..., Face]: ...
 def transact(
     client: Client,
-    work: Callable[[Transaction], T],
+    work: Callable[[Transaction], _T],
     isolation: Isolation = ...,
     *,
+    max_attempts: int | None = ...,
     tries_max: int = ...,
-) -> T: ...
+) -> _T: ...
 
 RECIPES: dict[str, str]

@@ -17,6 +17,7 @@ the number.
 
 from collections.abc import Sequence
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.client.racing import first_of
@@ -63,6 +64,7 @@ class DelayQueue(Queue):
         body: Text,
         *,
         first: bool = False,
+        delay: Duration | None = None,
         delay_ms: int = 0,
         at_unix_ms: int = 0,
     ) -> Put:
@@ -71,13 +73,14 @@ class DelayQueue(Queue):
         Args:
             body: the data of the item.
             first: ready at once, before all items that were not put with `first`.
-            delay_ms: time from now until it is due, in milliseconds.
+            delay: time from now until it is due.
             at_unix_ms: due time in Unix milliseconds, instead of a delay.
 
         Raises:
-            Misuse: a time is negative, or more than one of `first`, `delay_ms` and `at_unix_ms` is
+            Misuse: a time is negative, or more than one of `first`, `delay` and `at_unix_ms` is
                 given.
         """
+        delay_ms = to_ms("delay", delay, delay_ms, 0)
         if min(delay_ms, at_unix_ms) < 0 or (first + (delay_ms > 0) + (at_unix_ms > 0)) > 1:
             raise Misuse(
                 f"at most one of first, delay_ms {delay_ms}, at_unix_ms {at_unix_ms}; not negative",
@@ -94,15 +97,17 @@ class DelayQueue(Queue):
         body: Text,
         *,
         first: bool = False,
+        delay: Duration | None = None,
         delay_ms: int = 0,
         at_unix_ms: int = 0,
     ) -> str:
         """Put an item that is due now or later, and return its ID. Arguments as for `putting`.
 
         Raises:
-            Misuse: a time is negative, or more than one of `first`, `delay_ms` and `at_unix_ms` is
+            Misuse: a time is negative, or more than one of `first`, `delay` and `at_unix_ms` is
                 given.
         """
+        delay_ms = to_ms("delay", delay, delay_ms, 0)
         put = self.putting(body, first=first, delay_ms=delay_ms, at_unix_ms=at_unix_ms)
         reply = await self.client.put(put.key, put.value, sequence=True)
         return reply.key.rpartition(b"/")[2].decode()

@@ -26,7 +26,7 @@ from coord.recipes.parts.threads import is_async
 T = TypeVar("T")
 
 
-def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], Callable[..., "Face"]]:
+def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], type["Face"]]:
     """Return a module's `__getattr__` that provides the faces of a package's classes.
 
     Args:
@@ -34,7 +34,7 @@ def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], Callable[..
         homes: for each class, the module below the package that defines it.
     """
 
-    def find(name: str) -> Callable[..., Face]:
+    def find(name: str) -> type[Face]:
         home = homes.get(name)
         if home is None:
             raise AttributeError(f"no blocking {name!r} in {package}")
@@ -43,9 +43,35 @@ def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], Callable[..
     return find
 
 
-def face(recipe: type) -> Callable[..., "Face"]:
-    """Return a function that creates faces of a recipe, given a blocking client or a face."""
-    return functools.wraps(recipe, updated=())(functools.partial(_make, recipe))
+@functools.cache
+def face(recipe: Callable[..., object]) -> type["Face"]:
+    """Return the blocking class of a recipe; its first argument is a blocking client or a face."""
+    if not isinstance(recipe, type):  # a function that makes one, or `Recipe[int]`
+        return type("Face", (Face,), {"__init__": _constructor(recipe)})
+    is_ours = recipe.__module__.startswith(("coord.recipes.", "coord.workers."))
+    package = ".".join(recipe.__module__.split(".")[:2])
+    members: dict[str, object] = {
+        "__doc__": recipe.__doc__,
+        "__module__": f"{package}.blocking" if is_ours else __name__,
+        "__init__": _constructor(recipe),
+    }
+    for name, member in vars(recipe).items():
+        if name.startswith("_"):
+            continue
+        if inspect.isfunction(member):
+            members[name] = _method(name, member)
+        elif isinstance(member, property):
+            members[name] = property(functools.partial(_read, name), doc=member.__doc__)
+    bases = tuple(face(base) for base in recipe.__bases__ if base is not object)
+    return type(recipe.__name__, bases or (Face,), members)
+
+
+def wrap(portal: Portal, target: object, kind: type["Face"] | None = None) -> "Face":
+    """Return the face of an existing object; `kind` replaces its blocking class."""
+    recipe: type = type(target)
+    made = object.__new__(kind or face(recipe))
+    Face.__init__(made, portal, target)
+    return made
 
 
 def transact(
@@ -53,15 +79,20 @@ def transact(
     work: Callable[["Face"], T],
     isolation: stm.Isolation = stm.Isolation.SERIALIZABLE_SNAPSHOT,
     *,
+    max_attempts: int | None = None,
     tries_max: int = stm.TRIES_MAX,
 ) -> T:
     """Run `work` as one transaction, on its own thread; see `coord.recipes.stm.transact`."""
     portal = client._portal
 
     async def bridged(transaction: stm.Transaction) -> T:
-        return await asyncio.to_thread(work, Face(portal, transaction))
+        return await asyncio.to_thread(work, wrap(portal, transaction))
 
-    return portal.run(stm.transact(client._client, bridged, isolation, tries_max=tries_max))
+    return portal.run(
+        stm.transact(
+            client._client, bridged, isolation, max_attempts=max_attempts, tries_max=tries_max
+        )
+    )
 
 
 class Face:
@@ -74,20 +105,19 @@ class Face:
     def __repr__(self) -> str:
         return f"<blocking {type(self._target).__name__}>"
 
+    def __dir__(self) -> list[str]:
+        return [*{*super().__dir__(), *(name for name in dir(self._target) if name[0] != "_")}]
+
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):
             raise AttributeError(name)
         if callable(getattr(type(self._target), name, None)):
             return functools.partial(_call, self._portal, self._target, name)
-
-        async def read() -> Any:
-            return getattr(self._target, name)
-
-        return _face(self._portal, self._portal.run(read()))
+        return _read(name, self)
 
     def __enter__(self) -> "Face":
         entered = self._portal.run(self._target.__aenter__())
-        return self if entered is self._target else Face(self._portal, entered)
+        return self if entered is self._target else wrap(self._portal, entered)
 
     def __exit__(self, *error: Any) -> None:
         if self._portal.alive:
@@ -110,13 +140,30 @@ class Face:
         return _face(self._portal, item)
 
 
-def _make(recipe: type, client: Client | Face, /, *args: Any, **kwargs: Any) -> Face:
-    portal = client._portal
+def _constructor(recipe: Any) -> Callable[..., None]:
+    @functools.wraps(recipe.__init__)
+    def init(self: Face, client: Client | Face, /, *args: Any, **kwargs: Any) -> None:
+        async def made() -> Any:
+            return recipe(_behind(client), *map(_behind, args), **_all_behind(kwargs))
 
-    async def made() -> Any:
-        return recipe(_behind(client), *map(_behind, args), **_all_behind(kwargs))
+        Face.__init__(self, client._portal, client._portal.run(made()))
 
-    return Face(portal, portal.run(made()))
+    return init
+
+
+def _method(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(original, updated=())
+    def method(self: Face, /, *args: Any, **kwargs: Any) -> Any:
+        return _call(self._portal, self._target, name, *args, **kwargs)
+
+    return method
+
+
+def _read(name: str, of: Face) -> Any:
+    async def read() -> Any:
+        return getattr(of._target, name)
+
+    return _face(of._portal, of._portal.run(read()))
 
 
 def _call(portal: Portal, target: Any, name: str, /, *args: Any, **kwargs: Any) -> Any:
@@ -158,7 +205,7 @@ def _all_behind(given: dict[str, Any]) -> dict[str, Any]:
 
 def _face(portal: Portal, result: Any) -> Any:
     """Return a face for a result that lives on the client's event loop, else the result itself."""
-    return Face(portal, result) if inspect.isasyncgen(result) or has_waits(type(result)) else result
+    return wrap(portal, result) if inspect.isasyncgen(result) or has_waits(type(result)) else result
 
 
 def has_waits(kind: type) -> bool:

@@ -11,10 +11,12 @@ stopping a holder that hangs; revoke its lease instead.
 """
 
 import contextlib
+from datetime import timedelta
 
 import msgspec
 from attrs import frozen
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError
@@ -79,15 +81,22 @@ class HandOver:
                 await requests.change()
 
     async def take_over(
-        self, lock: Lock, session: KeptLease, message: str = "", timeout_ms: float | None = None
+        self,
+        lock: Lock,
+        session: KeptLease,
+        message: str = "",
+        timeout_ms: float | timedelta | None = None,
+        *,
+        timeout: Duration | None = None,
     ) -> Hold:
         """Acquire `lock`. If somebody holds it, ask for its release. Others in line come first.
 
         Raises:
-            StillHeld: others held it for `timeout_ms` milliseconds; the request is withdrawn.
+            StillHeld: others held it for `timeout`; the request is withdrawn.
             Unavailable: no member answered in time.
             SessionLost: the session ended.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         line = await lock.contenders()
         if line and line[0].lease != session.lease:
             await self.ask(session, line[0].token, message)

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Self
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
@@ -46,10 +47,12 @@ class Latch:
         prefix: Text,
         value: Text = b"",
         *,
+        ttl: Duration | None = None,
         ttl_ms: int = 10_000,
         on_leading: Callable[[Leadership], object] | None = None,
         on_ended: Callable[[], object] | None = None,
     ) -> None:
+        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
         self._client = client
         self._election = Election(client, prefix)
         self._value = ops.text_bytes(value)

@@ -13,8 +13,11 @@ watch of the predecessor only, however long the line is, and one more read when 
 for: what a single transaction can do.
 """
 
+from datetime import timedelta
+
 from attrs import frozen
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.protocol.model import KeyValue
@@ -61,19 +64,26 @@ class Lock:
         self._value = ops.text_bytes(value)
         self._holds = Holds(client)
 
-    async def acquire(self, session: KeptLease, timeout_ms: float | None = None) -> Hold:
+    async def acquire(
+        self,
+        session: KeptLease,
+        timeout_ms: float | timedelta | None = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> Hold:
         """Wait until this session holds the lock. If cancelled, no place in line is left behind.
 
         Args:
             session: the place in line is under its lease. A session that already waits or holds
                 keeps its place.
-            timeout_ms: longest wait in milliseconds; None for no limit.
+            timeout: longest wait; None for no limit.
 
         Raises:
             StillHeld: others held it until the deadline; no place in line is left behind.
             Unavailable: no member answered before the deadline; no place in line is left behind.
             SessionLost: the session ended, and with it the place in line.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         check_timeout(timeout_ms)
         return await within(timeout_ms, self._take(session, patient=True))
 

@@ -17,6 +17,7 @@ from typing import Self
 
 from attrs import frozen
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, error_from
@@ -48,17 +49,20 @@ class Group:
         self._live = Live(client, prefix, self._listing.take)
         self._told: tuple[Member, ...] = ()
 
-    def join(self, name: str, value: Text = b"", *, ttl_ms: int = 10_000) -> Presence:
+    def join(
+        self, name: str, value: Text = b"", *, ttl: Duration | None = None, ttl_ms: int = 10_000
+    ) -> Presence:
         """Create a membership for `async with`. Entering it waits until the name is free.
 
         Args:
             name: not empty, without a slash.
             value: shown to others. `Presence.update` changes it.
-            ttl_ms: how long it remains listed at most after it has died, in milliseconds.
+            ttl: how long it remains listed at most after it has died.
 
         Raises:
             Misuse: the name is invalid; nothing was sent.
         """
+        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
         if not name or "/" in name:
             raise error_from(
                 ErrorCode.INVALID_OPTION, f"member {name!r} must not be empty or contain a slash"

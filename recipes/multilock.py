@@ -16,9 +16,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from datetime import timedelta
 from types import TracebackType
 from typing import Self
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, NotDone
@@ -92,14 +94,21 @@ class MultiLock:
             raise Misuse("no names given", ErrorCode.INVALID_OPTION)
         self._locks = [Lock(client, name, value) for name in ordered]
 
-    async def acquire(self, session: KeptLease, timeout_ms: float | None = None) -> MultiHold:
+    async def acquire(
+        self,
+        session: KeptLease,
+        timeout_ms: float | timedelta | None = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> MultiHold:
         """Wait until all locks are held. If cancelled, none is held.
 
         Raises:
-            StillHeld: others held one for `timeout_ms` milliseconds; none is held.
-            Unavailable: no member answered for `timeout_ms` milliseconds; none is held.
+            StillHeld: others held one for `timeout`; none is held.
+            Unavailable: no member answered for `timeout`; none is held.
             SessionLost: the session ended; none is held.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         check_timeout(timeout_ms)
         held: list[Hold] = []
         try:

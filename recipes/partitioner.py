@@ -21,6 +21,7 @@ from typing import Any, TypeVar
 
 from attrs import frozen
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable, error_from
@@ -153,8 +154,15 @@ class Partitioner:
     """One member's part in a set of items. Its keys begin with `prefix`, best ended by a slash."""
 
     def __init__(
-        self, client: SessionStore, prefix: Text, name: str, *, ttl_ms: int = 10_000
+        self,
+        client: SessionStore,
+        prefix: Text,
+        name: str,
+        *,
+        ttl: Duration | None = None,
+        ttl_ms: int = 10_000,
     ) -> None:
+        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
         self._client = client
         self._ttl_ms = ttl_ms
         self._prefix = ops.key_bytes(prefix)

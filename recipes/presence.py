@@ -17,6 +17,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Self
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse
@@ -42,9 +43,11 @@ class Presence:
         key: Text,
         value: Text = b"",
         *,
+        ttl: Duration | None = None,
         ttl_ms: int = 10_000,
         exclusive: bool = False,
     ) -> None:
+        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
         self._client = client
         self._value = ops.text_bytes(value)
         self._ttl_ms = ttl_ms

@@ -16,10 +16,12 @@ digits, in order of arrival, with "!" before them if the item was put first.
 """
 
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 import msgspec
 from attrs import frozen
 
+from coord.aliases import ALIAS, Duration, aliased
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, error_from
@@ -80,15 +82,26 @@ class Done(msgspec.Struct, frozen=True):
     result: msgspec.Raw = msgspec.Raw(b"null")
 
 
+if TYPE_CHECKING:
+
+    @frozen(kw_only=True)
+    class _QueueSettingsAliases:
+        max_attempts: int = ALIAS
+        done_ttl: Duration | None = ALIAS
+else:
+    _QueueSettingsAliases = object
+
+
+@aliased
 @frozen
-class QueueSettings:
+class QueueSettings(_QueueSettingsAliases):
     """How a queue treats its items.
 
     Attributes:
-        attempts_max: how often an item can be claimed before it is moved to the dead ones, 1 to
+        max_attempts: how often an item can be claimed before it is moved to the dead ones, 1 to
             1000.
-        done_ttl_ms: how long at least to keep the record of a completed item and the causes of its
-            failed attempts, in milliseconds: 1000 or more, or None for ever. A consumer whose
+        done_ttl: how long at least to keep the record of a completed item and the causes of its
+            failed attempts: a second or more, or None for ever. A consumer whose
             answer was lost also needs this record to learn that it has completed the item.
 
     Raises:
@@ -106,7 +119,7 @@ class QueueSettings:
             )
         if not 1 <= self.attempts_max <= ATTEMPTS_MAX:
             raise Misuse(
-                f"attempts_max {self.attempts_max}; 1 to {ATTEMPTS_MAX} are allowed",
+                f"max_attempts {self.attempts_max}; 1 to {ATTEMPTS_MAX} are allowed",
                 ErrorCode.INVALID_OPTION,
             )
 

@@ -19,6 +19,7 @@ from typing import Self
 
 import msgspec
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import CoordError, ErrorCode, error_from
@@ -50,17 +51,20 @@ class Registry:
         self._client = client
         self._prefix = ops.key_bytes(prefix)
 
-    def register(self, service: str, instance: Instance, *, ttl_ms: int = 10_000) -> Presence:
+    def register(
+        self, service: str, instance: Instance, *, ttl: Duration | None = None, ttl_ms: int = 10_000
+    ) -> Presence:
         """Create a registration for `async with`, which lasts while the instance serves.
 
         Args:
             service: the name of the service; not empty, without a slash.
             instance: the instance to list.
-            ttl_ms: how long it remains listed at most after it has died, in milliseconds.
+            ttl: how long it remains listed at most after it has died.
 
         Raises:
             Misuse: the name, address, weight or metadata is invalid; nothing was sent.
         """
+        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
         value = encode(instance)
         check_address(instance.address)
         if not 1 <= instance.weight <= WEIGHT_MAX:

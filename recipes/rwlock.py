@@ -15,7 +15,9 @@ for: short holds, for which a plain lock is simpler; reads at one revision, whic
 """
 
 from collections.abc import Callable
+from datetime import timedelta
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse
@@ -53,16 +55,23 @@ class RWLock:
         self._value = ops.text_bytes(value)
         self._holds = Holds(client)
 
-    async def read(self, session: KeptLease, timeout_ms: float | None = None) -> Hold:
+    async def read(
+        self,
+        session: KeptLease,
+        timeout_ms: float | timedelta | None = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> Hold:
         """Wait until no earlier writer holds it or waits, and hold it together with other readers.
 
         Raises:
-            StillHeld: others held it for `timeout_ms` milliseconds; no place in line is left
+            StillHeld: others held it for `timeout`; no place in line is left
                 behind.
-            Unavailable: no member answered for `timeout_ms` milliseconds; no place in line is left
+            Unavailable: no member answered for `timeout`; no place in line is left
                 behind.
             SessionLost: the session ended, and with it the place in line.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         check_timeout(timeout_ms)
         return await within(timeout_ms, self._read(session, patient=True))
 
@@ -70,17 +79,24 @@ class RWLock:
         """Hold it for reading if that is possible at once, else return None and leave no place."""
         return await self._read(session, patient=False)
 
-    async def write(self, session: KeptLease, timeout_ms: float | None = None) -> Hold:
+    async def write(
+        self,
+        session: KeptLease,
+        timeout_ms: float | timedelta | None = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> Hold:
         """Wait until all earlier holders and waiters are gone, and hold it alone.
 
         Raises:
-            StillHeld: others held it for `timeout_ms` milliseconds; no place in line is left
+            StillHeld: others held it for `timeout`; no place in line is left
                 behind.
-            Unavailable: no member answered for `timeout_ms` milliseconds; no place in line is left
+            Unavailable: no member answered for `timeout`; no place in line is left
                 behind.
             SessionLost: the session ended, and with it the place in line.
             Misuse: this session holds it for reading; release that first.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         check_timeout(timeout_ms)
 
         async def writing() -> Hold | None:

@@ -15,9 +15,11 @@ waiters, however many there are. Not for: N = 1, for which a lock is cheaper; li
 
 import asyncio
 import secrets
+from datetime import timedelta
 
 from msgspec.structs import replace
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse
@@ -66,18 +68,25 @@ class Semaphore:
             ops.get(self._limit_key),
         ]
 
-    async def acquire(self, session: KeptLease, timeout_ms: float | None = None) -> Hold:
+    async def acquire(
+        self,
+        session: KeptLease,
+        timeout_ms: float | timedelta | None = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> Hold:
         """Wait until a permit is free. If cancelled, no place in line is left behind.
 
         Raises:
-            StillHeld: others had all permits for `timeout_ms` milliseconds; no place in line is
+            StillHeld: others had all permits for `timeout`; no place in line is
                 left behind.
-            Unavailable: no member answered for `timeout_ms` milliseconds; no place in line is left
+            Unavailable: no member answered for `timeout`; no place in line is left
                 behind.
             SessionLost: the session ended, and with it the place in line.
             LimitMismatch: permits are held or awaited under another limit; no place in line is left
                 behind.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         check_timeout(timeout_ms)
         return await within(timeout_ms, self._take(session, patient=True))
 

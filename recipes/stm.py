@@ -19,6 +19,7 @@ from typing import TypeVar
 
 from attrs import define
 
+from coord.aliases import either
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, Misuse, Refused
@@ -151,6 +152,7 @@ async def transact(
     work: Callable[[Transaction], Awaitable[T]],
     isolation: Isolation = Isolation.SERIALIZABLE_SNAPSHOT,
     *,
+    max_attempts: int | None = None,
     tries_max: int = TRIES_MAX,
 ) -> T:
     """Run `work` until its reads and writes can be committed as one transaction.
@@ -160,7 +162,7 @@ async def transact(
         work: reads and writes through the transaction it is given. It may run several times. An
             exception from it ends the call, and nothing is written.
         isolation: which changes by others are allowed in the meantime.
-        tries_max: how often to run it, at least 1.
+        max_attempts: how often to run it, at least 1; `tries_max` is the same.
 
     Returns:
         The result of the run that was committed.
@@ -169,6 +171,7 @@ async def transact(
         Contended: others interfered every time; nothing was written.
         MaybeDone: the last run may have been committed.
     """
+    tries_max = either("max_attempts", max_attempts, tries_max, TRIES_MAX)
     if tries_max < 1:
         raise Misuse(f"tries_max {tries_max} must be at least 1", ErrorCode.INVALID_OPTION)
     known: dict[bytes, _Read] = {}

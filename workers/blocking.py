@@ -4,6 +4,8 @@
 Type checkers and editors use `blocking.pyi`, which `make api` creates.
 """
 
+from coord.lazy_names import public_dir
+from coord.recipes.face import Face as Face
 from coord.recipes.face import faces
 
 STORES = {
@@ -14,6 +16,8 @@ STORES = {
     "PipelineStore": "pipelines.store",
     "ScheduleStore": "schedules.store",
 }
+_RETURNED = {"ActivityLog": "jobs.activity"}
 
-__all__ = [*STORES]
-__getattr__ = faces("coord.workers", STORES)
+__all__ = [*STORES, *_RETURNED]
+__getattr__ = faces("coord.workers", STORES | _RETURNED)
+__dir__ = public_dir(__name__)

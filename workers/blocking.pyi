@@ -1,7 +1,8 @@
 """Made by `make api` from the classes behind the faces; not to be edited."""
 
 import builtins
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
 from typing import Any
 
 from coord.client.blocking import Client
@@ -31,8 +32,10 @@ from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.edits import Version
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.schedule import Schedule, StartedId
-from coord.workers.schedules.store import Fired, Listed
+from coord.workers.schedules.manual_runs import Day
+from coord.workers.schedules.runs import Fired, RunRecord
+from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
+from coord.workers.schedules.store import Listed
 
 class ActivityLog:
     """The log of one space."""
@@ -187,7 +190,14 @@ class PipelineStore:
     def places(self) -> PipelinePlaces: ...
     @property
     def activity(self) -> ActivityLog: ...
-    def start(self, pipeline: Pipeline, once: str = ...) -> str:
+    def start(
+        self,
+        pipeline: Pipeline,
+        once: str = ...,
+        *,
+        due: datetime | None = ...,
+        params: Mapping[str, object] | None = ...,
+    ) -> str:
         """Start a pipeline."""
     def status(self, pipeline: str) -> Run:
         """Return the progress of a pipeline, or how it ended."""
@@ -205,7 +215,9 @@ class PipelineStore:
         """Request the cancellation of a pipeline."""
     def signal(self, pipeline: str, name: str, message: str = ..., by: str = ...) -> None:
         """Give a signal to the gates of a pipeline; it remains until the pipeline ends."""
-    def retry(self, pipeline: str, stage: str = ..., *, again: bool = ...) -> None:
+    def retry(
+        self, pipeline: str, stage: str = ..., *, again: bool = ..., overlap: bool = ...
+    ) -> None:
         """Continue a pipeline that has ended; without `again`, successful jobs are not repeated."""
     def remove(self, pipeline: str) -> None:
         """Delete an ended pipeline now, with all its results."""
@@ -244,10 +256,56 @@ class ScheduleStore:
         """Restore the previous version, or version `to`, as a new edit that applies from now on."""
     def forget(self, name: str) -> int:
         """Remove a schedule with its state and history; only its jobs remain."""
-    def run(self, name: str, *, overlap: bool = ...) -> StartedId:
+    def run(
+        self,
+        name: str,
+        *,
+        overlap: bool = ...,
+        due: Day | None = ...,
+        params: Mapping[str, object] | None = ...,
+    ) -> StartedId:
         """Enqueue the job of a schedule now, even if it is paused; its due times do not change."""
-    def backfill(self, name: str, after_unix_ms: int, until_unix_ms: int, *, by: str = ...) -> int:
-        """Enqueue a job for each due time of a past period, whether or not it has fired before."""
+    def plan_backfill(
+        self,
+        name: str,
+        first: Day,
+        last: Day | None = ...,
+        *,
+        failed: bool = ...,
+        missing: bool = ...,
+    ) -> tuple[datetime, ...]:
+        """Return the due times that `start_backfill` would run; nothing is changed."""
+    def start_backfill(
+        self,
+        name: str,
+        first: Day,
+        last: Day | None = ...,
+        *,
+        failed: bool = ...,
+        missing: bool = ...,
+        max_running: int | None = ...,
+        params: Mapping[str, object] | None = ...,
+        by: str = ...,
+    ) -> tuple[datetime, ...]:
+        """Run the due times of a past period, oldest first, even if the schedule is paused."""
+    def backfill(
+        self,
+        name: str,
+        after_unix_ms: int,
+        until_unix_ms: int,
+        *,
+        by: str = ...,
+        max_running: int | None = ...,
+    ) -> int:
+        """Like `start_backfill`, for the due times after one Unix time and up to another."""
+    def get_backfill(self, name: str) -> Backfill | None:
+        """Return the backfill of a schedule with its progress; None if none is in progress."""
+    def pause_backfill(self, name: str) -> None:
+        """Let the backfill of a schedule start no further run; those that have started continue."""
+    def resume_backfill(self, name: str) -> None:
+        """Continue the backfill of a schedule where it was paused."""
+    def cancel_backfill(self, name: str) -> int:
+        """Drop the rest of a schedule's backfill, and cancel its unfinished runs."""
     def find(self, name: str) -> Listed:
         """Return a schedule."""
     def get(self, name: str) -> Listed | None:
@@ -257,7 +315,9 @@ class ScheduleStore:
     def history(self, name: str) -> tuple[Version, ...]:
         """Return the edits of a schedule, oldest first, even if it was removed."""
     def firings(self, name: str) -> tuple[Fired, ...]:
-        """Return the last jobs a schedule enqueued, oldest first."""
+        """Return the last ten jobs a schedule enqueued, oldest first; see also `runs`."""
+    def runs(self, name: str, limit: int = ...) -> tuple[RunRecord, ...]:
+        """Return the last `limit` runs of a schedule with their states, in the order of starting."""
     def new_firings(self, name: str) -> Iterator[Fired]:
         """Yield each job that a schedule enqueues from now on."""
     def standing(self, name: str) -> StartedId | None:

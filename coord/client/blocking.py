@@ -10,9 +10,11 @@ import atexit
 import functools
 import threading
 from collections.abc import Callable, Coroutine, Iterable
+from datetime import timedelta
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack
 
+from coord.aliases import Duration, to_ms
 from coord.client import auth, connecting, session, watch
 from coord.client import client as aio
 from coord.client.credentials import Access
@@ -119,8 +121,11 @@ class Watch:
             raise StopIteration
         return batch
 
-    def take(self, timeout_ms: float | None = None) -> watch.WatchBatch | None:
+    def take(
+        self, timeout_ms: float | timedelta | None = None, *, timeout: Duration | None = None
+    ) -> watch.WatchBatch | None:
         """Return the next batch, or None when the time passed or the watch has ended."""
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return self._portal.run(self._watch.take(timeout_ms))
 
     def cancel(self) -> None:
@@ -321,22 +326,28 @@ class Client:
 
     def session(
         self,
-        ttl_ms: int = 10_000,
+        ttl_ms: int | timedelta = 10_000,
         *,
+        ttl: Duration | None = None,
         lease: int = 0,
         resume: bool = False,
         on_lost: Callable[[], None] | None = None,
+        max_blocked: Duration | None = None,
         blocked_ms_max: float | None = None,
     ) -> Session:
         """Create or resume a lease and renew it; see `coord.aio.Client.session`."""
+        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
+        blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max)
         return Session(self._portal, self._client, ttl_ms, lease, on_lost, resume, blocked_ms_max)
 
 
 def connect(
     endpoints: str | Iterable[str] | None = None,
     *,
+    timeout: Duration | None = None,
     timeout_ms: float = 10_000.0,
     read_from: ReadFrom = "any",
+    max_blocked: Duration | None = None,
     blocked_ms_max: float = BLOCKED_MS_MAX,
     **access: Unpack[Access],
 ) -> Client:
@@ -345,6 +356,8 @@ def connect(
     Returns:
         A client, which can be used in a `with` block; call `close` at the end.
     """
+    timeout_ms = to_ms("timeout", timeout, timeout_ms, 10_000.0)
+    blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max, BLOCKED_MS_MAX)
 
     def make() -> aio.Client:
         return connecting.connect(

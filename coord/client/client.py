@@ -7,11 +7,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Generator, Iterable
+from datetime import timedelta
 from types import TracebackType
 from typing import Any, cast
 
 import attrs
 
+from coord.aliases import Duration, required, to_ms
 from coord.client import ops
 from coord.client.auth import Auth
 from coord.client.driver import Driver
@@ -60,8 +62,9 @@ class Client(NodeCalls):
     * MaybeDone if its answer is unknown at the deadline: check before repeating a write,
     * Misuse if it is invalid; this is usually detected before anything is sent.
 
-    If the awaiting task is cancelled, the request may still take effect. `timeout_ms` counts from
-    the call; None means the client's default.
+    If the awaiting task is cancelled, the request may still take effect. `timeout` counts from
+    the call; None means the client's default. Every duration is a `timedelta` or a number of
+    seconds; the same argument with `_ms` takes milliseconds.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -115,19 +118,22 @@ class Client(NodeCalls):
             await self.status()
         return self.user
 
-    async def token(self, ttl_ms: float) -> str:
+    async def token(
+        self, ttl_ms: float | timedelta | None = None, *, ttl: Duration | None = None
+    ) -> str:
         """Return a token with which others can log in as this user, without its password.
 
         It is for `connect(token=...)`. A new password ends it. Within a twentieth of the time to
         live, all calls return the same token.
 
         Args:
-            ttl_ms: how long it is valid at least, in milliseconds, and at most a twentieth longer.
+            ttl: how long it is valid at least, and at most a twentieth longer.
 
         Raises:
             Misuse: this client did not log in with a password.
             Refused: NOT_SUPPORTED; the member is of an older version.
         """
+        ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))
         try:
             await self.status()  # logs in if necessary
         except Refused as error:
@@ -147,6 +153,7 @@ class Client(NodeCalls):
         ignore_value: bool = False,
         ignore_lease: bool = False,
         sequence: bool = False,
+        timeout: Duration | None = None,
         timeout_ms: float | None = None,
     ) -> PutReply:
         """Write one key.
@@ -160,11 +167,13 @@ class Client(NodeCalls):
             ignore_lease: keep the current lease; the key must exist.
             sequence: append the revision to the key, in fixed width; the answer has the resulting
                 key.
-            timeout_ms: see the class.
+            timeout: see the class.
 
         Raises:
             Refused: LEASE_NOT_FOUND, KEY_NOT_FOUND.
         """
+        if timeout is not None:  # the most frequent requests save the call
+            timeout_ms = to_ms("timeout", timeout, timeout_ms)
         request = ops.put(
             key,
             value,
@@ -199,6 +208,7 @@ class Client(NodeCalls):
         max_create_revision: int = 0,
         value_prefix: Text = b"",
         endpoint: str | None = None,
+        timeout: Duration | None = None,
         timeout_ms: float | None = None,
     ) -> RangeReply:
         """Read a key, or the keys of a range.
@@ -224,11 +234,13 @@ class Client(NodeCalls):
                 `count_only`. With a limit, this takes time for the keys returned, not for those
                 omitted. Members of versions before 0.2 do not omit any.
             endpoint: use only the node at this address.
-            timeout_ms: see the class.
+            timeout: see the class.
 
         Raises:
             Refused: COMPACTED, FUTURE_REVISION, REPLY_TOO_LARGE.
         """
+        if timeout is not None:
+            timeout_ms = to_ms("timeout", timeout, timeout_ms)
         request = ops.get(
             key,
             range_end=range_end,
@@ -261,9 +273,11 @@ class Client(NodeCalls):
         prefix: bool = False,
         from_key: bool = False,
         prev_kv: bool = False,
+        timeout: Duration | None = None,
         timeout_ms: float | None = None,
     ) -> DeleteReply:
         """Delete a key, or the keys of a range (see `get` for how one is named)."""
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         request = ops.delete(
             key, range_end=range_end, prefix=prefix, from_key=from_key, prev_kv=prev_kv
         )
@@ -275,12 +289,15 @@ class Client(NodeCalls):
         success: Iterable[TxnOp] = (),
         failure: Iterable[TxnOp] = (),
         *,
+        timeout: Duration | None = None,
         timeout_ms: float | None = None,
     ) -> TxnReply:
         """Run `success` if all compares are true, else `failure`; atomically, at one revision.
 
         Build the parts with `coord.ops`.
         """
+        if timeout is not None:
+            timeout_ms = to_ms("timeout", timeout, timeout_ms)
         request = ops.txn(compare, success, failure)
         ask = self._read if ops.is_read_only(request) else self._write
         return cast(TxnReply, await ask(request, timeout_ms))
@@ -292,6 +309,7 @@ class Client(NodeCalls):
         lease: int,
         limit: int = 1,
         *,
+        timeout: Duration | None = None,
         timeout_ms: float | None = None,
     ) -> ClaimReply:
         """Move the first `limit` keys under `source`, in key order, to `target` under `lease`.
@@ -299,81 +317,114 @@ class Client(NodeCalls):
         Each key returns to its old name when the lease ends. The answer has the keys with their new
         names; the `create_revision` of each is the token of its claim.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return cast(
             ClaimReply, await self._write(ops.claim(source, target, lease, limit), timeout_ms)
         )
 
     async def give_back(
-        self, key: Text, create_revision: int, *, timeout_ms: float | None = None
+        self,
+        key: Text,
+        create_revision: int,
+        *,
+        timeout: Duration | None = None,
+        timeout_ms: float | None = None,
     ) -> GiveBackReply:
         """Return a claimed key to its old name, if the claim with that token is still valid."""
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return cast(
             GiveBackReply, await self._write(ops.give_back(key, create_revision), timeout_ms)
         )
 
-    async def compact(self, revision: int, *, timeout_ms: float | None = None) -> CompactReply:
+    async def compact(
+        self, revision: int, *, timeout: Duration | None = None, timeout_ms: float | None = None
+    ) -> CompactReply:
         """Delete the history before `revision`."""
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         ops.natural(revision=revision)
         return cast(CompactReply, await self._write(Compact(revision), timeout_ms))
 
     # --- leases ---
 
     async def grant(
-        self, ttl_ms: int, lease: int = 0, *, timeout_ms: float | None = None
+        self,
+        ttl_ms: int | timedelta | None = None,
+        lease: int = 0,
+        *,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+        timeout_ms: float | None = None,
     ) -> LeaseGrantReply:
-        """Create a lease of `ttl_ms` milliseconds; with `lease` 0, the store chooses the id.
+        """Create a lease that lives for `ttl`; with `lease` 0, the store chooses the id.
 
         It is not renewed automatically; for that, see `session`.
         """
+        ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return cast(LeaseGrantReply, await self._write(ops.grant(ttl_ms, lease), timeout_ms))
 
-    async def revoke(self, lease: int, *, timeout_ms: float | None = None) -> LeaseRevokeReply:
+    async def revoke(
+        self, lease: int, *, timeout: Duration | None = None, timeout_ms: float | None = None
+    ) -> LeaseRevokeReply:
         """Revoke a lease: its keys are deleted, claimed keys return. Refused: LEASE_NOT_FOUND."""
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         ops.natural(lease=lease)
         return cast(LeaseRevokeReply, await self._write(LeaseRevoke(lease), timeout_ms))
 
     async def keep_alive(
-        self, lease: int, *, timeout_ms: float | None = None
+        self, lease: int, *, timeout: Duration | None = None, timeout_ms: float | None = None
     ) -> LeaseKeepAliveReply:
         """Renew a lease once.
 
         A `ttl_ms` of 0 in the answer means that it does not exist or has ended.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         ops.natural(lease=lease)
         return cast(LeaseKeepAliveReply, await self._write(LeaseKeepAlive(lease), timeout_ms))
 
     async def time_to_live(
-        self, lease: int, keys: bool = False, *, timeout_ms: float | None = None
+        self,
+        lease: int,
+        keys: bool = False,
+        *,
+        timeout: Duration | None = None,
+        timeout_ms: float | None = None,
     ) -> LeaseTimeToLiveReply:
         """Get the remaining time of a lease, and with `keys` its keys."""
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         ops.natural(lease=lease)
         return cast(
             LeaseTimeToLiveReply, await self._read(LeaseTimeToLive(lease, keys), timeout_ms)
         )
 
-    async def leases(self, *, timeout_ms: float | None = None) -> LeaseListReply:
+    async def leases(
+        self, *, timeout: Duration | None = None, timeout_ms: float | None = None
+    ) -> LeaseListReply:
         """List the ids of all leases, in order of expiry."""
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return cast(LeaseListReply, await self._read(LeaseList(), timeout_ms))
 
     def session(
         self,
-        ttl_ms: int = 10_000,
+        ttl_ms: int | timedelta = 10_000,
         *,
+        ttl: Duration | None = None,
         lease: int = 0,
         resume: bool = False,
         on_lost: Callable[[], None] | None = None,
+        max_blocked: Duration | None = None,
         blocked_ms_max: float | None = None,
     ) -> Session:
         """Create or resume a lease, and renew it in the background.
 
         Args:
-            ttl_ms: time to live: how long after the last renewal the lease ends.
+            ttl: time to live: how long after the last renewal the lease ends.
             lease: the id to use; 0 lets the store choose.
             resume: continue an existing lease with this id, perhaps of another process, with its
                 keys and its time to live.
             on_lost: called once, on the event loop, if the lease is lost (not after `close`).
-            blocked_ms_max: while code blocks the event loop, another thread renews the lease, for
-                about this many milliseconds. With 0, only the loop renews it; `math.inf` is no
+            max_blocked: while code blocks the event loop, another thread renews the lease, for
+                about so long. With 0, only the loop renews it; `math.inf` is no
                 limit. None: the value given to `connect`, by default ten minutes.
 
         Returns:
@@ -381,8 +432,10 @@ class Client(NodeCalls):
             ended, they raise Refused: LEASE_NOT_FOUND.
 
         Raises:
-            Misuse: `resume` without a lease, or a negative `blocked_ms_max`.
+            Misuse: `resume` without a lease, or a negative `max_blocked`.
         """
+        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
+        blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max)
         if blocked_ms_max is None:
             blocked_ms_max = self._driver.settings.blocked_ms_max
         check_blocked(blocked_ms_max)

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Unpack, get_args
 
+from coord.aliases import Duration, to_ms
 from coord.client.channel import new_dialer
 from coord.client.client import Client
 from coord.client.credentials import Access, credentials_from, tls_from
@@ -23,8 +24,10 @@ from coord.errors import ErrorCode, Misuse
 def connect(
     endpoints: str | Iterable[str] | None = None,
     *,
+    timeout: Duration | None = None,
     timeout_ms: float = 10_000.0,
     read_from: ReadFrom = "any",
+    max_blocked: Duration | None = None,
     blocked_ms_max: float = BLOCKED_MS_MAX,
     **access: Unpack[Access],
 ) -> Client:
@@ -35,9 +38,9 @@ def connect(
             "tls://host:port" for TLS), as a list or separated by commas; the client learns the
             others. None: COORD_ENDPOINTS, else the embedded store of this machine, which is started
             if necessary.
-        timeout_ms: default timeout of requests.
+        timeout: default timeout of requests.
         read_from: "any" uses one randomly chosen node, "leader" the leader.
-        blocked_ms_max: how long sessions outlast a blocked event loop; see `Client.session`.
+        max_blocked: how long sessions outlast a blocked event loop; see `Client.session`.
         access: `user` and `password`, or `token`, for clusters that require a log-in; `cacert`,
             `cert` and `key`, paths of PEM files, and `verify`, for tls:// addresses. Defaults come
             from the environment: COORD_USER, COORD_PASSWORD or COORD_PASSWORD_FILE, COORD_TOKEN,
@@ -49,6 +52,8 @@ def connect(
     Raises:
         Misuse: an argument is invalid.
     """
+    timeout_ms = to_ms("timeout", timeout, timeout_ms, 10_000.0)
+    blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max, BLOCKED_MS_MAX)
     if unknown := access.keys() - Access.__annotations__.keys():
         raise TypeError(f"connect() got an unexpected keyword argument {min(unknown)!r}")
     if read_from not in get_args(ReadFrom):

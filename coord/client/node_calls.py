@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 from typing import Any, cast
 
+from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.driver import Driver
 from coord.client.reads import LEADER
@@ -50,20 +51,26 @@ class NodeCalls:
     _driver: Driver
 
     async def status(
-        self, endpoint: str | None = None, *, timeout_ms: float | None = None
+        self,
+        endpoint: str | None = None,
+        *,
+        timeout: Duration | None = None,
+        timeout_ms: float | None = None,
     ) -> StatusReply:
         """Return the state of the node at `endpoint`, or of the one used for reads."""
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         reply = await self._read(Status(), timeout_ms, serializable=True, endpoint=endpoint)
         return cast(StatusReply, reply)
 
     async def statuses(
-        self, *, timeout_ms: float | None = None
+        self, *, timeout: Duration | None = None, timeout_ms: float | None = None
     ) -> dict[str, StatusReply | CoordError]:
         """Return the state of every known node, or the error if it does not answer.
 
-        Here, `timeout_ms` None means two seconds, so that a node that is down does not delay the
+        Here, `timeout` None means two seconds, so that a node that is down does not delay the
         others.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         timeout_ms = STATUSES_TIMEOUT_MS if timeout_ms is None else timeout_ms
         with contextlib.suppress(CoordError):
             await self.status(timeout_ms=timeout_ms)  # every answer names the other members
@@ -84,6 +91,7 @@ class NodeCalls:
         endpoint: str | None = None,
         *,
         revision: int = 0,
+        timeout: Duration | None = None,
         timeout_ms: float | None = None,
     ) -> HashReply:
         """Return the hash of a node's store at its applied index.
@@ -95,6 +103,7 @@ class NodeCalls:
         Raises:
             Refused: that revision is compacted on the node, or has not been reached yet.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         ops.natural(revision=revision)
         request = HashState(revision)
         reply = await self._read(request, timeout_ms, serializable=True, endpoint=endpoint)
@@ -106,6 +115,7 @@ class NodeCalls:
         part: int = 0,
         endpoint: str | None = None,
         *,
+        timeout: Duration | None = None,
         timeout_ms: float | None = None,
     ) -> SnapshotPartReply:
         """Return one part of a snapshot of a node's store; snapshot 0 starts a new one.
@@ -113,6 +123,7 @@ class NodeCalls:
         Parts are numbered from 0 and must be read in order. The last one can be read again after a
         lost answer.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         ops.natural(snapshot=snapshot, part=part)
         request = SnapshotNext(snapshot, part)
         reply = await self._read(
@@ -121,20 +132,30 @@ class NodeCalls:
         return cast(SnapshotPartReply, reply)
 
     async def transfer_leader(
-        self, target: int = 0, *, timeout_ms: float | None = None
+        self, target: int = 0, *, timeout: Duration | None = None, timeout_ms: float | None = None
     ) -> TransferReply:
         """Transfer leadership to the node `target`; with 0, the leader chooses."""
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         ops.natural(target=target)
         return cast(
             TransferReply, await self._read(TransferLeader(target), timeout_ms, True, LEADER)
         )
 
-    async def members(self, *, timeout_ms: float | None = None) -> MembersReply:
+    async def members(
+        self, *, timeout: Duration | None = None, timeout_ms: float | None = None
+    ) -> MembersReply:
         """Return the members of the cluster and their state, as seen by the leader."""
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return await self._ask_leader(ListMembers(), timeout_ms)
 
     async def add_member(
-        self, name: str, address: str, *, learner: bool = False, timeout_ms: float | None = None
+        self,
+        name: str,
+        address: str,
+        *,
+        learner: bool = False,
+        timeout: Duration | None = None,
+        timeout_ms: float | None = None,
     ) -> MembersReply:
         """Add a new member with this name and peer address.
 
@@ -149,27 +170,39 @@ class NodeCalls:
             MaybeDone: no answer in time; repeating the call is safe. This also applies to the
                 following methods.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         op = ChangeMembers(MemberAct.ADD, name, _reachable(address), learner)
         return await self._change(op, timeout_ms)
 
-    async def remove_member(self, name: str, *, timeout_ms: float | None = None) -> MembersReply:
+    async def remove_member(
+        self, name: str, *, timeout: Duration | None = None, timeout_ms: float | None = None
+    ) -> MembersReply:
         """Remove a member, which then exits.
 
         Raises:
             Refused: there is no such member, or too few of the others would answer.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return await self._change(ChangeMembers(MemberAct.REMOVE, name), timeout_ms)
 
-    async def promote_member(self, name: str, *, timeout_ms: float | None = None) -> MembersReply:
+    async def promote_member(
+        self, name: str, *, timeout: Duration | None = None, timeout_ms: float | None = None
+    ) -> MembersReply:
         """Give a learner a vote.
 
         Raises:
             Refused: there is no such member, or it has not caught up.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         return await self._change(ChangeMembers(MemberAct.PROMOTE, name), timeout_ms)
 
     async def move_member(
-        self, name: str, address: str, *, timeout_ms: float | None = None
+        self,
+        name: str,
+        address: str,
+        *,
+        timeout: Duration | None = None,
+        timeout_ms: float | None = None,
     ) -> MembersReply:
         """Change the peer address of a member.
 
@@ -177,11 +210,17 @@ class NodeCalls:
             Misuse: the address is invalid.
             Refused: there is no such member, or another member has that address.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         op = ChangeMembers(MemberAct.MOVE, name, _reachable(address))
         return await self._change(op, timeout_ms)
 
     async def replace_member(
-        self, name: str, address: str = "", *, timeout_ms: float | None = None
+        self,
+        name: str,
+        address: str = "",
+        *,
+        timeout: Duration | None = None,
+        timeout_ms: float | None = None,
     ) -> MembersReply:
         """Replace a member that has lost its data.
 
@@ -190,11 +229,12 @@ class NodeCalls:
         Args:
             name: name of the member.
             address: its new peer address; "" to keep the old one.
-            timeout_ms: see the class.
+            timeout: see the class.
 
         Raises:
             Refused: there is no such member, it is running, or too few of the others are.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         where = _reachable(address) if address else ""
         return await self._change(ChangeMembers(MemberAct.REPLACE, name, where), timeout_ms)
 

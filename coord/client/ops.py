@@ -9,10 +9,12 @@ Only the store checks what depends on its state, such as whether a lease exists.
 """
 
 from collections.abc import Iterable
+from datetime import timedelta
 from typing import Literal
 
 import msgspec
 
+from coord.aliases import Duration, required, to_ms
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol import limits
 from coord.protocol.requests import (
@@ -273,8 +275,11 @@ def txn(
     return built
 
 
-def grant(ttl_ms: int, lease: int = 0) -> LeaseGrant:
+def grant(
+    ttl_ms: int | timedelta | None = None, lease: int = 0, *, ttl: Duration | None = None
+) -> LeaseGrant:
     """Build a lease grant; see `Client.grant`."""
+    ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))
     if not ttl_ms >= 1:
         raise error_from(ErrorCode.INVALID_OPTION, f"ttl_ms {ttl_ms}; at least 1")
     if ttl_ms > limits.LEASE_TTL_MS_MAX:

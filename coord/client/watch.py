@@ -8,10 +8,12 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Generator
+from datetime import timedelta
 from types import TracebackType
 
 import attrs
 
+from coord.aliases import Duration, to_ms
 from coord.client.watches import Receipt
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.protocol.model import Event
@@ -100,13 +102,16 @@ class Watch:
         """Whether the watch has ended."""
         return self._feed.ended and not self._feed.batches
 
-    async def take(self, timeout_ms: float | None = None) -> WatchBatch | None:
+    async def take(
+        self, timeout_ms: float | timedelta | None = None, *, timeout: Duration | None = None
+    ) -> WatchBatch | None:
         """Return the next batch, or None when the time passed or the watch has ended.
 
         Raises:
             Refused: HistoryCompacted, or the reason why the cluster ended the watch; also on every
                 later call.
         """
+        timeout_ms = to_ms("timeout", timeout, timeout_ms)
         feed = self._feed
         if timeout_ms is None:
             await feed.wait()

@@ -18,8 +18,10 @@ import asyncio
 import functools
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable
+from datetime import timedelta
 from typing import Any, ParamSpec, Self, TypeVar
 
+from coord.aliases import Duration, required, to_ms
 from coord.client import ops
 from coord.client.ops import Text
 from coord.client.watch import WatchBatch
@@ -94,8 +96,9 @@ class LocalCluster:
         frame = WriteFrame(_UNRECORDED_WRITER, 0, len(self.applied), (op,))
         return self._apply((frame,))[0][0]
 
-    def advance(self, by_ms: int) -> None:
+    def advance(self, by_ms: int | timedelta | None = None, *, by: Duration | None = None) -> None:
         """Advance time: sessions renew unless stalled, and expired leases end."""
+        by_ms = required("by", to_ms("by", by, by_ms))
         end_ms = self._time_ms + by_ms
         while self._time_ms < end_ms:
             awake = [session for session in self._sessions if not session.stalled]
@@ -326,8 +329,11 @@ class LocalClient:
         """See Client.give_back."""
         return self._write(ops.give_back(key, create_revision), GiveBackReply)
 
-    async def grant(self, ttl_ms: int, lease: int = 0) -> LeaseGrantReply:
+    async def grant(
+        self, ttl_ms: int | timedelta | None = None, lease: int = 0, *, ttl: Duration | None = None
+    ) -> LeaseGrantReply:
         """See Client.grant."""
+        ttl_ms = required("ttl", to_ms("ttl", ttl, ttl_ms))
         return self._write(LeaseGrant(ttl_ms, lease), LeaseGrantReply)
 
     async def revoke(self, lease: int) -> LeaseRevokeReply:
@@ -338,8 +344,17 @@ class LocalClient:
         """See Client.keep_alive."""
         return self._write(LeaseKeepAlive(lease), LeaseKeepAliveReply)
 
-    def session(self, ttl_ms: int = 10_000, *, blocked_ms_max: float | None = None) -> LocalSession:
+    def session(
+        self,
+        ttl_ms: int | timedelta = 10_000,
+        *,
+        ttl: Duration | None = None,
+        max_blocked: Duration | None = None,
+        blocked_ms_max: float | None = None,
+    ) -> LocalSession:
         """See Client.session. Time is manual here, so a blocked loop never costs a lease."""
+        ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
+        blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max)
         return LocalSession(self.cluster, ttl_ms)
 
     def watch(

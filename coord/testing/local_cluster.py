@@ -19,11 +19,13 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
 import attrs
 
+from coord.aliases import Duration, to_seconds
 from coord.node.server.free_port import is_free
 
 READY_S = 30.0
@@ -72,8 +74,15 @@ class LocalProcesses:
         """Return the output of the nodes and `coord up` so far."""
         return self.log_file.read_text(errors="replace")
 
-    def wait_until(self, holds: Callable[[dict[str, Any]], bool], timeout_s: float = 15.0) -> None:
+    def wait_until(
+        self,
+        holds: Callable[[dict[str, Any]], bool],
+        timeout_s: float | timedelta = 15.0,
+        *,
+        timeout: Duration | None = None,
+    ) -> None:
         """Wait until the ready file's content satisfies `holds`; TimeoutError after that."""
+        timeout_s = to_seconds("timeout", timeout, timeout_s, 15.0)
         wait_for(lambda: holds(self.state), timeout_s, self.log)
 
 

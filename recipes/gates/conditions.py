@@ -9,9 +9,11 @@ Conditions are stored as JSON: {"type":"all","of":[{"type":"size","items":"a/","
 
 from collections.abc import Mapping
 from itertools import count
+from typing import TYPE_CHECKING
 
 import msgspec
 
+from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.client import ops
 from coord.errors import CoordError, ErrorCode
 from coord.recipes.errors import NeverOpens
@@ -52,11 +54,13 @@ class Signal(msgspec.Struct, frozen=True, tag="signal"):
         return f"signal {self.key}"
 
 
-class Time(msgspec.Struct, frozen=True, tag="time", omit_defaults=True):
-    """The clock shows `at_unix_ms`, or `after_ms` have passed since the gate was declared."""
+class Time(msgspec.Struct, metaclass=AliasedMeta, frozen=True, tag="time", omit_defaults=True):
+    """The clock shows `at_unix_ms`, or `after` have passed since the gate was declared."""
 
     at_unix_ms: int = 0
     after_ms: int = 0
+    if TYPE_CHECKING:
+        after: Duration = ALIAS
 
     def due_unix_ms(self, since_unix_ms: int) -> int:
         """Return when the time is reached, for a gate that counts from `since_unix_ms`."""

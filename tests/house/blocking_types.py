@@ -9,6 +9,7 @@ import ast
 import builtins
 import importlib
 import inspect
+import re
 import subprocess
 import sys
 import typing
@@ -38,6 +39,7 @@ def transact(
     work: Callable[[Transaction], T],
     isolation: Isolation = ...,
     *,
+    max_attempts: int | None = ...,
     tries_max: int = ...,
 ) -> T: ...
 
@@ -304,7 +306,8 @@ def _summary(kind: type) -> str:
 
 def stub(path: Path) -> str:
     """Return what a stub has to be."""
-    return tidied(Stub(*STUBS[path]).text(), path)
+    # Without an underscore, the type variable would count as a name of the module.
+    return tidied(re.sub(r"\bT\b", "_T", Stub(*STUBS[path]).text()), path)
 
 
 def tidied(text: str, path: Path) -> str:

@@ -6,6 +6,7 @@ import random
 import threading
 import time
 from collections.abc import Iterator
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -13,7 +14,7 @@ import pytest
 from coord import aio, ops
 from coord.client.blocking import Client, Session
 from coord.client.settings import Settings
-from coord.errors import Misuse, Refused
+from coord.errors import Misuse, NotDone, Refused
 from coord.recipes import blocking
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld
 from coord.recipes.gates.conditions import Signal
@@ -177,3 +178,21 @@ def test_a_plain_builder_gets_a_blocking_leadership_and_may_use_the_client(clien
         second = build.take_part(session, compute=lambda _: "two", after=first.revision)
     assert (first.value, second.version) == (b"True", 2)
     assert build.wait(after=first.revision) == second
+
+
+def test_blocking_recipes_and_what_they_return_are_instances_of_their_classes(
+    client: Client,
+) -> None:
+    class ReportLock(blocking.Lock):
+        def __init__(self, client: Client) -> None:
+            super().__init__(client, "classes/report")
+
+    lock = ReportLock(client)
+    assert isinstance(lock, blocking.Lock | None)
+    with client.session(ttl=timedelta(seconds=30)) as session, lock.acquire(session) as hold:
+        assert session.ttl_ms == 30_000
+        assert isinstance(hold, blocking.Hold)
+        assert {"token", "release"} <= set(dir(hold))
+        with client.session(timedelta(seconds=30)) as other, pytest.raises(NotDone):
+            lock.acquire(other, timeout=timedelta(milliseconds=20))
+    assert blocking.transact(client, type, max_attempts=1) is blocking.Transaction

@@ -3,6 +3,7 @@
 Each is imported on first use, so that a program that only enqueues starts quickly.
 """
 
+import functools
 from collections.abc import (
     Callable,
     Sequence,
@@ -14,7 +15,7 @@ from typing import (
 )
 
 from coord.client.event_loop import refuse_to_stop_loop
-from coord.recipes.face import Face
+from coord.recipes.face import Face, face, wrap
 from coord.workers.app.hooks import Hooks
 from coord.workers.app.stages import with_codecs, with_hooks
 from coord.workers.facade.base import AppBase
@@ -91,21 +92,25 @@ class Stores(AppBase):
         return self._face(self.wait(made()))
 
     def _face(self, store: object) -> Face:
-        return _StoreFace(self._connections.portal, store)
+        kind: type = type(store)
+        return wrap(self._connections.portal, store, _guarded(kind))
 
 
-class _StoreFace(Face):
-    """A blocking store, which does not wait for the work of others on a running event loop."""
+@functools.cache
+def _guarded(store: type) -> type[Face]:
+    """Return a blocking store that does not wait for the work of others on a running event loop."""
+    plain, kind = face(store), store.__name__
 
-    def __getattr__(self, name: str) -> Any:
-        found = super().__getattr__(name)
-        if name not in ("wait", "endings"):
-            return found
-        kind = type(self._target).__name__
+    def guard(name: str) -> Callable[..., Any]:
+        method = getattr(plain, name)
 
+        @functools.wraps(method)
         def wait(*args: Any, **kwargs: Any) -> Any:
             twin = f"the awaitable `{kind}((await app.store()).client, app.places).{name}()`"
             refuse_to_stop_loop(f"{name}() of a blocking {kind}", twin)
-            return found(*args, **kwargs)
+            return method(*args, **kwargs)
 
         return wait
+
+    waits = {name: guard(name) for name in ("wait", "endings") if hasattr(plain, name)}
+    return type(kind, (plain,), waits)
