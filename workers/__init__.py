@@ -34,14 +34,15 @@ __all__, __getattr__ = lazy_names(
             "AppNotFound BadArguments DuplicateJob JobFailed NotEnded NotKept NotReplayable "
             "NothingToRetry NothingToUndo PipelineEnded PipelineFailed PipelineRuns "
             "ScheduleChanged SoftLimitExceeded StillFilling UnknownFunction UnknownGate "
-            "UnknownJob UnknownPipeline UnknownSchedule WorkerStopping"
+            "UnknownJob UnknownPipeline UnknownSchedule WorkerStopping NoBackfill"
         ),
         "coord.workers.flows.async_flow": "AsyncFlow",
         "coord.workers.flows.errors": "Cancelled NotMendable StepFailed",
         "coord.workers.flows.flow": "Flow",
         "coord.workers.flows.store": "FlowStore FlowView",
         "coord.workers.gates.conditions": (
-            "AllOf AnyOf Drained Ended JobThere PipelineDone QueueSize Signal Size Time Waited"
+            "AllOf AnyOf Drained Ended JobThere PipelineDone QueueSize RunTime Signal Size Time "
+            "Waited"
         ),
         "coord.workers.gates.gate": "Gate GateState",
         "coord.workers.gates.store": "GateStore",
@@ -50,6 +51,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.jobs.new_job": "NewJob WhenTaken",
         "coord.workers.jobs.options": "Unique",
         "coord.workers.jobs.order": "Order",
+        "coord.workers.jobs.run_info": "RunInfo",
         "coord.workers.jobs.states": "State",
         "coord.workers.jobs.store": "JobStore",
         "coord.workers.limits.rule": "Limit",
@@ -60,8 +62,9 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.pipelines.run": "Run RunState StageState",
         "coord.workers.pipelines.spec": "Collect ForEach Pipeline Stage",
         "coord.workers.pipelines.store": "PipelineStore",
+        "coord.workers.schedules.runs": "RunRecord",
         "coord.workers.schedules.schedule": (
-            "CatchUp Cron Every Once Overlap Schedule ScheduleRule schedule_for"
+            "Backfill CatchUp Cron Every Once Overlap Schedule ScheduleRule schedule_for"
         ),
         "coord.workers.schedules.store": "ScheduleStore",
         "coord.workers.jobs.keys": "Places",

@@ -27,6 +27,7 @@ from coord.workers.errors import AppNotFound as AppNotFound
 from coord.workers.errors import BadArguments as BadArguments
 from coord.workers.errors import DuplicateJob as DuplicateJob
 from coord.workers.errors import JobFailed as JobFailed
+from coord.workers.errors import NoBackfill as NoBackfill
 from coord.workers.errors import NotEnded as NotEnded
 from coord.workers.errors import NothingToRetry as NothingToRetry
 from coord.workers.errors import NothingToUndo as NothingToUndo
@@ -59,6 +60,7 @@ from coord.workers.gates.conditions import Ended as Ended
 from coord.workers.gates.conditions import JobThere as JobThere
 from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize
+from coord.workers.gates.conditions import RunTime as RunTime
 from coord.workers.gates.conditions import Signal as Signal
 from coord.workers.gates.conditions import Size as Size
 from coord.workers.gates.conditions import Time as Time
@@ -76,6 +78,7 @@ from coord.workers.jobs.new_job import NewJob as NewJob
 from coord.workers.jobs.new_job import WhenTaken as WhenTaken
 from coord.workers.jobs.options import Unique as Unique
 from coord.workers.jobs.order import Order as Order
+from coord.workers.jobs.run_info import RunInfo as RunInfo
 from coord.workers.jobs.states import State as State
 from coord.workers.jobs.store import JobStore as JobStore
 from coord.workers.limits.rule import Limit as Limit
@@ -96,6 +99,8 @@ from coord.workers.pipelines.spec import ForEach as ForEach
 from coord.workers.pipelines.spec import Pipeline as Pipeline
 from coord.workers.pipelines.spec import Stage as Stage
 from coord.workers.pipelines.store import PipelineStore as PipelineStore
+from coord.workers.schedules.runs import RunRecord as RunRecord
+from coord.workers.schedules.schedule import Backfill as Backfill
 from coord.workers.schedules.schedule import CatchUp as CatchUp
 from coord.workers.schedules.schedule import Cron as Cron
 from coord.workers.schedules.schedule import Every as Every

@@ -23,8 +23,7 @@ from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.waits import Told
 from coord.workers.limits.rule import Limit
-from coord.workers.limits.store import LimitStatus as LimitsStanding
-from coord.workers.limits.store import LimitView
+from coord.workers.limits.store import LimitStatus, LimitView
 from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.results import Failure
@@ -170,7 +169,7 @@ class LimitStore:
         """Return all limits that have a rule or jobs, by name."""
     def show(self, name: str) -> LimitView:
         """Return one limit, which may have no rule."""
-    def explain(self, job_id: JobId) -> Sequence[LimitsStanding]:
+    def explain(self, job_id: JobId) -> Sequence[LimitStatus]:
         """Return each limit that a parked job is under, with the jobs ahead of it."""
 
 class PipelineStore:

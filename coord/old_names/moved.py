@@ -276,7 +276,11 @@ MOVED = {
     "coord.workers.commands.queue": "coord.cli.jobs.queue",
     "coord.workers.commands.redrawing": "coord.cli.jobs.redrawing",
     "coord.workers.commands.schedule": "coord.cli.jobs.schedule",
-    "coord.workers.commands.schedule_acts": "coord.cli.jobs.schedule_acts",
+    "coord.workers.commands.schedule_acts": (
+        "coord.cli.jobs.schedule_acts run=coord.cli.jobs.schedule_runs:run "
+        "backfill=coord.cli.jobs.schedule_runs:backfill "
+        "ASK_FROM=coord.cli.jobs.schedule_runs:ASK_FROM"
+    ),
     "coord.workers.commands.schedule_options": "coord.cli.jobs.schedule_options",
     "coord.workers.commands.schedule_set": "coord.cli.jobs.schedule_set",
     "coord.workers.commands.schedule_store": "coord.cli.jobs.schedule_store",
@@ -467,7 +471,7 @@ MOVED = {
     "coord.workers.running.wire": "coord.workers.child_protocol",
     "coord.workers.running.worker": "coord.workers.worker.worker LUCK=RANDOM",
     "coord.workers.schedules.agenda": "coord.workers.schedules.chore",
-    "coord.workers.schedules.asking": "coord.workers.schedules.edits",
+    "coord.workers.schedules.asking": "coord.workers.schedules.manual_runs",
     "coord.workers.schedules.author": "coord.process.user",
     "coord.workers.schedules.blocking": "coord.workers.blocking",
     "coord.workers.schedules.cache": "coord.workers.schedules.chore",
@@ -479,7 +483,6 @@ MOVED = {
     "coord.workers.schedules.history": "coord.workers.schedules.edits",
     "coord.workers.schedules.intent": "coord.workers.schedules.checks",
     "coord.workers.schedules.making": "coord.workers.schedules.schedule",
-    "coord.workers.schedules.manual_runs": "coord.workers.schedules.edits",
     "coord.workers.schedules.pitfalls": "coord.workers.schedules.checks",
     "coord.workers.schedules.places": "coord.workers.schedules.keys",
     "coord.workers.schedules.reading": "coord.workers.schedules.firing",

@@ -17,6 +17,7 @@ from coord.workers.console.api import (
     overview,
     pipelines,
     queues,
+    runs,
     schedules,
     session,
     statistics,
@@ -29,7 +30,7 @@ from coord.workers.facade.app import App
 
 API = (
     session, live, overview, jobs, queues, celery, schedules, calendar, gates, pipelines,
-    workers, flows, errors, activity, statistics, enqueue,
+    workers, flows, errors, activity, statistics, enqueue, runs,
 )  # fmt: skip
 
 

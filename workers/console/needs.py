@@ -15,6 +15,7 @@ from coord.workers.console.console import Console
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import quick_facts
 from coord.workers.overview.findings import findings
+from coord.workers.overview.run_health import RunHealth
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explanation import GATE
 from coord.workers.pipelines.run import RUN_ENDED
@@ -56,17 +57,19 @@ class Need(msgspec.Struct, frozen=True):
 
 async def find_needs(console: Console, overview: Overview) -> list[Need]:
     """Return everything that needs attention, errors first."""
-    found = findings(await quick_facts(console.jobs, overview))
+    facts = await quick_facts(console.jobs, overview)
+    found = findings(facts)
     serious = [finding for finding in found if finding.severity is not Severity.NOTE]
     by_subject = sorted(serious, key=lambda finding: finding.about)
-    gated = _gated_queues(overview)
+    approvals = [need async for need in _pipelines(console, overview)]
+    gated = _gated_queues(overview) | {f"pipeline {need.name}" for need in approvals}
     needs = [
-        _need(overview, about, list(some))
+        _need(overview, facts.runs, about, list(some))
         for about, some in groupby(by_subject, key=lambda finding: finding.about)
         if about not in gated
     ]
     needs += [need async for need in _gates(console)]
-    needs += [need async for need in _pipelines(console, overview)]
+    needs += approvals
     order = ("error", "waits", "warning")
     return sorted(needs, key=lambda need: order.index(need.severity))
 
@@ -81,18 +84,31 @@ def _gated_queues(overview: Overview) -> set[str]:
     }
 
 
-def _need(overview: Overview, about: str, some: list[Finding]) -> Need:
+def _need(overview: Overview, runs: RunHealth, about: str, some: list[Finding]) -> Need:
     kind, _, name = about.partition(" ")
     # Findings name a command that shows more. The page has a link instead.
     texts = tuple(finding.text.partition("; see coord ")[0] for finding in some)
     details = tuple(finding.detail for finding in some if finding.detail)
-    offers = tuple(_offers(overview, kind, name))
-    return Need(some[0].severity.value, kind, name, texts, details, offers)
+    offers = (*_run_offers(runs, kind, name), *_offers(overview, kind, name))
+    run = dict((*runs.failed, *runs.stalled)).get(name) if kind == "pipeline" else None
+    return Need(
+        some[0].severity.value, kind, name, texts, details, offers, run.title if run else ""
+    )
+
+
+def _run_offers(runs: RunHealth, kind: str, name: str) -> Iterator[Offer]:
+    if kind == "pipeline" and name in dict(runs.failed):
+        yield Offer("Retry the pipeline", f"/api/pipelines/{name}/retry")
+    if kind != "schedule":
+        return
+    health = next((each for each in runs.schedules if each.schedule.name == name), None)
+    if health and health.backfill and health.backfill.paused:
+        yield Offer("Resume the backfill", f"/api/schedules/{name}/backfill/resume")
+    elif not (health and (health.skipping or health.is_overdue)):  # a new run would not help
+        yield Offer("Run now", f"/api/schedules/{name}/run")
 
 
 def _offers(overview: Overview, kind: str, name: str) -> Iterator[Offer]:
-    if kind == "schedule":
-        yield Offer("Run now", f"/api/schedules/{name}/run")
     for queue in overview.queues if kind == "queue" else ():
         if queue.name == name:
             if "pause" in queue.shut:
@@ -138,7 +154,7 @@ async def _pipelines(console: Console, overview: Overview) -> AsyncIterator[Need
             text = f"waits: {found.waits_for}"
             path = f"/api/pipelines/{pipeline_id}"
             offers = tuple(_signal(path, signal) for signal in signals)
-            yield Need("waits", "pipeline", pipeline_id, (text,), (), offers, run.name)
+            yield Need("waits", "pipeline", pipeline_id, (text,), (), offers, run.title)
 
 
 def _jobs(ready: int) -> str:

@@ -24,6 +24,14 @@ def redacted(value: object, *, full: bool = False) -> Any:
     return _redacted(as_json(value), full)
 
 
+def redacted_pipeline(shown: dict[str, Any]) -> dict[str, Any]:
+    """Return the JSON of a pipeline without secrets in its parameters and its jobs' arguments."""
+    stages = shown["stages"]
+    if isinstance(stages, list):  # those of an explanation
+        stages = [stage | {"errors": redacted(stage["errors"])} for stage in stages]
+    return shown | {"info": redacted(shown["info"]), "stages": stages}
+
+
 def restored(new: dict[str, object], old: dict[str, object]) -> dict[str, object]:
     """Return edited arguments in which hidden values are replaced by those of `old`."""
     return {name: _restored(value, old.get(name)) for name, value in new.items()}

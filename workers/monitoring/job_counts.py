@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Mapping
 
-from attrs import frozen
+from attrs import field, frozen
 
 from coord.client import ops
 from coord.recipes.parts.interfaces import only
@@ -15,6 +15,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.overview.findings import LATE_MS
 from coord.workers.overview.reader import read_queues
+from coord.workers.overview.run_health import RunHealth, read_run_health
 from coord.workers.overview.values import SCHEDULES_MAX
 from coord.workers.schedules.store import ScheduleStore
 
@@ -29,6 +30,7 @@ class JobNumbers:
         limits: for each limit, the number of waiting jobs, and whether it currently admits none.
         workers: number of living workers.
         schedules_late: number of schedules that are overdue by more than LATE_MS.
+        runs: the health of schedules and pipelines.
     """
 
     queues: tuple[QueueView, ...]
@@ -36,17 +38,19 @@ class JobNumbers:
     limits: Mapping[str, tuple[int, bool]]
     workers: int
     schedules_late: int
+    runs: RunHealth = field(factory=RunHealth)
 
 
 async def count_jobs(store: JobStore) -> JobNumbers:
     """Count the jobs. They are never listed, so 100,000 jobs cost as much as ten."""
     limits = LimitStore(store.client, store.places, store.site.timer)
     queues, _ = await read_queues(store)
-    waiting_s, found, workers, late = await asyncio.gather(
+    waiting_s, found, workers, late, runs = await asyncio.gather(
         asyncio.gather(*(_waiting_s(store, queue) for queue in queues)),
         limits.list(),
         store.client.get(store.places.workers, prefix=True, count_only=True),
         _schedules_late(store),
+        read_run_health(store.site),
     )
     return JobNumbers(
         queues,
@@ -54,6 +58,7 @@ async def count_jobs(store: JobStore) -> JobNumbers:
         {one.name: (one.waiting_count, one.room == 0) for one in found},
         workers.count,
         late,
+        runs,
     )
 
 

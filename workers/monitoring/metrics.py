@@ -1,8 +1,12 @@
 """The metrics of a worker, and those of all jobs, which only the steward reports."""
 
+from collections import Counter
+from collections.abc import Callable
+
 from coord.monitoring.metrics import Kind, Metric
 from coord.workers.jobs.states import State
 from coord.workers.monitoring.job_counts import JobNumbers
+from coord.workers.overview.run_health import ScheduleHealth
 from coord.workers.worker.worker import Worker
 
 GAUGE, COUNTER, HISTOGRAM = Kind
@@ -19,6 +23,12 @@ def _by_state(numbers: JobNumbers) -> dict[tuple[str, ...], float]:
 
 def _shut(numbers: JobNumbers) -> dict[tuple[str, ...], float]:
     return {(queue.name, why): 1 for queue in numbers.queues for why in queue.shut}
+
+
+def _by_schedule(
+    read: Callable[[ScheduleHealth], float],
+) -> Callable[[JobNumbers], dict[str, float]]:
+    return lambda numbers: {each.schedule.name: read(each) for each in numbers.runs.schedules}
 
 
 def _ended(worker: Worker) -> dict[str, float]:
@@ -71,4 +81,30 @@ OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
     Metric("coord_workers", GAUGE, "Workers that are alive.", lambda it: it.workers),
     Metric("coord_schedules_late", GAUGE, "Schedules that are overdue by more than ten seconds.",
            lambda it: it.schedules_late),
+    Metric("coord_schedule_skipped_total", COUNTER,
+           "Due times skipped because the previous run had not ended.",
+           _by_schedule(lambda it: it.state.skipped), labels=("schedule",)),
+    Metric("coord_schedule_skipped_in_a_row", GAUGE,
+           "Due times skipped since the schedule last fired.",
+           _by_schedule(lambda it: it.skipping), labels=("schedule",)),
+    Metric("coord_schedule_missed_total", COUNTER,
+           "Due times that were too long ago to be fired.",
+           _by_schedule(lambda it: it.state.missed), labels=("schedule",)),
+    Metric("coord_schedule_deadlines_missed_total", COUNTER,
+           "Deadlines by which a run had not begun or succeeded.",
+           _by_schedule(lambda it: it.missed_deadline.count if it.missed_deadline else 0),
+           labels=("schedule",)),
+    Metric("coord_schedule_overdue", GAUGE,
+           "Whether a deadline was missed, and no run has caught up.",
+           _by_schedule(lambda it: it.is_overdue), labels=("schedule",)),
+    Metric("coord_schedule_backfill_remaining", GAUGE,
+           "Runs that a backfill has yet to start.",
+           _by_schedule(lambda it: it.backfill.total - it.backfill.started if it.backfill else 0),
+           labels=("schedule",)),
+    Metric("coord_pipelines_failed", GAUGE,
+           "Failed pipelines that were not retried, made up for or deleted.",
+           lambda it: Counter(run.name for _, run in it.runs.failed), labels=("pipeline",)),
+    Metric("coord_pipelines_stalled", GAUGE,
+           "Pipelines in which no stage has begun or ended for a day.",
+           lambda it: Counter(run.name for _, run in it.runs.stalled), labels=("pipeline",)),
 )  # fmt: skip

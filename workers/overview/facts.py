@@ -22,6 +22,7 @@ from coord.workers.jobs.transitions import due_unix_ms
 from coord.workers.limits.store import LimitStore, LimitView
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.reader import look, read_members
+from coord.workers.overview.run_health import RunHealth, read_run_health
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explanation import order_reason
 
@@ -72,6 +73,7 @@ class Facts:
         counts: number of keys by place.
         cluster: facts about the members.
         flows: what is wrong with durable functions.
+        runs: the health of schedules and pipelines.
     """
 
     unix_ms: int
@@ -86,6 +88,7 @@ class Facts:
     counts: dict[str, int] = field(factory=dict)
     cluster: ClusterFacts = field(factory=ClusterFacts)
     flows: tuple[Finding, ...] = ()
+    runs: RunHealth = field(factory=RunHealth)
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -117,6 +120,7 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
             counts=await _counts(store),
             cluster=cluster,
             flows=await find_flow_findings(store),
+            runs=await read_run_health(store.site),
         )
     except CoordError as error:
         trouble = str(error) or type(error).__name__
@@ -134,6 +138,7 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
         limits=tuple(await LimitStore(store.client, store.places, store.site.timer).list()),
         due_unix_ms=await _soonest_due(store),
         cluster=ClusterFacts(listed=overview.listed),
+        runs=await read_run_health(store.site),
     )
 
 

@@ -11,6 +11,7 @@ from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import Facts, QueueFacts, free_slots
+from coord.workers.overview.run_findings import run_findings
 from coord.workers.overview.text import span_text
 from coord.workers.overview.values import Overview
 from coord.workers.schedules.plan import is_settled_ahead
@@ -34,6 +35,7 @@ def findings(facts: Facts) -> list[Finding]:
             found += _queue(facts, facts.overview, queue)
         found += [error(unrun.about, unrun.text) for unrun in facts.overview.unrun]
         found += _schedules(facts, facts.overview)
+        found += run_findings(facts.runs, facts.unix_ms)
         found += _limits(facts)
         found += facts.flows
     order = list(Severity)

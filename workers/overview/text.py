@@ -198,7 +198,7 @@ def _pipeline_row(made: str, run: Run, now_unix_ms: int) -> tuple[str, ...]:
     ]
     since = span_text(now_unix_ms - run.started_unix_ms)
     return (
-        made, run.name, run.state.value, f"{ended}/{len(run.stages)}", ", ".join(at) or "waits",
+        made, run.title, run.state.value, f"{ended}/{len(run.stages)}", ", ".join(at) or "waits",
         since,
     )  # fmt: skip
 

@@ -15,7 +15,8 @@ __all__, __getattr__ = lazy_names(
             "NothingToRetry PipelineEnded PipelineFailed PipelineRuns UnknownPipeline"
         ),
         "coord.workers.gates.conditions": (
-            "AllOf AnyOf Drained Ended JobThere PipelineDone QueueSize Signal Size Time Waited"
+            "AllOf AnyOf Drained Ended JobThere PipelineDone QueueSize RunTime Signal Size Time "
+            "Waited"
         ),
         "coord.workers.pipelines.job_explanation": "explain_job",
         "coord.workers.pipelines.progress": "GroupProgress PipelineProgress",

@@ -14,6 +14,7 @@ from coord.workers.gates.conditions import Ended as Ended
 from coord.workers.gates.conditions import JobThere as JobThere
 from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize
+from coord.workers.gates.conditions import RunTime as RunTime
 from coord.workers.gates.conditions import Signal as Signal
 from coord.workers.gates.conditions import Size as Size
 from coord.workers.gates.conditions import Time as Time

@@ -76,7 +76,8 @@ async def explain_job(store: PipelineStore, job_id: JobId) -> JobExplanation:
     if found is None:
         raise UnknownJob(job_id)
     reasons = [reason async for reason in _reasons(store, found)]
-    family = stage_of(found.job.group) if found.job is not None else None
+    known = found.job or found.ending
+    family = stage_of(known.group) if known is not None else None
     if family is None:
         return JobExplanation(str(job_id), found.state.value, tuple(reasons))
     try:

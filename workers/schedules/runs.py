@@ -22,7 +22,14 @@ from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.run import RUN_ENDED, Run, decode_run
 from coord.workers.schedules.firing import started_id
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.schedule import Cause, Firing, Schedule, StartedId, decode
+from coord.workers.schedules.schedule import (
+    Cause,
+    DeadlineKind,
+    Firing,
+    Schedule,
+    StartedId,
+    decode,
+)
 from coord.workers.steward.bulk_reads import read_keys, read_neighbours
 
 PAGE_RUNS = 256
@@ -74,6 +81,10 @@ class RunRecord:
     def has_ended(self) -> bool:
         """Whether it neither waits nor runs."""
         return self.state not in ("waiting", "running")
+
+    def has_reached(self, kind: DeadlineKind) -> bool:
+        """Tell whether it has come as far as a deadline asks, in time or not."""
+        return self.state in (("done",) if kind == "finish_by" else ("running", "done", "failed"))
 
 
 def decode_fired(prefix: bytes, kv: KeyValue) -> Fired | None:

@@ -7,7 +7,7 @@ from coord.workers.pipelines.explanation import PipelineExplanation
 from coord.workers.pipelines.run import STAGE_ENDED_WELL, Run, StageState
 from coord.workers.views.job_text import when
 
-COLUMNS = ("id", "name", "state", "stages", "now", "started", "ended")
+COLUMNS = ("id", "name", "due", "state", "stages", "now", "started", "ended")
 
 
 def run_row(pipeline: str, run: Run, waits_for: str = "") -> tuple[object, ...]:
@@ -16,6 +16,7 @@ def run_row(pipeline: str, run: Run, waits_for: str = "") -> tuple[object, ...]:
     return (
         pipeline,
         run.name,
+        str(run.info or ""),
         run.state.value,
         f"{done}/{len(run.stages)}",
         " ".join(at_work(run)) or waits_for or run.cause,
@@ -26,7 +27,7 @@ def run_row(pipeline: str, run: Run, waits_for: str = "") -> tuple[object, ...]:
 
 def run_json(pipeline: str, run: Run) -> dict[str, Any]:
     """Return the progress of a pipeline for JSON."""
-    return {"id": pipeline, **as_json(run)}
+    return {"id": pipeline, **as_json(run), "title": run.title}
 
 
 def explanation_json(found: PipelineExplanation) -> dict[str, Any]:

@@ -1,5 +1,7 @@
 """`coord pipeline`: start, inspect, signal, cancel and retry pipelines."""
 
+from collections.abc import Sequence
+
 import click
 
 from coord.cli.jobs.confirming import YES, confirm
@@ -8,14 +10,17 @@ from coord.cli.jobs.known_names import known_option, tell_unknown
 from coord.cli.jobs.pipeline_following import show, wait
 from coord.cli.jobs.pipeline_source import find_pipeline
 from coord.cli.jobs.redrawing import shown, watch_option
+from coord.cli.jobs.run_params import param_option, parse_params
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Refused
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.run_info import local_time
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.run import RUN_ENDED, Run
 from coord.workers.pipelines.store import LIST_PIPELINES, PipelineStore
+from coord.workers.schedules.times import find_zone, parse_time
 from coord.workers.views.pipeline_text import (
     COLUMNS,
     at_work,
@@ -44,9 +49,20 @@ def pipeline() -> None:
 @click.option(
     "--once", default="", help="Start only one pipeline with this name; if it exists, print its id."
 )
+@click.option("--due", metavar="TIME", help="The day or time that its jobs find in ctx.run.")
+@click.option("--zone", help="The time zone of --due. Default: UTC.")
+@param_option
 @write_out()
 @with_job_store
-async def start(store: JobStore, form: Format, source: str, once: str) -> None:
+async def start(
+    store: JobStore,
+    form: Format,
+    source: str,
+    once: str,
+    due: str | None,
+    zone: str | None,
+    params: Sequence[str],
+) -> None:
     """Start a pipeline from a file, from stdin (-) or from module:attribute; print its id.
 
     The file is JSON, YAML or TOML. The attribute is a Pipeline or a function that returns one.
@@ -58,7 +74,12 @@ async def start(store: JobStore, form: Format, source: str, once: str) -> None:
         coord pipeline start nightly.yaml
         coord pipeline start reports:nightly --once nightly-2026-11-22
     """
-    made = await _pipelines(store).start(find_pipeline(source), once)
+    if zone and not due:
+        raise click.UsageError("--zone needs --due")
+    zone = find_zone(zone or "UTC").key
+    at = local_time(parse_time(due, zone), zone) if due else None
+    given = parse_params(params, {}) or None
+    made = await _pipelines(store).start(find_pipeline(source), once, due=at, params=given)
     if form is Format.JSON:
         print_json({"id": made})
     else:
@@ -99,7 +120,7 @@ async def list_(
             print_table(COLUMNS, rows)
         else:
             for name, run in found:
-                click.echo(f"{name} {run.name} {run.state.value}")
+                click.echo(f"{name} {run.name} {run.state.value} {run.info or ''}".rstrip())
 
     prefix = pipelines.places.ended if ended else pipelines.places.live
     await shown(store.client, prefix, show_all, watch=watch)
@@ -167,7 +188,7 @@ async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) 
     pipelines = _pipelines(store)
     found = await pipelines.explain(id_, brief=True)
     count = sum(stage.open for stage in found.stages)
-    confirm(f"cancel pipeline {found.run.name} with {count} open jobs", yes)
+    confirm(f"cancel pipeline {found.run.title} with {count} open jobs", yes)
     await pipelines.cancel(id_, reason, hard=hard)
     click.echo(f"{id_} is being cancelled")
 
@@ -178,8 +199,9 @@ async def cancel(store: JobStore, id_: str, reason: str, hard: bool, yes: bool) 
 @click.option(
     "--again", is_flag=True, help="Run --stage and the stages after it anew, with all their jobs."
 )
+@click.option("--overlap", is_flag=True, help="Also beside another run of its schedule.")
 @with_job_store
-async def retry(store: JobStore, id_: str, stage: str, again: bool) -> None:
+async def retry(store: JobStore, id_: str, stage: str, again: bool, overlap: bool) -> None:
     """Continue a failed or cancelled pipeline; successful jobs are not repeated.
 
     Dead, cancelled and expired jobs run again. With --again, the results of the stage and of all
@@ -193,7 +215,7 @@ async def retry(store: JobStore, id_: str, stage: str, again: bool) -> None:
     """
     if again and not stage:
         raise click.UsageError("--again needs --stage")
-    await _pipelines(store).retry(id_, stage, again=again)
+    await _pipelines(store).retry(id_, stage, again=again, overlap=overlap)
     click.echo(f"{id_} continues")
 
 

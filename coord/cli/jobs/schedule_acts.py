@@ -1,17 +1,12 @@
-"""The `coord schedule` commands pause, resume, run, backfill, remove and undo."""
+"""The `coord schedule` commands pause, resume, remove and undo."""
 
 import click
 
 from coord.cli.jobs.confirming import YES, confirm
-from coord.cli.jobs.schedule_store import signed, this_person, with_schedules
+from coord.cli.jobs.schedule_store import signed, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.errors import UnknownSchedule
-from coord.workers.schedules.manual_runs import count_to_fill
 from coord.workers.schedules.store import ScheduleStore
-from coord.workers.schedules.times import parse_time
-from coord.workers.views.schedule_text import zone_of
-
-ASK_FROM = 100  # due times of a backfill without confirmation
 
 
 @click.command(name="pause")
@@ -43,65 +38,6 @@ async def resume(store: ScheduleStore, form: Format, name: str, by: str, why: st
         coord schedule backfill report --from 2026-11-20 --to 2026-11-22
     """
     _done(form, name, await store.resume(name, by=by, why=why), "resumed")
-
-
-@click.command(name="run")
-@click.argument("name")
-@click.option("--overlap", is_flag=True, help="Also if the previous job has not ended.")
-@write_out()
-@with_schedules
-async def run(store: ScheduleStore, form: Format, name: str, overlap: bool) -> None:
-    """Start the job or pipeline of a schedule now, paused or not, and print its id.
-
-    The exit code is 1 if the previous job has not ended, unless --overlap is given. Due times do
-    not change.
-
-    \b
-    Example:
-        coord job wait "$(coord schedule run report)"
-    """
-    job_id = await store.run(name, overlap=overlap)
-    if form is Format.JSON:
-        print_json({"name": name, "job": str(job_id)})
-    elif form is Format.TABLE:
-        print_table(("name", "job"), [(name, str(job_id))])
-    else:
-        click.echo(str(job_id))
-
-
-@click.command(name="backfill")
-@click.argument("name")
-@click.option("--from", "after", metavar="TIME", required=True, help="First due time.")
-@click.option("--to", "until", metavar="TIME", help="Last due time. Default: now.")
-@YES
-@write_out()
-@with_schedules
-async def backfill(
-    store: ScheduleStore, form: Format, name: str, after: str, until: str | None, yes: bool
-) -> None:
-    """Enqueue the job of a schedule for each due time of a past period.
-
-    This includes due times that have already fired. Times without an offset are in the schedule's
-    zone. The jobs may overlap. More than a hundred need confirmation.
-
-    \b
-    Example:
-        coord schedule backfill report --from 2026-11-20 --to 2026-11-22T12:00
-    """
-    listed = await store.find(name)
-    zone = zone_of(listed.schedule.rule)
-    first_unix_ms = max(0, parse_time(after, zone) - 1)
-    last_unix_ms = parse_time(until, zone) if until else store.timer.now_unix_ms()
-    count = count_to_fill(listed.schedule.rule, first_unix_ms, last_unix_ms)
-    if count > ASK_FROM:
-        confirm(f"enqueue {count} jobs of {name}", yes)
-    count = await store.backfill(name, first_unix_ms, last_unix_ms, by=this_person())
-    if form is Format.JSON:
-        print_json({"name": name, "jobs": count})
-    elif form is Format.TABLE:
-        print_table(("name", "jobs"), [(name, count)])
-    else:
-        click.echo(f"{name}: {count} jobs requested")
 
 
 @click.command(name="remove")

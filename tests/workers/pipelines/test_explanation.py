@@ -49,6 +49,8 @@ async def test_each_stage_tells_its_jobs_or_what_it_waits_for() -> None:
             f"pipeline {made} (nightly) is running: 0 of 2 stages have ended well",
             "stage load is running since 2023-11-14 22:13:20Z: 1 of 3 jobs done, 1 open, 1 failed",
             f"  job {dead.id} is dead",
+            "    call  load {}",
+            "    error broken",
             "  no living worker runs queue default; 1 of its jobs wait",
             "stage send is waiting since 2023-11-14 22:13:20Z",
             "  it opens when",

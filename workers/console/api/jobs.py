@@ -15,7 +15,7 @@ from coord.workers.app.json_form import as_json
 from coord.workers.console.api.flows import journal_of
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.match import Match
-from coord.workers.console.redaction import redacted
+from coord.workers.console.redaction import redacted, redacted_pipeline
 from coord.workers.console.responses import (
     event_stream,
     get,
@@ -28,12 +28,14 @@ from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.encoded import described_args
+from coord.workers.jobs.headers import RUN
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import Page
 from coord.workers.jobs.logs import follow_log
 from coord.workers.jobs.lookup import Found, find, find_all, find_surely
 from coord.workers.jobs.newest import SearchPage, search_newest
 from coord.workers.jobs.purge import CHUNK_JOBS
+from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.search import search
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import why_in_short
@@ -107,6 +109,9 @@ async def show_job(request: Request) -> dict[str, Any]:
     job_id = JobId.parse(request.path_params["id"])
     found = await find_surely(console.jobs.site, job_id)
     details = job_json(found)
+    details["run"] = redacted(found.job and run_of(found.job))
+    if details["job"] is not None:
+        details["job"]["headers"].pop(RUN, None)  # it has the parameters as one text
     is_cut = False
     for part, value in (("job", "args"), ("ending", "args"), ("ending", "result")):
         if details[part] is not None:
@@ -127,7 +132,7 @@ async def show_job(request: Request) -> dict[str, Any]:
         "journal": await journal_of(console, job_id, full=full),
         "is_cut": is_cut,
         "stage": waits.stage,
-        "pipeline": None if waits.pipeline is None else explanation_json(waits.pipeline),
+        "pipeline": waits.pipeline and redacted_pipeline(explanation_json(waits.pipeline)),
         "can": [action for action, states in APPLIES.items() if found.state in states],
     }
 

@@ -7,6 +7,7 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.workers.console.console import console_of
+from coord.workers.console.redaction import redacted_pipeline
 from coord.workers.console.responses import get, int_parameter, post, read_body
 from coord.workers.views.pipeline_text import explanation_json, run_json
 
@@ -32,6 +33,7 @@ class RetryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     stage: str = ""
     again: bool = False
+    overlap: bool = False
 
 
 async def list_pipelines(request: Request) -> dict[str, Any]:
@@ -39,7 +41,7 @@ async def list_pipelines(request: Request) -> dict[str, Any]:
     limit = int_parameter(request, "limit", PAGE_PIPELINES, PAGE_PIPELINES)
     after, ended = request.query_params.get("after", ""), "ended" in request.query_params
     found = await console_of(request).pipelines.list(ended=ended, limit=limit, after=after)
-    pipelines = [run_json(pipeline_id, run) for pipeline_id, run in found]
+    pipelines = [redacted_pipeline(run_json(pipeline_id, run)) for pipeline_id, run in found]
     return {"pipelines": pipelines, "after": found[-1][0] if len(found) == limit else ""}
 
 
@@ -52,7 +54,7 @@ async def show_pipeline(request: Request) -> dict[str, Any]:
     needs = {stage.name: list(stage.needs) for stage in spec.stages}
     for stage in shown["stages"]:
         stage["needs"] = needs[stage["name"]]
-    return shown
+    return redacted_pipeline(shown)
 
 
 async def signal(request: Request) -> dict[str, Any]:
@@ -75,7 +77,7 @@ async def retry(request: Request) -> dict[str, Any]:
     """Run a pipeline again; successful stages before the first one are not repeated."""
     console, pipeline_id = console_of(request), request.path_params["id"]
     body = await read_body(request, RetryBody)
-    await console.pipelines.retry(pipeline_id, body.stage, again=body.again)
+    await console.pipelines.retry(pipeline_id, body.stage, again=body.again, overlap=body.overlap)
     return {"id": pipeline_id}
 
 

@@ -105,11 +105,14 @@ class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         why: the reason, for the history.
         to: the version to restore with `undo`; None for the previous one.
         overlap: `run` starts a job even if the previous one is still running.
+        due, params: for `run`; see `ScheduleStore.run`.
     """
 
     why: str = ""
     to: int | None = None
     overlap: bool = False
+    due: str | None = None
+    params: dict[str, object] = {}
 
 
 async def list_schedules(request: Request) -> list[dict[str, Any]]:
@@ -168,7 +171,9 @@ async def run(request: Request) -> dict[str, Any]:
     """Enqueue the job of a schedule now; return its id."""
     body = await read_body(request, ActionBody)
     name = request.path_params["name"]
-    job_id = await console_of(request).schedules.run(name, overlap=body.overlap)
+    job_id = await console_of(request).schedules.run(
+        name, overlap=body.overlap, due=body.due, params=body.params
+    )
     return {"name": name, "job": str(job_id)}
 
 

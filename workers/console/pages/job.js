@@ -64,6 +64,16 @@ export function view(job, _route, { refresh, go, draw }) {
           h("pre", null, cause),
         )
       : null,
+    job.pipeline
+      ? h(
+          "p",
+          null,
+          "It belongs to stage ",
+          job.stage,
+          " of pipeline ",
+          link(`/pipelines/${job.pipeline.id}`, job.pipeline.title),
+        )
+      : null,
     currentState(job),
     job.journal ? journal(job, refresh) : null,
     section("Timeline", timeline(job)),
@@ -130,16 +140,6 @@ function currentState(job) {
       ),
     ),
     job.waits_for.length ? null : emptyText("No reason is known."),
-    job.pipeline
-      ? h(
-          "p",
-          null,
-          "It belongs to stage ",
-          job.stage,
-          " of pipeline ",
-          link(`/pipelines/${job.pipeline.id}`, job.pipeline.name),
-        )
-      : null,
   );
 }
 

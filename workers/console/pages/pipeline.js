@@ -25,7 +25,7 @@ export function view(data, _route, { refresh }) {
     data.stages.some((stage) => stage.when === "always" && ["waiting", "open", "running"].includes(stage.state));
   return [
     pageHeader(
-      [data.name, " ", badge(data.state)],
+      [data.title, " ", badge(data.state)],
       data.stages.flatMap((stage) =>
         stage.signals.map((signal) =>
           actionButton(`Approve ${signal}`, `${at}/signal`, { signal }, { style: "strong", ...reloads }),
@@ -40,7 +40,7 @@ export function view(data, _route, { refresh }) {
             `${at}/cancel`,
             {},
             {
-              question: `Cancel ${data.name}? Waiting jobs are cancelled, and running ones are asked to end.${cleansUp ? " Its clean-up still runs." : ""}`,
+              question: `Cancel ${data.title}? Waiting jobs are cancelled, and running ones are asked to end.${cleansUp ? " Its clean-up still runs." : ""}`,
               ...reloads,
             },
           )
@@ -50,7 +50,7 @@ export function view(data, _route, { refresh }) {
             "Skip clean-up and cancel",
             `${at}/cancel`,
             { hard: true },
-            { question: `Cancel ${data.name}, including the stages that always run?`, ...reloads },
+            { question: `Cancel ${data.title}, including the stages that always run?`, ...reloads },
           )
         : null,
     ),
@@ -89,7 +89,7 @@ export function view(data, _route, { refresh }) {
           stage.waits_for ? ["It opens when", conditions(stage.waits_for)] : null,
           Object.entries(stage.failed)
             .slice(0, FAILED_SHOWN)
-            .map(([job, state]) => h("p", null, link(`/jobs/${job}`, job), " ", badge(state))),
+            .map(([job, state]) => failedJob(stage, job, state)),
           !runs && ["failed", "cancelled", "done"].includes(stage.state) && (data.state !== "done" || stage.failures)
             ? actionButton(`Retry from ${stage.name}`, `${at}/retry`, { stage: stage.name }, reloads)
             : null,
@@ -107,6 +107,14 @@ export function view(data, _route, { refresh }) {
         ),
       ),
     ),
+  ];
+}
+
+function failedJob(stage, job, state) {
+  const failure = stage.errors.find((each) => each.job === job);
+  return [
+    h("p", null, link(`/jobs/${job}`, job), " ", badge(state)),
+    failure ? h("pre", null, `${failure.name} ${JSON.stringify(failure.args)}\n${failure.cause}`) : null,
   ];
 }
 

@@ -30,7 +30,7 @@ function list(caption, pipelines) {
   return table(
     caption,
     [
-      ["pipeline", (each) => link(`/pipelines/${each.id}`, each.name)],
+      ["pipeline", (each) => link(`/pipelines/${each.id}`, each.title)],
       ["state", (each) => badge(each.state)],
       [
         "stages",

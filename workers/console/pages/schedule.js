@@ -13,9 +13,9 @@ import {
   pageHeader,
   relativeTime,
   section,
-  table,
 } from "./components.js";
 import { browserZone, dateTimeField, formatClock, formatWeekday, ruleText, zone } from "./format.js";
+import { pageOf, runSections } from "./runs.js";
 
 const NEW = "new";
 const NEW_RULE = { type: "cron", line: "0 8 * * MON-FRI", zone: browserZone };
@@ -30,9 +30,7 @@ let preview = { next: [], error: "" }; // the due times of the edited rule
 let previews = 0; // number of requested previews
 let edits = null; // unsaved values of the form, if any
 
-const pageOf = (id) => (id.includes(":") ? `/jobs/${id}` : `/pipelines/${id}`);
-
-export const topic = "schedules";
+export const topic = "all"; // the state of a run is that of its jobs
 export const title = ({ name }) => (name === NEW ? "New schedule" : `Schedule ${name}`);
 export const enter = () => {
   preview = { next: [], error: "" };
@@ -42,7 +40,10 @@ export const enter = () => {
 export const isUnsaved = () => edits !== null;
 
 export async function load({ name }) {
-  if (name !== NEW) return get(`/api/schedules/${name}`);
+  if (name !== NEW) {
+    const schedule = await get(`/api/schedules/${name}`);
+    return schedule.removed ? schedule : { ...schedule, activity: await get(`/api/schedules/${name}/runs`) };
+  }
   const { next } = await post("/api/schedules/try", { rule: NEW_RULE }).catch(() => ({ next: [] })); // the form also works without them
   return { name: "", history: [], isNew: true, next };
 }
@@ -104,30 +105,7 @@ export function view(data, _route, tools) {
           data.unended ? [". ", link(pageOf(data.unended), `Its last ${kind}`), " is still running or waiting"] : null,
         ),
     h("div", { class: "beside" }, form(data, tools), due(data)),
-    data.fired?.length
-      ? section(
-          `Last ${kind}s`,
-          table(
-            "Newest first",
-            [
-              [kind, (each) => link(pageOf(each.job), `#${each.number}`)],
-              ["due", (each) => absoluteTime(each.due_unix_ms)],
-              [
-                "started because",
-                (each) =>
-                  ({
-                    due: "it was due",
-                    run: "a user ran it",
-                    backfill: "of a backfill",
-                    buffered: "the previous job had ended",
-                  })[each.cause],
-              ],
-            ],
-            [...data.fired].reverse().slice(0, 10),
-            (each) => each.job,
-          ),
-        )
-      : null,
+    data.isNew ? null : runSections(data, data.activity, refresh),
     data.isNew ? null : history(data, at, refresh),
   ];
 }

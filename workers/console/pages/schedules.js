@@ -50,6 +50,7 @@ export function view({ schedules, calendar }, _route, { refresh }) {
                     ? [absoluteTime(each.next_unix_ms), " ", h("small", null, relativeTime(each.next_unix_ms))]
                     : "never",
             ],
+            ["skipped", (each) => each.state.skipped || "", "number"],
             ["missed", (each) => each.state.missed || "", "number"],
             [
               "",

@@ -133,3 +133,34 @@ groups:
         annotations:
           summary: "{{ $value }} schedules are due and do not fire"
           console: "/schedules"
+
+      - alert: CoordScheduleSkips
+        expr: max by (cluster, schedule) (coord_schedule_skipped_in_a_row) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.schedule }} has skipped {{ $value }} due times in a row"
+          console: "/schedules/{{ $labels.schedule }}"
+
+      - alert: CoordDeadlineMissed
+        expr: >-
+          max by (cluster, schedule) (coord_schedule_overdue) > 0
+          or max by (cluster, schedule) (increase(coord_schedule_deadlines_missed_total[15m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A run of {{ $labels.schedule }} has missed its deadline"
+          console: "/schedules/{{ $labels.schedule }}"
+
+      - alert: CoordPipelineFailed
+        expr: max by (cluster, pipeline) (coord_pipelines_failed) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} runs of pipeline {{ $labels.pipeline }} have failed"
+          console: "/pipelines"
+
+      - alert: CoordPipelineStalled
+        expr: max by (cluster, pipeline) (coord_pipelines_stalled) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Pipeline {{ $labels.pipeline }} has not advanced for a day"
+          console: "/pipelines"

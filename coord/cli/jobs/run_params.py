@@ -1,0 +1,29 @@
+"""The option `--param`, which gives the parameters of a run."""
+
+from collections.abc import Mapping, Sequence
+
+import click
+
+from coord.cli.jobs.job_options import guess, split_pairs
+
+param_option = click.option(
+    "--param",
+    "params",
+    metavar="NAME=VALUE",
+    multiple=True,
+    help="A parameter for ctx.run.params; the value is JSON, or else text. May be repeated.",
+)
+
+
+def parse_params(pairs: Sequence[str], defaults: Mapping[str, object]) -> dict[str, object]:
+    """Return parameters by name; one whose default is a text stays text, as in `zip=10115`.
+
+    Raises:
+        UsageError: a pair has no name, or a name is repeated.
+    """
+    params: dict[str, object] = {}
+    for name, text in split_pairs(pairs).items():
+        value = guess(text)
+        stays_text = isinstance(defaults.get(name), str) and not isinstance(value, str)
+        params[name] = text if stays_text else value
+    return params

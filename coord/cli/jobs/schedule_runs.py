@@ -1,0 +1,179 @@
+"""The `coord schedule` commands run, runs and backfill."""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from typing import Any
+
+import click
+
+from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.run_params import param_option, parse_params
+from coord.cli.jobs.schedule_store import this_person, with_schedules
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.workers.app.json_form import as_json
+from coord.workers.jobs.run_info import due_text
+from coord.workers.schedules.schedule import BACKFILL_MAX
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.views.run_text import (
+    COLUMNS,
+    backfill_text,
+    due_lines,
+    record_json,
+    record_row,
+    runs_text,
+)
+
+ASK_FROM = 100  # due times of a backfill without confirmation
+
+
+@click.command(name="run")
+@click.argument("name")
+@click.option("--due", metavar="DAY", help="The past day or due time to run for. Default: now.")
+@param_option
+@click.option("--overlap", is_flag=True, help="Also if the previous run has not ended.")
+@write_out()
+@with_schedules
+async def run(
+    store: ScheduleStore,
+    form: Format,
+    name: str,
+    due: str | None,
+    params: Sequence[str],
+    overlap: bool,
+) -> None:
+    """Start the job or pipeline of a schedule now, paused or not, and print its id.
+
+    The exit code is 1 if the previous run has not ended, unless --overlap is given. The next due
+    times do not change.
+
+    \b
+    Example:
+        coord job wait "$(coord schedule run report)"
+        coord schedule run nightly --due 2026-11-20 --param region=us
+    """
+    given = parse_params(params, (await store.find(name)).schedule.params)
+    job_id = await store.run(name, overlap=overlap, due=due, params=given)
+    if form is Format.JSON:
+        print_json({"name": name, "job": str(job_id)})
+    elif form is Format.TABLE:
+        print_table(("name", "job"), [(name, str(job_id))])
+    else:
+        click.echo(str(job_id))
+
+
+@click.command(name="runs")
+@click.argument("name")
+@click.option(
+    "-n", "--limit", type=click.IntRange(1), default=30, show_default=True, help="Number of runs."
+)
+@write_out(Format.TABLE)
+@with_schedules
+async def runs(store: ScheduleStore, form: Format, name: str, limit: int) -> None:
+    """List the last runs of a schedule with their due times and states, and its backfill.
+
+    \b
+    Example:
+        coord schedule runs nightly
+        coord schedule runs nightly -n 400 -w json
+    """
+    found, filling = await store.runs(name, limit), await store.get_backfill(name)
+    if form is Format.JSON:
+        print_json({"runs": list(map(record_json, found)), "backfill": as_json(filling)})
+        return
+    if form is Format.TABLE:
+        print_table(COLUMNS, map(record_row, found))
+    else:
+        for each in found:
+            click.echo(f"{each.due.isoformat()} {each.state} {each.id}")
+    if filling is not None:
+        click.echo(backfill_text(filling), err=form is not Format.TABLE)
+
+
+@click.command(name="backfill")
+@click.argument("name")
+@click.option("--from", "first", metavar="DAY", help="First day or due time.")
+@click.option("--to", "last", metavar="DAY", help="Last day or due time, included. Default: now.")
+@click.option("--failed", is_flag=True, help="Only due times whose last run did not succeed.")
+@click.option("--missing", is_flag=True, help="Only due times that never had a run.")
+@click.option(
+    "--max-running",
+    type=click.IntRange(0, BACKFILL_MAX),
+    help="Runs at once; 0 for all. Default: 1, or all if the schedule allows overlap.",
+)
+@param_option
+@click.option("--dry-run", is_flag=True, help="Print all due times, and start nothing.")
+@click.option("--pause", is_flag=True, help="Let the current backfill start no further run.")
+@click.option("--resume", is_flag=True, help="Continue a paused backfill.")
+@click.option("--cancel", is_flag=True, help="Cancel the current backfill and its unfinished runs.")
+@YES
+@write_out()
+@with_schedules
+async def backfill(
+    store: ScheduleStore, form: Format, name: str, yes: bool, **options: Any
+) -> None:
+    """Run a schedule for each due time of a past period, oldest first.
+
+    This includes due times that have already run, unless --failed or --missing is given. Days and
+    times without an offset are in the schedule's zone. More than a hundred runs need confirmation.
+    `coord schedule runs` shows the progress.
+
+    \b
+    Example:
+        coord schedule backfill nightly --from 2026-11-20 --to 2026-11-26 --dry-run
+        coord schedule backfill nightly --from 2026-11-01 --failed --missing
+        coord schedule backfill nightly --cancel
+    """
+    actions = [action for action in ("pause", "resume", "cancel") if options.pop(action)]
+    if not actions and options["first"]:
+        await _start(store, form, name, yes, options)
+    elif len(actions) == 1 and not any(options.values()) and options["max_running"] is None:
+        await _control(store, form, name, actions[0])
+    else:
+        raise click.UsageError("give --from, or only one of --pause, --resume and --cancel")
+
+
+async def _start(
+    store: ScheduleStore, form: Format, name: str, yes: bool, options: Mapping[str, Any]
+) -> None:
+    selection = {key: options[key] for key in ("first", "last", "failed", "missing")}
+    params = parse_params(options["params"], (await store.find(name)).schedule.params)
+    dues = await store.plan_backfill(name, **selection)
+    if options["dry_run"]:
+        _print_dues(form, name, dues, is_dry=True)
+        return
+    if len(dues) > ASK_FROM:
+        confirm(
+            f"start {len(dues)} runs of {name}, {due_text(dues[0])} to {due_text(dues[-1])}", yes
+        )
+    dues = await store.start_backfill(
+        name, **selection, max_running=options["max_running"], params=params, by=this_person()
+    )
+    _print_dues(form, name, dues, is_dry=False)
+
+
+def _print_dues(form: Format, name: str, dues: Sequence[datetime], *, is_dry: bool) -> None:
+    if form is Format.JSON:
+        print_json({"name": name, "jobs": len(dues), "dues": [due.isoformat() for due in dues]})
+    elif form is Format.TABLE:
+        print_table(("name", "due"), [(name, due_text(due)) for due in dues])
+    else:
+        click.echo(f"{name}: {runs_text(len(dues))} {'would start' if is_dry else 'requested'}")
+        for line in map(due_text, dues) if is_dry else due_lines(dues):
+            click.echo(f"  {line}")
+
+
+async def _control(store: ScheduleStore, form: Format, name: str, action: str) -> None:
+    cancelled = 0
+    if action == "cancel":
+        cancelled = await store.cancel_backfill(name)
+        done = f"cancelled, with {runs_text(cancelled)} that had not ended"
+    elif action == "pause":
+        await store.pause_backfill(name)
+        done = "paused"
+    else:
+        await store.resume_backfill(name)
+        done = "resumed"
+    if form is Format.JSON:
+        print_json({"name": name, "action": action, "cancelled": cancelled})
+    else:
+        click.echo(f"{name}: backfill {done}")

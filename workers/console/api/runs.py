@@ -1,0 +1,85 @@
+"""`/api/schedules/NAME`: list its runs; start, pause, resume and cancel a backfill."""
+
+from typing import Any
+
+import msgspec
+from starlette.requests import Request
+from starlette.routing import Route
+
+from coord.workers.console.console import console_of
+from coord.workers.console.redaction import redacted
+from coord.workers.console.responses import get, int_parameter, post, read_body
+from coord.workers.views.run_text import backfill_text, due_lines, record_json
+
+PAGE_RUNS = 30
+RUNS_MAX = 1_000
+
+
+class BackfillBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A backfill as for `ScheduleStore.start_backfill`; with `dry_run`, it is only planned."""
+
+    first: str
+    last: str | None = None
+    failed: bool = False
+    missing: bool = False
+    max_running: int | None = None
+    params: dict[str, object] = {}
+    dry_run: bool = False
+
+
+async def list_runs(request: Request) -> dict[str, Any]:
+    """Return the last runs of a schedule, oldest first, and its backfill."""
+    store, name = console_of(request).schedules, request.path_params["name"]
+    runs = await store.runs(name, int_parameter(request, "limit", PAGE_RUNS, RUNS_MAX))
+    backfill = await store.get_backfill(name)
+    shown = backfill and redacted(backfill, full=True) | {"text": backfill_text(backfill)}
+    return {"runs": list(map(record_json, runs)), "backfill": shown}
+
+
+async def start_backfill(request: Request) -> dict[str, Any]:
+    """Start or plan a backfill; return its due times."""
+    console, name = console_of(request), request.path_params["name"]
+    body, store = await read_body(request, BackfillBody), console.schedules
+    period = (name, body.first, body.last)
+    if body.dry_run:
+        dues = await store.plan_backfill(*period, failed=body.failed, missing=body.missing)
+    else:
+        dues = await store.start_backfill(
+            *period,
+            failed=body.failed,
+            missing=body.missing,
+            max_running=body.max_running,
+            params=body.params,
+            by=console.user,
+        )
+    text = ", ".join(due_lines(dues))
+    return {"name": name, "dues": [due.isoformat() for due in dues], "text": text}
+
+
+async def pause_backfill(request: Request) -> dict[str, Any]:
+    """Let a backfill start no further run."""
+    name = request.path_params["name"]
+    await console_of(request).schedules.pause_backfill(name)
+    return {"name": name}
+
+
+async def resume_backfill(request: Request) -> dict[str, Any]:
+    """Continue a paused backfill."""
+    name = request.path_params["name"]
+    await console_of(request).schedules.resume_backfill(name)
+    return {"name": name}
+
+
+async def cancel_backfill(request: Request) -> dict[str, Any]:
+    """Cancel a backfill; return the number of its runs that had not ended."""
+    name = request.path_params["name"]
+    return {"name": name, "cancelled": await console_of(request).schedules.cancel_backfill(name)}
+
+
+ROUTES: list[Route] = [
+    get("/api/schedules/{name}/runs", list_runs),
+    post("/api/schedules/{name}/backfill", start_backfill),
+    post("/api/schedules/{name}/backfill/pause", pause_backfill),
+    post("/api/schedules/{name}/backfill/resume", resume_backfill),
+    post("/api/schedules/{name}/backfill/cancel", cancel_backfill),
+]

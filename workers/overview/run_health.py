@@ -1,0 +1,144 @@
+"""Reads what has gone wrong with schedules and pipelines, for doctor, console and metrics."""
+
+from attrs import frozen
+
+from coord.errors import Misuse
+from coord.recipes.mirror import read_all
+from coord.workers.errors import UnknownPipeline
+from coord.workers.jobs.job import DAY_MS
+from coord.workers.jobs.site import Site
+from coord.workers.overview.values import SCHEDULES_MAX
+from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.plan import next_check_unix_ms
+from coord.workers.pipelines.run import Run, RunState, decode_run
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.checks import decode_schedule
+from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.runs import read_firings, read_runs
+from coord.workers.schedules.schedule import (
+    Backfill,
+    MissedDeadline,
+    Schedule,
+    ScheduleState,
+    decode,
+)
+from coord.workers.steward.bulk_reads import read_keys
+
+STALLED_MS = DAY_MS  # without a stage that begins or ends
+PIPELINES_MAX = 200  # read of the failed ones, and of the oldest living ones
+
+
+@frozen
+class ScheduleHealth:
+    """One schedule.
+
+    Attributes:
+        schedule, state, backfill: as stored.
+        missed_deadline: the last deadline that it has missed, if any.
+        is_overdue: whether neither the run of that deadline nor a later one has caught up.
+    """
+
+    schedule: Schedule
+    state: ScheduleState
+    backfill: Backfill | None
+    missed_deadline: MissedDeadline | None
+    is_overdue: bool
+
+    @property
+    def skipping(self) -> int:
+        """How many due times it has skipped since it last fired; 0 while it is paused."""
+        return 0 if self.schedule.paused else self.state.skipped_in_a_row
+
+
+@frozen
+class RunHealth:
+    """The schedules and pipelines of a space.
+
+    Attributes:
+        schedules: at most SCHEDULES_MAX, those in trouble first.
+        failed: failed pipelines by id, newest first, unless their due time has since succeeded.
+        stalled: living pipelines that have not advanced for STALLED_MS, and wait for no time.
+    """
+
+    schedules: tuple[ScheduleHealth, ...] = ()
+    failed: tuple[tuple[str, Run], ...] = ()
+    stalled: tuple[tuple[str, Run], ...] = ()
+
+
+async def read_run_health(site: Site) -> RunHealth:
+    """Return the health of schedules and pipelines."""
+    return RunHealth(await _schedules(site), await _failed(site), await _stalled(site))
+
+
+def advanced_unix_ms(run: Run) -> int:
+    """Return when a stage of a pipeline last changed its state."""
+    return max([run.started_unix_ms, *(stage.since_unix_ms for stage in run.stages.values())])
+
+
+async def _by_name(site: Site, prefix: bytes) -> dict[str, bytes]:
+    kvs, _ = await read_all(site.client, prefix, prefix=True)
+    return {key.removeprefix(prefix).decode(errors="replace"): kv.value for key, kv in kvs.items()}
+
+
+async def _schedules(site: Site) -> tuple[ScheduleHealth, ...]:
+    places = SchedulePlaces(site.places)
+    stored = await _by_name(site, places.states)
+    states = {
+        name: state for name, value in stored.items() if (state := decode(value, ScheduleState))
+    }
+    late = await _by_name(site, places.missed_deadlines)
+    backfills = await _by_name(site, places.backfills)
+
+    def urgency(name: str) -> tuple[bool, bool, bool, str]:
+        return not states[name].skipped_in_a_row, name not in late, name not in backfills, name
+
+    names = sorted(states, key=urgency)[:SCHEDULES_MAX]
+    specs = await read_keys(site.client, [places.spec(name) for name in names])
+    found = []
+    for name, spec in zip(names, specs, strict=True):
+        if spec is None or (schedule := decode_schedule(spec.value)) is None:
+            continue
+        backfill = decode(backfills[name], Backfill) if name in backfills else None
+        missed = decode(late[name], MissedDeadline) if name in late else None
+        is_overdue = missed is not None and await _is_overdue(site, schedule, missed)
+        found.append(ScheduleHealth(schedule, states[name], backfill, missed, is_overdue))
+    return tuple(found)
+
+
+async def _is_overdue(site: Site, schedule: Schedule, missed: MissedDeadline) -> bool:
+    deadline, places = missed.deadline, SchedulePlaces(site.places)
+    if deadline.kind not in schedule.deadlines:
+        return False
+    firings = await read_firings(site.client, places, schedule.name, deadline.runs_before)
+    since = [each for each in firings if each.firing.due_unix_ms >= deadline.due_unix_ms]
+    return not any(run.has_reached(deadline.kind) for run in await read_runs(site, schedule, since))
+
+
+async def _failed(site: Site) -> tuple[tuple[str, Run], ...]:
+    places = PipelinePlaces(site.places)
+    entries = await _by_name(site, places.failed)
+    ids = sorted((entry.rpartition("/")[2] for entry in entries), reverse=True)[:PIPELINES_MAX]
+    kvs = await read_keys(site.client, [places.end(each) for each in ids])
+    # An older version leaves the entry behind when it retries or deletes a pipeline.
+    return tuple(
+        (pipeline, run)
+        for pipeline, kv in zip(ids, kvs, strict=True)
+        if kv and (run := decode_run(kv.value)) and run.state is RunState.FAILED
+    )
+
+
+async def _stalled(site: Site) -> tuple[tuple[str, Run], ...]:
+    pipelines, now_unix_ms = (
+        PipelineStore(site.client, site.places, site.timer),
+        site.timer.now_unix_ms(),
+    )
+    found = []
+    for pipeline, run in await pipelines.list(limit=PIPELINES_MAX):
+        if now_unix_ms - advanced_unix_ms(run) > STALLED_MS:
+            try:
+                spec = await pipelines.spec(pipeline)
+            except (UnknownPipeline, Misuse):
+                continue  # deleted meanwhile, or unreadable, so that the steward fails it
+            if next_check_unix_ms(spec, run, now_unix_ms) is None:
+                found.append((pipeline, run))
+    return tuple(found)

@@ -1,0 +1,46 @@
+"""Formats the runs and backfills of schedules: as text, table rows or JSON."""
+
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Any
+
+from coord.durations import span_text
+from coord.workers.app.json_form import as_json
+from coord.workers.jobs.run_info import due_text
+from coord.workers.schedules.runs import RunRecord
+from coord.workers.schedules.schedule import Backfill
+
+COLUMNS = ("due", "state", "cause", "took", "id", "error")
+DUES_NAMED = 14
+
+
+def record_row(run: RunRecord) -> tuple[str, ...]:
+    """Return a table row for a run."""
+    took = span_text(run.ended_unix_ms - run.fired_unix_ms) if run.ended_unix_ms else ""
+    return due_text(run.due), run.state, run.cause.value, took, str(run.id), run.error
+
+
+def record_json(run: RunRecord) -> dict[str, Any]:
+    """Return a run for JSON."""
+    due = {"due": run.due.isoformat(), "due_text": due_text(run.due)}
+    return {**as_json(run), "id": str(run.id), **due}
+
+
+def runs_text(count: int) -> str:
+    """Return a number of runs as text."""
+    return "1 run" if count == 1 else f"{count} runs"
+
+
+def due_lines(dues: Sequence[datetime]) -> list[str]:
+    """Return due times as text; of many, only the first and the last ones."""
+    lines, half = [due_text(due) for due in dues], DUES_NAMED // 2
+    if len(lines) > DUES_NAMED + 1:
+        lines[half:-half] = [f"({len(lines) - DUES_NAMED} more)"]
+    return lines
+
+
+def backfill_text(backfill: Backfill) -> str:
+    """Return the progress of a backfill in one line."""
+    state = "is paused" if backfill.paused else "is in progress"
+    pace = f"{backfill.max_running} at a time" if backfill.max_running else "all at once"
+    return f"a backfill {state}: {backfill.started} of {runs_text(backfill.total)} started, {pace}"
