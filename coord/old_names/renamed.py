@@ -99,7 +99,10 @@ RENAMED: dict[str, str] = {
         "WorkerSession.ended=on_outcome WorkerSession.returned=on_returned "
         "WorkerSession.room=on_capacity WorkerSession.fetched=on_fetched "
         "WorkerSession.freed=release_ops WorkerSession.settled=on_settled "
-        "WorkerSession.wanted=plan_claims WorkerSession.tell_stacks=publish_stacks"
+        "WorkerSession.wanted=plan_claims WorkerSession.tell_stacks=publish_stacks "
+        "all_chores=coord.workers.worker.elections:all_chores "
+        "LOOK_S=coord.workers.worker.dispatcher:SWEEP_S "
+        "KEEP_S=coord.workers.worker.dispatcher:BACKLOG_WAIT_S"
     ),
     "coord.workers.worker.telemetry": "Tally=WorkerCounters",
     "coord.workers.worker.unrunnable_jobs": "LeftJobs.look=update_waits",

@@ -1,5 +1,8 @@
 """The work of a worker during one session, from the first claim to the last verdict.
 
+    fetcher -> dispatcher -> child pool -> committer
+    claims     backlog       runs          writes the verdict
+
 Verdicts are sent until the session ends, even after a long outage of the cluster. When the session
 is lost, the running jobs are killed, because the cluster has given them to other workers. When the
 worker is told to stop, running jobs may continue for a grace time; after that they are interrupted,
@@ -8,15 +11,13 @@ have some time to clean up, and return to the queue.
 
 import asyncio
 import contextlib
-from collections import deque
-from collections.abc import Collection, Coroutine, Sequence
+from collections.abc import Collection, Coroutine, Iterator, Sequence
 from functools import partial
-from itertools import takewhile
 
 import structlog
 
 from coord.client import ops
-from coord.client.racing import first_of, join
+from coord.client.racing import join
 from coord.errors import CoordError
 from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import VALUE_BYTES_MAX
@@ -35,27 +36,20 @@ from coord.workers.child_protocol import (
     Snoozed,
 )
 from coord.workers.flows.recorder import Recorder
-from coord.workers.flows.waker import WakeChore
-from coord.workers.gates.chore import GateChore
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.durable import AT_ONCE, UNDO, decode_act, mark_of
-from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.limits.chore import AdmissionChore
 from coord.workers.limits.handover import Handover
-from coord.workers.pipelines.chore import PipelineChore
-from coord.workers.schedules.chore import ScheduleChore
 from coord.workers.statistics.writer import StatisticsWriter
-from coord.workers.steward.chore import Chore
-from coord.workers.steward.due import DueChore
-from coord.workers.steward.spawns import SpawnChore
-from coord.workers.steward.steward import Steward
+from coord.workers.worker.canceller import Canceller
 from coord.workers.worker.child_pool import ChildPool, RunTimes
 from coord.workers.worker.committer import Committer
+from coord.workers.worker.dispatcher import Dispatcher
+from coord.workers.worker.elections import Elections
 from coord.workers.worker.fetcher import Fetched, Fetcher, QueueFetcher
 from coord.workers.worker.gatherer import Gatherer
+from coord.workers.worker.grace_period import wait_for_jobs
 from coord.workers.worker.held_job import (
     LOST,
     NO_JOB,
@@ -63,7 +57,6 @@ from coord.workers.worker.held_job import (
     Draw,
     End,
     HeldJob,
-    Leave,
     PutBack,
     RetryLater,
     Settled,
@@ -74,7 +67,7 @@ from coord.workers.worker.held_job import (
     interrupted,
     judge,
 )
-from coord.workers.worker.isolation import spared, startable
+from coord.workers.worker.isolation import spared
 from coord.workers.worker.job_requests import CancelRequests, LogFeeds, Requests
 from coord.workers.worker.pipeline_stops import PipelineStops
 from coord.workers.worker.registration import Registration
@@ -83,17 +76,17 @@ from coord.workers.worker.shutdown import Shutdown, Urgency
 from coord.workers.worker.start_reports import StartReports
 from coord.workers.worker.telemetry import WorkerCounters, count_attempt, log_verdict
 from coord.workers.worker.unrunnable_jobs import UnrunnableJobs
-from coord.workers.worker_registry import JOBS_LISTED_MAX
 
-LOOK_S = 0.1
-KEEP_S = 0.25  # return a job that has waited for so long, so that another worker can run it
 STACKS_S = 0.3  # time for the children to write their stacks
 
 log = structlog.get_logger("workers")
 
 
 class WorkerSession:
-    """The work of one session; the child pool, pace and tally outlive it."""
+    """Tracks the held jobs, and passes them between the parts of a worker.
+
+    It is the PoolOwner, CommitterOwner and GathererOwner. The pool and the counters outlive it.
+    """
 
     def __init__(
         self,
@@ -113,8 +106,8 @@ class WorkerSession:
         self._settings = settings
         self._places = places = settings.places
         self._pool = pool
-        self._pace = pace
-        self._tally = tally
+        self._run_times = pace
+        self._counters = tally
         self._timer = timer
         self._name = settings.name
         self._log = log.bind(worker=settings.name)
@@ -123,7 +116,6 @@ class WorkerSession:
         """How many held jobs already have a verdict, so that their slots are free."""
         self._taken = 0
         """How many held jobs were left by other workers."""
-        self._backlog: deque[HeldJob] = deque()
         self._reported: set[str] = set()
         self._permits = Requests(client, places.permits)
         handover = Handover(client, places, timer, self._permits.requests)
@@ -131,27 +123,48 @@ class WorkerSession:
         self._reporter = Reporter(client, session, places.progress, by=settings.name)
         self._starts = StartReports(client, places)
         self._recorder = Recorder(JobStore(client, places, timer), pool, self._spawn)
-        self._has_flows = asyncio.Event()
         self._cancels = CancelRequests(client, places)
-        self._stops = PipelineStops(client, places, self._held.values(), self._checked, self._end)
-        self._log_feeds = LogFeeds(client, places, settings.name, self._tell_log)
+        self._stops = PipelineStops(
+            client, places, self._held.values(), self._queue_all, self._abort
+        )
+        self._log_feeds = LogFeeds(client, places, settings.name, self._request_log)
         self._unrunnable = UnrunnableJobs(client, places, settings.name, timer)
         self._gatherer = Gatherer(client, places, settings.name, pool, timer, self)
+        self._dispatcher = Dispatcher(
+            worker=settings.name,
+            pool=pool,
+            gatherer=self._gatherer,
+            stops=self._stops,
+            log_feeds=self._log_feeds,
+            timer=timer,
+            settle=self._settle,
+            on_slots_freed=self._on_slots_freed,
+        )
+        self._canceller = Canceller(
+            requests=self._cancels,
+            held=self._held.values(),
+            pool=pool,
+            recorder=self._recorder,
+            abort=self._abort,
+        )
+        self._elections = Elections(client, session, settings, pool, timer)
         self._fetcher = Fetcher(
-            client, session, settings,
-            known=self._held, free=lambda: self._free, take=self.on_fetched,
-            functions=lambda: pool.known, room_for_left=self._room_for_left,
-            for_call=self._room_for_call,
+            client,
+            session,
+            settings,
+            known=self._held,
+            free=lambda: self._free_slots,
+            take=self.on_fetched,
+            functions=lambda: pool.known,
+            room_for_left=self._capacity_for_left,
+            for_call=self._capacity_for_call,
             wake=self._committer.flush_soon,
-        )  # fmt: skip
+        )
         self._group: asyncio.TaskGroup | None = None
         self._claiming = True
-        self._giving = False
         self._draw = draw
-        self._empty_handed = asyncio.Event()
+        self._idle = asyncio.Event()
         self._registration: Registration | None = None
-        self._looking: asyncio.TimerHandle | None = None
-        self._steward: Steward | None = None
 
     @property
     def held(self) -> Sequence[HeldJob]:
@@ -166,7 +179,7 @@ class WorkerSession:
     @property
     def is_steward(self) -> bool:
         """Whether this worker is the steward."""
-        return self._steward is not None and self._steward.is_in_office
+        return self._elections.is_steward
 
     async def run(self, shutdown: Shutdown, registration: Registration) -> None:
         """Work until told to stop; then finish or return the held jobs.
@@ -179,10 +192,9 @@ class WorkerSession:
                 await self._run(shutdown, registration)
         finally:
             self._committer.close()
+            self._dispatcher.close()
             self._pool.owner = None
             self._pool.abandon("the session it ran under was lost")
-            if self._looking is not None:
-                self._looking.cancel()
 
     async def _run(self, shutdown: Shutdown, registration: Registration) -> None:
         group = asyncio.TaskGroup()
@@ -190,30 +202,35 @@ class WorkerSession:
             async with group:
                 self._group, self._registration = group, registration
                 self._pool.owner = self
-                following = group.create_task(self._cancels.follow(self._cancel))
-                stops = group.create_task(self._stops.follow())
-                feeding = group.create_task(self._log_feeds.follow())
-                permits = group.create_task(self._permits.run())
-                starts = group.create_task(self._starts.send())
-                gathering = group.create_task(self._gatherer.run())
-                lost = group.create_task(self._fail_when_lost())
-                steward = group.create_task(self._stand_for_steward())
-                waker = group.create_task(self._stand_for_waker())
-                orders = group.create_task(registration.follow_commands())
-                saying = group.create_task(registration.run())
-                counting = group.create_task(self._keep_statistics())
+                tasks = [group.create_task(work) for work in self._background_work(registration)]
                 self._fetcher.open(group)
                 self._committer.open(group)
                 await shutdown.at_least(Urgency.DRAIN)
-                await self._wind_up(shutdown)
-                for task in (following, stops, feeding, permits, lost, orders, saying):
-                    task.cancel()
-                for task in (steward, waker, counting, starts, gathering):
+                await self._shut_down(shutdown)
+                for task in tasks:
                     task.cancel()
         except BaseExceptionGroup as failures:
             if failures.subgroup(SessionLost) is not None:
                 raise SessionLost from None
             raise
+
+    def _background_work(
+        self, registration: Registration
+    ) -> Iterator[Coroutine[object, object, None]]:
+        """Yield what runs until the last verdict is sent; a failure of any ends the session."""
+        yield self._canceller.run()
+        yield self._stops.follow()
+        yield self._log_feeds.follow()
+        yield self._permits.run()
+        yield self._starts.send()
+        yield self._gatherer.run()
+        yield self._fail_when_lost()
+        yield self._elections.run_for_steward()
+        yield self._elections.run_for_waker()
+        yield registration.follow_commands()
+        yield registration.run()
+        if self._statistics is not None:
+            yield self._statistics.run(self._places)
 
     def publish_stacks(self) -> None:
         """Collect the stacks of the children, and put them where the program that asked looks."""
@@ -226,31 +243,6 @@ class WorkerSession:
         text = self._pool.last_output[-VALUE_BYTES_MAX // 4 :]
         await registration.put_ephemeral(self._places.stacks(self._name), text.encode())
 
-    async def _keep_statistics(self) -> None:
-        if self._statistics is not None:
-            await self._statistics.run(self._places)
-
-    async def _stand_for_steward(self) -> None:
-        if self._settings.steward:
-            self._steward = Steward(
-                self._client, self._session, self._places, self._timer,
-                all_chores(self._timer), self._name,
-            )  # fmt: skip
-            await self._steward.run()
-
-    async def _stand_for_waker(self) -> None:
-        self._look_for_flows()
-        await self._has_flows.wait()
-        await Steward(
-            self._client, self._session, self._places, self._timer,
-            [WakeChore(self._timer)], self._name, office="waker",
-        ).run()  # fmt: skip
-
-    def _look_for_flows(self) -> None:
-        known = self._pool.known.functions.values()
-        if self._settings.only_steward or any(each.version for each in known):
-            self._has_flows.set()
-
     def _spawn(self, work: Coroutine[object, object, None]) -> None:
         assert self._group is not None
         join(self._group, work)
@@ -262,41 +254,41 @@ class WorkerSession:
     # --- claiming (called by the committer) ---
 
     def plan_claims(self) -> list[tuple[QueueFetcher, int]]:
-        """See CommitterOwner: divide the free slots among the queues that may have jobs."""
-        return self._fetcher.wanted(self._room()) if self._fetcher.is_active else []
+        """Divide the free slots among the queues that may have jobs."""
+        return self._fetcher.wanted(self._capacity()) if self._fetcher.is_active else []
 
     def plan_claims_including(self, queues: Collection[str]) -> list[tuple[QueueFetcher, int]]:
-        """See CommitterOwner."""
-        return self._fetcher.wanted(self._room(), also=queues)
+        """Divide the free slots, also among `queues`, which are about to get jobs."""
+        return self._fetcher.wanted(self._capacity(), also=queues)
 
-    def _room(self) -> int:
+    def _capacity(self) -> int:
         """Return how many jobs may be claimed; claims under way are not yet subtracted."""
         if not self._claiming or not self._pool.is_ready:
             return 0
-        ahead = 0 if self._pool.is_stalled else self._pace.ahead(self._settings.crew.slots)
-        is_behind = self._backlog or self._gatherer.calls
-        return 0 if is_behind and not ahead else self._free + ahead
+        ahead = 0 if self._pool.is_stalled else self._run_times.ahead(self._settings.crew.slots)
+        is_behind = self._dispatcher.backlog or self._gatherer.calls
+        return 0 if is_behind and not ahead else self._free_slots + ahead
 
-    def _room_for_call(self, queue: str) -> int:
+    def _capacity_for_call(self, queue: str) -> int:
         """Return how many jobs of a queue may be claimed for one free slot; 0 for just one."""
-        return 0 if self._backlog else self._gatherer.missing(queue)
+        return 0 if self._dispatcher.backlog else self._gatherer.missing(queue)
 
     def on_fetched(self, source: QueueFetcher, fetched: Fetched) -> None:
-        """See CommitterOwner: add the claimed jobs."""
+        """Add the claimed jobs."""
         for kv in fetched.kvs:
-            self._take(source, kv, fetched)
+            self._accept(source, kv, fetched)
         if self._pool.application.batches:
             self._gatherer.claimed(source.queue, [self._held[claim_of(kv)] for kv in fetched.kvs])
             self._gatherer.recheck()
         self._fetcher.update_waits(source)
-        self._give()
+        self._dispatcher.dispatch()
         self._committer.flush_soon()
 
-    def _take(self, source: QueueFetcher, kv: KeyValue, fetched: Fetched) -> None:
+    def _accept(self, source: QueueFetcher, kv: KeyValue, fetched: Fetched) -> None:
         if (found := self._held.get(claim_of(kv))) is not None:
             # This job was handed over to us or left for us, and the look-up after a lost answer
             # found it again.
-            self._note_taken(found, fetched)
+            self._count_taken(found, fetched)
             return
         job_id = JobId(source.queue, kv.key.rpartition(b"/")[2].decode())
         job = decode_job(kv.value)
@@ -309,29 +301,26 @@ class WorkerSession:
                 is_fatal = held.attempt > job.attempts_max
                 self._pool.report_loss(held, held.attempt - 1, LOST, is_fatal=is_fatal)
         self._held[claim_of(kv)] = held
-        self._note_taken(held, fetched)
-        if fetched.cancels:
-            held.cancel_reason = fetched.cancels.get(str(job_id))
-        if self._cancels.requests.keys and (wish := self._cancels.reason(job_id)) is not None:
-            held.cancel_reason = wish
-        if held.cancel_reason is not None and self._may_undo(held, held.cancel_reason):
-            self._undo(held, held.cancel_reason)
-            held.cancel_reason = None
+        self._count_taken(held, fetched)
+        self._canceller.check(held, fetched)
         if job.group and job.is_staged and self._claiming:
             self._stops.check(held)
         else:
             self._queue(held)
 
-    def _checked(self, jobs: Sequence[HeldJob]) -> None:
+    def _queue_all(self, jobs: Sequence[HeldJob]) -> None:
         for held in jobs:
             self._queue(held)
-        self._give()
+        self._dispatcher.dispatch()
         if self._pool.application.batches:  # jobs that were gathered have left their slots
             self._gatherer.recheck()
-            self._fetcher.on_capacity()
-            self._committer.flush_soon()
+            self._on_slots_freed()
 
-    def _note_taken(self, held: HeldJob, fetched: Fetched) -> None:
+    def _on_slots_freed(self) -> None:
+        self._fetcher.on_capacity()
+        self._committer.flush_soon()
+
+    def _count_taken(self, held: HeldJob, fetched: Fetched) -> None:
         if fetched.taken is not None and held.taken is None:
             held.taken = fetched.taken
             self._taken += 1
@@ -347,12 +336,7 @@ class WorkerSession:
         if fault := self._pool.known.fault(held.job.name, held.job.args):
             self._refuse(held, fault)
             return
-        if held.job.name in self._pool.application.batches:
-            self._gatherer.add(held)
-        else:
-            held.held_s = asyncio.get_running_loop().time()
-            self._backlog.append(held)
-        self._look_later()
+        self._dispatcher.add(held)
 
     def _refuse(self, held: HeldJob, why: str, refused: Collection[str] = ()) -> None:
         """Decide what happens to a job this worker cannot run, once it is known who else can."""
@@ -363,7 +347,7 @@ class WorkerSession:
         if self._group is not None:
             join(self._group, refuse())
 
-    def _room_for_left(self) -> int:
+    def _capacity_for_left(self) -> int:
         """Return how many jobs left by other workers may be claimed now.
 
         They do not have to wait until this worker is idle, because few workers may be able to run
@@ -372,10 +356,10 @@ class WorkerSession:
         if self._pool.is_stalled or not (self._claiming and self._pool.is_ready):
             return 0
         slots = self._settings.crew.slots
-        return slots + self._pace.ahead(slots) - self._taken + self._gatherer.room_for_left
+        return slots + self._run_times.ahead(slots) - self._taken + self._gatherer.room_for_left
 
     @property
-    def _free(self) -> int:
+    def _free_slots(self) -> int:
         free = self._settings.crew.slots - len(self._held) + self._settling + self._gatherer.filling
         for call in self._pool.calls:
             free += len(call.members) - 1
@@ -384,30 +368,30 @@ class WorkerSession:
     # --- gathering (called by the gatherer) ---
 
     def is_drained(self, queue: str) -> bool:
-        """See GathererOwner."""
+        """Tell whether a queue was last found empty, and all its claimed jobs have arrived."""
         return self._fetcher.is_drained(queue) and not self._stops.is_checking
 
     def put_back(self, held: HeldJob) -> None:
-        """See GathererOwner."""
-        self._put_back(held)
+        """Return a job to its queue."""
+        self._dispatcher.put_back(held)
 
     def on_batches_ready(self) -> None:
-        """See GathererOwner."""
-        self._give()
-        self._look_later()
+        """Start the batches that the gatherer has completed."""
+        self._dispatcher.dispatch()
+        self._dispatcher.sweep_later()
 
     # --- running (called by the child pool) ---
 
     def on_capacity(self) -> None:
-        """See PoolOwner."""
-        self._look_for_flows()
+        """Start and claim more jobs; a child may be new, and know other functions."""
+        self._elections.check_for_flows()
         self._fetcher.recheck_left()
         self._fetcher.on_capacity()
-        self._give()
+        self._dispatcher.dispatch()
         self._committer.flush_soon()
 
     def on_outcome(self, held: HeldJob, outcome: Outcome) -> None:
-        """See PoolOwner: decide on a verdict and send it."""
+        """Decide on a verdict and send it."""
         if isinstance(outcome, Failed) and outcome.is_misfit and held.cancel_reason is None:
             parameters = self._pool.known.functions.get(held.job.name)
             before = held.taken[0].refused if held.taken is not None else ()
@@ -415,7 +399,7 @@ class WorkerSession:
             self._refuse(held, outcome.cause, refused)
             return
         now_unix_ms = self._timer.now_unix_ms()
-        self._tally.time(held, now_unix_ms)
+        self._counters.time(held, now_unix_ms)
         if not isinstance(outcome, Finished):
             held.record_progress()
             if isinstance(outcome, Snoozed):
@@ -426,44 +410,44 @@ class WorkerSession:
         if isinstance(outcome, Failed) and outcome.had_company:
             verdict = spared(held, outcome, self._name, now_unix_ms) or verdict
         self._settle(held, verdict)
-        self._give_soon()
+        self._dispatcher.dispatch_soon()
         if isinstance(outcome, Failed) and outcome.is_lost:
             is_fatal = isinstance(verdict, End) and verdict.ending.state is State.DEAD
             if is_fatal or isinstance(verdict, RetryLater):
                 self._pool.report_loss(held, held.attempt, outcome.cause, is_fatal=is_fatal)
 
     def on_started(self, held: HeldJob) -> None:
-        """See PoolOwner."""
+        """Report to the steward that a job under a rate has started."""
         self._starts.add(held)
 
     def on_progress(self, held: HeldJob, report: ProgressReport) -> None:
-        """See PoolOwner."""
+        """Publish the progress of a job."""
         self._reported.add(str(held.id))
         self._reporter.report(str(held.id), report.done, report.total, report.message)
 
     def on_flow_message(self, held: HeldJob, body: bytes) -> None:
-        """See PoolOwner."""
+        """Pass a request of a durable function to the recorder."""
         self._recorder.hear(held, body)
 
     def on_returned(self, jobs: Sequence[HeldJob]) -> None:
-        """See PoolOwner: returned jobs are the first in the backlog."""
+        """Put jobs that a child has returned at the front of the backlog."""
         for held in reversed(jobs):
             if held.cancel_reason is not None or held.needs_token or not self._claiming:
                 self._queue(held)  # which ends it, or returns it to the queue
             elif held.job.name in self._pool.application.batches:
                 self._queue(held)  # for another call
             else:
-                self._backlog.appendleft(held)
-        self._give()
-        self._look_later()
+                self._dispatcher.backlog.appendleft(held)
+        self._dispatcher.dispatch()
+        self._dispatcher.sweep_later()
 
     def release_ops(self, held: HeldJob) -> list[TxnOp]:
-        """See CommitterOwner."""
+        """Return the operations that free a job's slot, for the transaction of its verdict."""
         entry = [] if held.taken is None else [ops.delete(held.taken[1])]
         return [*self._fetcher.freed(held.id.queue, claim_of(held.kv)), *entry]
 
     def on_settled(self, held: HeldJob, verdict: Verdict, how: Settled) -> None:
-        """See CommitterOwner: this worker no longer holds the job."""
+        """Forget and count a job whose verdict the store has answered."""
         self._held.pop(claim_of(held.kv), None)
         self._starts.discard(held)
         self._settling -= 1
@@ -475,11 +459,11 @@ class WorkerSession:
             self._reported.discard(job)
             self._reporter.clear(job)
         log_verdict(self._log, held, verdict, how)
-        self._tally.count(job, verdict, how, is_leaving=not self._claiming)
+        self._counters.count(job, verdict, how, is_leaving=not self._claiming)
         if how is Settled.DONE and self._statistics is not None:
             count_attempt(self._statistics, held, verdict)
         if not self._held:
-            self._empty_handed.set()
+            self._idle.set()
 
     def _settle(self, held: HeldJob, verdict: Verdict) -> None:
         """Send a verdict; the slot of the job is free from now on."""
@@ -499,159 +483,42 @@ class WorkerSession:
             verdict = dead_letter(held, held.flow.refusal, self._name, self._timer.now_unix_ms())
         self._committer.settle(held, verdict)
 
-    def _give_soon(self) -> None:
-        """Give waiting jobs to children at the end of this loop iteration, after all answers."""
-        if not self._giving and (self._backlog or self._gatherer.calls):
-            self._giving = True
-            asyncio.get_running_loop().call_soon(self._give)
-
-    def _give(self) -> None:
-        """Give waiting jobs to the children that have room."""
-        self._giving = False
-        if self._gatherer.calls and self._pool.owner is self and not self._give_calls():
-            return  # a call needs an idle child, which short jobs behind it would never leave it
-        if self._backlog and self._pool.owner is self:
-            if self._stops.has_checked:
-                # After a pause of this process, their pipelines may have stopped unheard.
-                self._return([held for held in self._waiting_too_long() if held.stage is not None])
-            self._give_backlog()
-
-    def _give_backlog(self) -> None:
-        """Give jobs in order while there is room; end those that have expired while they waited."""
-        backlog, now_unix_ms = self._backlog, self._timer.now_unix_ms()
-
-        def may_start(held: HeldJob) -> bool:
-            return before_start(held, self._name, now_unix_ms) is None
-
-        while True:
-            for _ in range(self._pool.give(takewhile(may_start, backlog))):
-                given = backlog.popleft()
-                if self._log_feeds.requests.keys:
-                    self._log_feeds.started(given)
-            if not backlog or (ending := before_start(backlog[0], self._name, now_unix_ms)) is None:
-                return
-            self._settle(backlog.popleft(), ending)
-
-    def _give_calls(self) -> bool:
-        """Give calls to children; return whether there was room for all that may start."""
-        calls, now_unix_ms = self._gatherer.calls, self._timer.now_unix_ms()
-        for held in [held for call in calls for held in call.members]:
-            if (ending := before_start(held, self._name, now_unix_ms)) is not None:
-                self._gatherer.remove(held)  # it has expired while it waited
-                self._settle(held, ending)
-        wanted = list(startable(calls, self._pool.calls, self._pool.functions))
-        count = self._pool.give(iter(wanted))
-        for given in wanted[:count]:
-            calls.remove(given)
-            if self._log_feeds.requests.keys:
-                for held in given.members:
-                    self._log_feeds.started(held)
-            self._fetcher.on_capacity()
-            self._committer.flush_soon()  # its jobs now take only one slot
-        return count == len(wanted)
-
     def on_log(self, held: HeldJob, said: LogChunk) -> None:
-        """See PoolOwner."""
+        """Send the output of a job to those who follow it."""
         if self._group is not None:
             join(self._group, self._log_feeds.pass_on(held, said))
 
-    def _tell_log(self, job: str, beyond: int) -> None:
+    def _request_log(self, job: str, beyond: int) -> None:
         for held in self._pool.assigned:
             if str(held.id) == job:
                 self._pool.request_log(held, beyond)
 
-    # --- cancelling ---
-
-    def _cancel(self, job: str, reason: str) -> None:
-        # Only the newest claim counts: the verdicts on earlier claims of the same job are already
-        # on their way.
-        found = [held for held in self._held.values() if held.id == job.removeprefix(UNDO)]
-        if not found:
-            return
-        if job.startswith(UNDO):
-            act = decode_act(reason.encode())
-            self._recorder.tell_cancel(found[-1], act.what if act else "")
-        elif self._may_undo(found[-1], reason):
-            self._undo(found[-1], reason)
-        else:
-            self._end(found[-1], reason)
-
-    def _version(self, held: HeldJob) -> int:
-        """Return the version of a job's function in this worker; 0 unless it is durable."""
-        parameters = self._pool.known.functions.get(held.job.name)
-        return 0 if parameters is None else parameters.version
-
-    def _may_undo(self, held: HeldJob, reason: str) -> bool:
-        """Tell whether a request to end a job means that it must undo its work first."""
-        has_begun = held.job.is_durable or (held.run > 0 and self._version(held) > 0)
-        return has_begun and not reason.startswith(AT_ONCE)
-
-    def _undo(self, held: HeldJob, reason: str) -> None:
-        self._recorder.cancel(held, mark_of(held.job, self._version(held) or 1), reason)
-
-    def _end(self, held: HeldJob, reason: str) -> None:
+    def _abort(self, held: HeldJob, reason: str) -> None:
+        """Cancel a job wherever it is: waiting in this process, or in a child."""
         if held.cancel_reason is not None:
             return
         held.cancel_reason = reason
-        if held in self._backlog:
-            self._backlog.remove(held)
-            self._queue(held)
-        elif self._gatherer.remove(held):
-            self._queue(held)
+        if self._dispatcher.remove(held):
+            self._queue(held)  # which now ends it
         else:
             self._pool.cancel(held, reason)
 
-    # --- jobs that wait too long ---
-
-    def _look_later(self) -> None:
-        if self._looking is None:
-            self._looking = asyncio.get_running_loop().call_later(LOOK_S, self._look)
-
-    def _look(self) -> None:
-        """Take back jobs that wait in children behind long ones; return those waiting too long."""
-        self._looking = None
-        self._pool.take_back()
-        self._pool.watch_loops()
-        self._give()
-        self._return(self._waiting_too_long())
-        long_ago_s = asyncio.get_running_loop().time() - KEEP_S
-        for held in self._gatherer.take_calls(lambda call: call.held_s < long_ago_s):
-            self._put_back(held)
-        if self._backlog or self._gatherer.calls or self._pool.running:
-            self._look_later()
-
-    def _waiting_too_long(self) -> list[HeldJob]:
-        long_ago_s = asyncio.get_running_loop().time() - KEEP_S
-        return list(takewhile(lambda held: held.held_s < long_ago_s, self._backlog))
-
-    def _return(self, jobs: Sequence[HeldJob]) -> None:
-        for held in jobs:
-            self._backlog.remove(held)
-            self._put_back(held)
-
-    def _put_back(self, held: HeldJob) -> None:
-        # A job that few workers can run is left to those again.
-        wanted = RELEASED if held.taken is None else held.taken[0]
-        self._settle(held, PutBack() if wanted is RELEASED else Leave(wanted))
-
     # --- ending ---
 
-    async def _wind_up(self, shutdown: Shutdown) -> None:
+    async def _shut_down(self, shutdown: Shutdown) -> None:
         """Stop claiming, let running jobs finish as the shutdown allows, and return the rest."""
         self._claiming = False
-        self._checked(self._stops.take_unchecked())  # which now returns them to the queue
-        self._checked(self._gatherer.take_all())  # likewise
+        self._queue_all(self._stops.take_unchecked())  # which now returns them to the queue
+        self._queue_all(self._gatherer.take_all())  # likewise
         await self._fetcher.stop()
-        while self._backlog:
-            self._settle(self._backlog.popleft(), PutBack())
-        await self._let_end(shutdown)
+        self._dispatcher.return_backlog()
+        await wait_for_jobs(self._all_ended(), shutdown, self._pool, self._settings)
         # Killed jobs return to the queue at once, and so do those that children have returned
         # since.
         for held in self._pool.abandon("the worker was stopped"):
             held.record_progress()
             self._settle(held, interrupted(held, self._name, self._timer.now_unix_ms()))
-        while self._backlog:
-            self._settle(self._backlog.popleft(), PutBack())
+        self._dispatcher.return_backlog()
         await self._fetcher.close()
         with contextlib.suppress(TimeoutError, CoordError):
             async with asyncio.timeout(self._settings.hand_back_s):
@@ -662,47 +529,11 @@ class WorkerSession:
         for job in sorted(str(held.id) for held in self._held.values()):
             log.warning("not returned; returns when the lease expires", worker=self._name, job=job)
 
-    async def _let_end(self, shutdown: Shutdown) -> None:
-        if shutdown.urgency is Urgency.DRAIN:
-            self._tell_what_runs("told to drain", for_s="as long as they take")
-        await first_of(
-            self._all_ended(), shutdown.at_least(Urgency.NOW), self._grace_over(shutdown)
-        )
-
     async def _all_ended(self) -> None:
         await self._committer.wait_idle()  # a claim may still be under way
         while self._held:
-            self._empty_handed.clear()
-            await self._empty_handed.wait()
-
-    async def _grace_over(self, shutdown: Shutdown) -> None:
-        await shutdown.at_least(Urgency.STOP)
-        if shutdown.urgency is Urgency.STOP:
-            self._tell_what_runs("told to stop", for_s=self._settings.grace_s)
-        self._pool.announce_stop()
-        await asyncio.sleep(self._settings.grace_s)
-        if self._pool.assigned:
-            self._pool.interrupt()
-            await asyncio.sleep(self._settings.cleanup_s)
-
-    def _tell_what_runs(self, told: str, for_s: float | str) -> None:
-        """Log which jobs may continue, and for how long."""
-        running = [f"{held.id} {held.job.name}" for held in self._pool.assigned]
-        more = ["…"] if len(running) > JOBS_LISTED_MAX else []
-        jobs = ", ".join(running[:JOBS_LISTED_MAX] + more) or "none"
-        self._log.info(told, running=len(running), may_go_on_s=for_s, jobs=jobs)
-
-
-def all_chores(timer: Timer) -> Sequence[Chore]:
-    """Return all chores of the steward."""
-    return (
-        DueChore(timer),
-        SpawnChore(timer),
-        AdmissionChore(timer),
-        GateChore(timer),
-        PipelineChore(timer),
-        ScheduleChore(timer),
-    )
+            self._idle.clear()
+            await self._idle.wait()
 
 
 add_old_names(__name__)

@@ -26,7 +26,7 @@ from coord.workers.gates.store import GateStore
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import Job
 from coord.workers.worker.child_pool import RunTimes
-from coord.workers.worker.session import WorkerSession
+from coord.workers.worker.dispatcher import Dispatcher
 
 
 def _app(**options):
@@ -151,13 +151,13 @@ def test_jobs_behind_a_dead_one_do_not_keep_the_gate_open():
 async def test_prefetched_jobs_run_although_they_return_after_the_gate_has_closed(monkeypatch):
     monkeypatch.setattr("coord.workers.testing.kit_world.SLOTS", 2)
     monkeypatch.setattr(RunTimes, "ahead", lambda *_: 20)
-    app, returned, put_back = App(), asyncio.Event(), WorkerSession._put_back
+    app, returned, put_back = App(), asyncio.Event(), Dispatcher.put_back
 
     def noting(*args):
         put_back(*args)
         returned.set()
 
-    monkeypatch.setattr(WorkerSession, "_put_back", noting)
+    monkeypatch.setattr(Dispatcher, "put_back", noting)
 
     @app.job(queue="parse")
     async def parse(number: int) -> None:

@@ -12,7 +12,7 @@ from coord.testing.local import in_loop
 from coord.workers import App, NoRetry, Pipeline, Stage, listed
 from coord.workers.pipelines import explanation as counting
 from coord.workers.testing.inline_children import InlineChildPool
-from coord.workers.worker import session
+from coord.workers.worker import dispatcher
 from coord.workers.worker.child_pool import RunTimes
 from coord.workers.worker.settings import CrewSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
@@ -22,7 +22,7 @@ from coord.workers.worker.worker import Worker
 @pytest.fixture(autouse=True)
 def claiming_ahead(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RunTimes, "ahead", lambda self, slots: 10)
-    monkeypatch.setattr(session, "KEEP_S", 1000)
+    monkeypatch.setattr(dispatcher, "BACKLOG_WAIT_S", 1000)
 
 
 class Campaign:

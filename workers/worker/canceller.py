@@ -1,0 +1,75 @@
+"""Applies requests to cancel to the jobs that a worker holds.
+
+A durable function that has begun is asked to undo its work. Any other job is aborted.
+"""
+
+from collections.abc import Callable, Collection
+
+from coord.workers.flows.recorder import Recorder
+from coord.workers.jobs.durable import AT_ONCE, UNDO, decode_act, mark_of
+from coord.workers.worker.child_pool import ChildPool
+from coord.workers.worker.fetcher import Fetched
+from coord.workers.worker.held_job import (
+    HeldJob,
+)
+from coord.workers.worker.job_requests import CancelRequests
+
+
+class Canceller:
+    """Decides between undoing and aborting; `held` is a live view of the worker's jobs."""
+
+    def __init__(
+        self,
+        *,
+        requests: CancelRequests,
+        held: Collection[HeldJob],
+        pool: ChildPool,
+        recorder: Recorder,
+        abort: Callable[[HeldJob, str], None],
+    ) -> None:
+        self._cancels = requests
+        self._held = held
+        self._pool = pool
+        self._recorder = recorder
+        self._abort = abort
+
+    async def run(self) -> None:
+        """Apply requests as they arrive, until cancelled."""
+        await self._cancels.follow(self._on_request)
+
+    def check(self, held: HeldJob, fetched: Fetched) -> None:
+        """Apply a request that was made before the job was claimed."""
+        if fetched.cancels:
+            held.cancel_reason = fetched.cancels.get(str(held.id))
+        if self._cancels.requests.keys and (reason := self._cancels.reason(held.id)) is not None:
+            held.cancel_reason = reason
+        if held.cancel_reason is not None and self._may_undo(held, held.cancel_reason):
+            self._undo(held, held.cancel_reason)
+            held.cancel_reason = None
+
+    def _on_request(self, job: str, reason: str) -> None:
+        # Only the newest claim counts: the verdicts on earlier claims of the same job are already
+        # on their way.
+        found = [held for held in self._held if held.id == job.removeprefix(UNDO)]
+        if not found:
+            return
+        if job.startswith(UNDO):
+            act = decode_act(reason.encode())
+            self._recorder.tell_cancel(found[-1], act.what if act else "")
+        elif self._may_undo(found[-1], reason):
+            self._undo(found[-1], reason)
+        else:
+            self._abort(found[-1], reason)
+
+    def _version(self, held: HeldJob) -> int:
+        """Return the version of a job's function in this worker; 0 unless it is durable."""
+        parameters = self._pool.known.functions.get(held.job.name)
+        return 0 if parameters is None else parameters.version
+
+    def _may_undo(self, held: HeldJob, reason: str) -> bool:
+        """Tell whether a request to end a job means that it must undo its work first."""
+        has_begun = held.job.is_durable or (held.run > 0 and self._version(held) > 0)
+        return has_begun and not reason.startswith(AT_ONCE)
+
+    def _undo(self, held: HeldJob, reason: str) -> None:
+        self._recorder.cancel(held, mark_of(held.job, self._version(held) or 1), reason)
