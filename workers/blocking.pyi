@@ -2,9 +2,10 @@
 
 import builtins
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 
+from coord.aliases import Duration
 from coord.client.blocking import Client
 from coord.recipes.face import Face as Face
 from coord.recipes.parts.timer import Timer
@@ -88,7 +89,13 @@ class GateStore:
         """Close a gate; if its condition holds, it may open again at once."""
     def remove(self, name: str) -> None:
         """Delete a gate with its history; it no longer keeps its queue closed."""
-    def wait(self, name: str, timeout_s: float | None = ...) -> GateState:
+    def wait(
+        self,
+        name: str,
+        timeout_s: float | timedelta | None = ...,
+        *,
+        timeout: Duration | None = ...,
+    ) -> GateState:
         """Wait until a gate is open, with a watch, and return its state."""
 
 class JobStore:
@@ -112,7 +119,9 @@ class JobStore:
         job: Job,
         priority: int = ...,
         when_taken: WhenTaken = ...,
-        wait_max_ms: int = ...,
+        wait_max_ms: int | timedelta = ...,
+        *,
+        max_wait: Duration | None = ...,
     ) -> JobId:
         """Enqueue one job, in one transaction, or two if its queue is under a limit."""
     def enqueue_many(self, news: Iterable[NewJob]) -> builtins.list[JobId]:
@@ -122,7 +131,11 @@ class JobStore:
     def wait(self, job_id: JobId | str) -> Ending:
         """Wait until a job has ended, with a watch, and return its ending."""
     def endings(
-        self, job_ids: Iterable[JobId | str], timeout_s: float | None = ...
+        self,
+        job_ids: Iterable[JobId | str],
+        timeout_s: float | timedelta | None = ...,
+        *,
+        timeout: Duration | None = ...,
     ) -> Iterator[builtins.list[Told]]:
         """Wait for many jobs; yield their endings in batches, as they become known."""
     def cancel(
@@ -206,7 +219,13 @@ class PipelineStore:
         self, *, ended: bool = ..., limit: int = ..., after: str = ...
     ) -> builtins.list[tuple[str, Run]]:
         """Return the ids and progress of pipelines, oldest first."""
-    def wait(self, pipeline: str, timeout_s: float | None = ...) -> Run:
+    def wait(
+        self,
+        pipeline: str,
+        timeout_s: float | timedelta | None = ...,
+        *,
+        timeout: Duration | None = ...,
+    ) -> Run:
         """Wait until a pipeline has ended, with a watch, and return its final progress."""
     def explain(self, pipeline: str, *, brief: bool = ...) -> PipelineExplanation:
         """Return the progress of each stage, and what it waits for."""

@@ -6,4 +6,5 @@ call, stages         a call with its options, as a job or as part of a pipeline
 handle               the result of an enqueued job
 context, log_fields  what a running job can use
 hooks, running       code around jobs, and a function ready to run within it
+plumbing             hides internal methods from `dir` and `help`
 """

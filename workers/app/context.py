@@ -6,15 +6,18 @@ import logging
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from datetime import timedelta
 from functools import cached_property
 from typing import Any, ClassVar, Protocol
 
 import msgspec
 from attrs import frozen
 
+from coord.aliases import Duration, required, to_ms
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.call import Call, EnqueueHook, Sending
+from coord.workers.app.plumbing import HidesPlumbing
 from coord.workers.errors import Cancelled, WorkerStopping
 from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.job import Job, JobId
@@ -24,12 +27,15 @@ from coord.workers.jobs.waits import Told
 
 
 class Retry(Exception):
-    """This attempt has failed; retry after `after_ms`, or else after the job's backoff.
+    """This attempt has failed; retry `after` so long, or else after the job's backoff.
 
     It counts as an attempt: after the last one, the job is dead, as after any other error.
     """
 
-    def __init__(self, cause: str = "", *, after_ms: int | None = None) -> None:
+    def __init__(
+        self, cause: str = "", *, after: Duration | None = None, after_ms: int | None = None
+    ) -> None:
+        after_ms = to_ms("after", after, after_ms)
         if after_ms is not None:
             check_whole("after_ms", after_ms, 0, TIME_MS_MAX)
         super().__init__(cause or "the job asked for a retry")
@@ -46,9 +52,12 @@ class NoRetry(Exception):
 
 
 class Snooze(Exception):
-    """Run the job again after `after_ms`. This is no failure: attempts are counted anew."""
+    """Run the job again `after` so long. This is no failure: attempts are counted anew."""
 
-    def __init__(self, after_ms: int) -> None:
+    def __init__(
+        self, after_ms: int | timedelta | None = None, *, after: Duration | None = None
+    ) -> None:
+        after_ms = required("after", to_ms("after", after, after_ms))
         check_whole("after_ms", after_ms, 0, TIME_MS_MAX)
         super().__init__(f"the job asks to be run again in {after_ms} ms")
         self.after_ms = after_ms
@@ -219,7 +228,7 @@ class Linked(Running, Protocol):
         ...
 
 
-class Context:
+class Context(HidesPlumbing):
     """One attempt of a job, for use by its function.
 
     Attributes:
@@ -232,6 +241,7 @@ class Context:
         cancelled: true once the job is asked to end; check it regularly in long loops.
     """
 
+    _plumbing: ClassVar[tuple[str, ...]] = ("is_coroutine", "say")
     is_coroutine = False
     """Whether the function is an `async def`."""
 
@@ -278,14 +288,16 @@ class Context:
         return found
 
     @property
-    def attempts_max(self) -> int:
+    def max_attempts(self) -> int:
         """The number of attempts after which the job is dead."""
         return self._running.job.attempts_max
+
+    attempts_max = max_attempts
 
     @property
     def is_last_attempt(self) -> bool:
         """Whether the job is dead if this attempt fails, with whatever error."""
-        return self.attempt >= self.attempts_max
+        return self.attempt >= self.max_attempts
 
     def is_failure(self, error: BaseException | None) -> bool:
         """Tell whether an exception fails this attempt; a snooze, cancel or stop does not."""
@@ -391,6 +403,14 @@ class DurableContext(Context):
     Each kind of flow has either the blocking or the awaitable methods.
     """
 
+    _plumbing = (
+        "conduct",
+        "endings_recorded",
+        "endings_recorded_async",
+        "enqueue_recorded",
+        "enqueue_recorded_async",
+        "is_async",
+    )
     is_async: ClassVar[bool] = False
     app: object
 
@@ -469,7 +489,7 @@ def said_to_wait(job_id: str, timeout_s: float | None) -> Iterator[None]:
     if timeout_s is None:
         job.log.warning(
             "waits for job %s without a time limit: if all slots wait like this, no job ends; "
-            "set timeout_s, or use ctx.spawn or a pipeline",
+            "set a timeout, or use ctx.spawn or a pipeline",
             job_id,
         )
     told = False

@@ -3,12 +3,14 @@
 import sys
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager
+from datetime import timedelta
 from functools import partial
 from typing import Any, Generic, TypeVar
 
 import msgspec
 from attrs import frozen
 
+from coord.aliases import Duration, to_seconds
 from coord.client.event_loop import refuse_to_stop_loop
 from coord.errors import CoordError, ErrorCode, Misuse
 from coord.recipes.parts.decoding import UNREADABLE
@@ -56,8 +58,10 @@ class AsyncJobHandle(Generic[R]):
         """
         return await find_surely((await self._reached()).site, self.id)
 
-    async def wait(self, timeout_s: float | None = None) -> Ending:
-        """Wait until the job has ended, for at most `timeout_s` seconds, and return its ending.
+    async def wait(
+        self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
+    ) -> Ending:
+        """Wait until the job has ended, for at most `timeout`, and return its ending.
 
         A job that waits for another one occupies its slot meanwhile, so always give it a time
         limit. The body of a durable function needs neither.
@@ -67,6 +71,7 @@ class AsyncJobHandle(Generic[R]):
             UnknownJob: the job is unknown, or no longer known.
             NotKept: the ending of this job is not stored.
         """
+        timeout_s = to_seconds("timeout", timeout, timeout_s)
         if (body := body_here.get()) is not None:
             return _only([told async for told in body.endings_recorded_async([self.id], timeout_s)])
         store = await self._reached()
@@ -77,7 +82,9 @@ class AsyncJobHandle(Generic[R]):
                 except UnknownJob as error:
                     raise missing(self, error) from None
 
-    async def result(self, timeout_s: float | None = None) -> R:
+    async def result(
+        self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
+    ) -> R:
         """Wait like `wait`, and return the result of the function.
 
         Raises:
@@ -85,6 +92,7 @@ class AsyncJobHandle(Generic[R]):
             TimeoutError, UnknownJob, NotKept: see `wait`.
             Undecodable, StorageUnavailable: the codecs cannot read the result.
         """
+        timeout_s = to_seconds("timeout", timeout, timeout_s)
         read = partial(result_of, self.id, await self.wait(timeout_s), self.returns, self.codecs)
         result: R = await unblocking(self.codecs, read)
         return result
@@ -156,24 +164,30 @@ class JobHandle(Generic[R]):
         found: Found = self._wait(self._handle.status())
         return found
 
-    def wait(self, timeout_s: float | None = None) -> Ending:
+    def wait(
+        self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
+    ) -> Ending:
         """See AsyncJobHandle.wait.
 
         Raises:
             Misuse: an event loop runs in this thread, which this call would stop.
         """
+        timeout_s = to_seconds("timeout", timeout, timeout_s)
         self._refuse_to_stop_loop("wait")
         if (body := body_here.get()) is not None:
             return _only(list(body.endings_recorded([self.id], timeout_s)))
         ending: Ending = self._wait(self._handle.wait(timeout_s))
         return ending
 
-    def result(self, timeout_s: float | None = None) -> R:
+    def result(
+        self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
+    ) -> R:
         """See AsyncJobHandle.result.
 
         Raises:
             Misuse: an event loop runs in this thread, which this call would stop.
         """
+        timeout_s = to_seconds("timeout", timeout, timeout_s)
         self._refuse_to_stop_loop("result")
         result: R = result_of(self.id, self.wait(timeout_s), self.returns, self.codecs)
         return result

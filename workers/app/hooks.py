@@ -180,7 +180,7 @@ def seeing_calls(hooks: Iterable[Hooks]) -> list[Hooks]:
     return [each for each in hooks if type(each).before_enqueue is not Hooks.before_enqueue]
 
 
-def hear_losses(hooks: Iterable[Hooks]) -> bool:
+def handles_losses(hooks: Iterable[Hooks]) -> bool:
     """Tell whether any hook overrides `after_loss`."""
     return any(type(each).after_loss is not Hooks.after_loss for each in hooks)
 

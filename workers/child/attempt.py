@@ -24,7 +24,7 @@ from coord.old_names.renamed import add_old_names
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.batching import BatchFunction
 from coord.workers.app.context import NoRetry, Retry, Snooze
-from coord.workers.app.hooks import hear_losses
+from coord.workers.app.hooks import handles_losses
 from coord.workers.child.capture import current
 from coord.workers.child.exception_text import (
     ANSWER_S,
@@ -441,7 +441,7 @@ def loaded(functions: Functions) -> Loaded:
     said = Loaded(
         {name: function.run_in for name, function in found.items()},
         {name: function.parameters for name, function in found.items()},
-        hears_losses=hear_losses(getattr(functions, "hooks", ())),
+        hears_losses=handles_losses(getattr(functions, "hooks", ())),
         batches={name: batch.batching for name, each in found.items() if (batch := batch_of(each))},
     )
     if isinstance(functions, App):

@@ -5,6 +5,7 @@ import os
 import time
 from typing import Any
 
+from coord.aliases import Duration, required, to_seconds
 from coord.protocol.limits import KIB
 from coord.recipes.blobs import Blob, BlobStore
 from coord.workers.codecs.codec import Codec, Undecodable
@@ -50,13 +51,14 @@ class LargeValues(BlobStore, Codec):
         digest = data[:_HASH_BYTES].hex()
         return self.read(Blob(digest, int.from_bytes(data[_HASH_BYTES:]), digest))
 
-    def delete_older(self, *, days: float) -> int:
-        """Delete the values that were last stored more than so long ago; return their number.
+    def delete_older(self, age: Duration | None = None, *, days: float | None = None) -> int:
+        """Delete the values last stored more than `age` or `days` ago; return their number.
 
         Raises:
             StorageUnavailable: some may have been deleted.
         """
-        return self.delete_where(_is_value, before_unix_s=time.time() - days * 86_400)
+        age_s = required("age", to_seconds("age", age, None if days is None else days * 86_400))
+        return self.delete_where(_is_value, before_unix_s=time.time() - age_s)
 
 
 def _is_value(name: str) -> bool:

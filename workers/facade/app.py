@@ -9,11 +9,11 @@ class App(Registry, Schedules):
 
         app = App()
 
-        @app.job(queue="mail", attempts_max=3)
+        @app.job(queue="mail", max_attempts=3)
         def send(to: str, body: str = "") -> int: ...
 
         handle = send.enqueue("ann@example.org")  # from anywhere
-        handle.result(timeout_s=30)  # once a worker has run it
+        handle.result(timeout=30)  # once a worker has run it
 
     Creating an App opens no connection. Methods ending in `_async` are for event loops; the others
     block.

@@ -33,6 +33,7 @@ from coord.workers.app.function import (
     Origin,
 )
 from coord.workers.app.hooks import Hooks, checked_hooks
+from coord.workers.app.plumbing import HidesPlumbing
 from coord.workers.app.running import Runnable
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.codec import Codec
@@ -44,9 +45,10 @@ from coord.workers.jobs.store import JobStore
 R = TypeVar("R")
 
 
-class AppBase:
+class AppBase(HidesPlumbing):
     """The state of `App`, and its life cycle."""
 
+    _plumbing = ("before_start", "borrowed", "find", "new_jobs", "new_jobs_async")
     outer_hooks: ClassVar[tuple[Hooks, ...]] = ()
     """Hooks of all applications of this process, outside their own; for instrumentation."""
 

@@ -20,6 +20,7 @@ from typing import (
 
 from attrs import evolve
 
+from coord.aliases import Duration, to_seconds
 from coord.client.event_loop import refuse_to_stop_loop
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call, Sending, hooked
@@ -96,6 +97,7 @@ class Producer(AppBase):
         self,
         handles: Iterable[AsyncJobHandle[R]],
         *,
+        timeout: Duration | None = None,
         timeout_s: float | None = None,
         as_ended: bool = False,
         progress: bool = False,
@@ -106,7 +108,7 @@ class Producer(AppBase):
 
         Args:
             handles: the jobs.
-            timeout_s: the maximum time for all jobs together; after that, each job that has not
+            timeout: the maximum time for all jobs together; after that, each job that has not
                 ended is yielded with a TimeoutError. None for no limit.
             as_ended: yield each job as it ends, instead of in the order given.
             progress: draw a progress bar on standard error, if that is a terminal.
@@ -114,6 +116,7 @@ class Producer(AppBase):
         Raises:
             CoordError: during the iteration, if the cluster cannot be asked.
         """
+        timeout_s = to_seconds("timeout", timeout, timeout_s)
         given = list(handles)
         if (body := self._body()) is not None:
             ids = [handle.id for handle in given]
@@ -132,6 +135,7 @@ class Producer(AppBase):
         self,
         handles: Iterable[JobHandle[R]],
         *,
+        timeout: Duration | None = None,
         timeout_s: float | None = None,
         as_ended: bool = False,
         progress: bool = False,
@@ -141,6 +145,7 @@ class Producer(AppBase):
         Raises:
             Misuse: an event loop runs in this thread, which this call would stop.
         """
+        timeout_s = to_seconds("timeout", timeout, timeout_s)
         refuse_to_stop_loop("app.results()", "`async for each in app.results_async(handles)`")
         given = list(handles)
         if (body := self._body()) is not None:

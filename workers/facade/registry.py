@@ -19,6 +19,7 @@ from typing import (
 
 from attrs import evolve
 
+from coord.aliases import Duration, required, to_ms
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature
 from coord.workers.app.batching import DeclaringBatch, batch_function, checked_batching
@@ -178,7 +179,8 @@ class Registry(Producer):
         /,
         *,
         size: int,
-        wait_ms: int,
+        wait: Duration | None = None,
+        wait_ms: int | None = None,
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
@@ -193,7 +195,8 @@ class Registry(Producer):
         /,
         *,
         size: int,
-        wait_ms: int,
+        wait: Duration | None = None,
+        wait_ms: int | None = None,
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
@@ -207,7 +210,8 @@ class Registry(Producer):
         /,
         *,
         size: int,
-        wait_ms: int,
+        wait: Duration | None = None,
+        wait_ms: int | None = None,
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
@@ -226,7 +230,7 @@ class Registry(Producer):
             item: a class or function that makes an item from the arguments of one job. A first
                 parameter of type Context gets the context of that job.
             size: the most jobs in one call, 1 to 10,000.
-            wait_ms: how long a job waits for others, from when it was enqueued or due; at most an
+            wait: how long a job waits for others, from when it was enqueued or due; at most an
                 hour.
             name: as for `job`.
             run_in: as for `job`.
@@ -238,6 +242,7 @@ class Registry(Producer):
             Misuse: as for `job`; or the function is durable or does not take one list, or all
                 its jobs have the same order key.
         """
+        wait_ms = required("wait", to_ms("wait", wait, wait_ms))
         given = JobOptions().changed(options)
         hopeless, batching = (
             _error_types(no_retry_for),

@@ -8,10 +8,12 @@ serves to decide, to explain, and to find the time at which the clock alone can 
 
 import datetime
 from collections.abc import Callable, Iterator
-from typing import Literal, TypeAlias
+from datetime import timedelta
+from typing import TYPE_CHECKING, Literal, TypeAlias
 
 import msgspec
 
+from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.errors import ErrorCode, error_from
 from coord.old_names.renamed import add_old_names
 from coord.recipes.gates.condition_tree import DEPTH_MAX as DEPTH_MAX
@@ -24,7 +26,7 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.relative_time import parse_relative, relative_text
 
 PARTS_MAX = 100  # leaves per condition
-QueuePlace = Literal["ready", "held", "later", "parked", "dead", "done", "claimable"]
+QueuePlace = Literal["ready", "running", "held", "later", "parked", "dead", "done", "claimable"]
 
 
 # --- conditions -----------------------------------------------------------------------------------
@@ -55,12 +57,24 @@ class QueueSize(msgspec.Struct, frozen=True, tag="queue", forbid_unknown_fields=
     at_least: int
     place: QueuePlace = "ready"
 
+    def __post_init__(self) -> None:
+        if self.place == "running":  # stored as the value of State.RUNNING
+            msgspec.structs.force_setattr(self, "place", "held")
 
-class Waited(msgspec.Struct, frozen=True, tag="waited", forbid_unknown_fields=True):
-    """A job has been ready or parked in a queue for so many milliseconds, since it was due."""
+
+class Waited(
+    msgspec.Struct, metaclass=AliasedMeta, frozen=True, tag="waited", forbid_unknown_fields=True
+):
+    """A job has been ready or parked in a queue for a `duration`, since it was due."""
 
     queue: str
     for_ms: int
+    if TYPE_CHECKING:
+        duration: Duration = ALIAS
+
+        def __init__(
+            self, queue: str, for_ms: int | timedelta = ..., *, duration: Duration = ...
+        ) -> None: ...
 
 
 class Drained(msgspec.Struct, frozen=True, tag="drained", forbid_unknown_fields=True):
@@ -69,19 +83,23 @@ class Drained(msgspec.Struct, frozen=True, tag="drained", forbid_unknown_fields=
     queue: str
 
 
-class PipelineDone(msgspec.Struct, frozen=True, tag="pipeline", forbid_unknown_fields=True):
+class PipelineDone(
+    msgspec.Struct, metaclass=AliasedMeta, frozen=True, tag="pipeline", forbid_unknown_fields=True
+):
     """Another pipeline has ended.
 
     Attributes:
         pipeline: its id, or a name. A name means the pipeline of that name that was started last,
             once none of that name is running.
         well: whether it must have succeeded.
-        within_ms: it counts only for so long after its end; 0 for as long as it is stored.
+        within: it counts only for so long after its end; 0 for as long as it is stored.
     """
 
     pipeline: str
     well: bool = True
     within_ms: int = 0
+    if TYPE_CHECKING:
+        within: Duration = ALIAS
 
 
 class JobThere(msgspec.Struct, frozen=True, tag="job", forbid_unknown_fields=True):
@@ -145,7 +163,8 @@ def condition_text(condition: Condition) -> str:
         case Size(stage, at_least, well):
             return f"at least {at_least} jobs of stage {stage} ended{' well' if well else ''}"
         case QueueSize(queue, at_least, place):
-            return f"at least {at_least} jobs {place} in queue {queue}"
+            label = "running" if place == "held" else place
+            return f"at least {at_least} jobs {label} in queue {queue}"
         case Waited(queue, for_ms):
             return f"a job has waited {duration_text(for_ms)} in queue {queue}"
         case Drained(queue):

@@ -7,11 +7,12 @@ gate/history/NAME/SEQ        its history, oldest event first              value:
 queue/Q/shut/gate-NAME       exists while the gate keeps queue Q closed
 """
 
-from typing import Literal, TypeVar, get_args
+from typing import Any, Literal, TypeVar, cast, get_args
 
 import msgspec
 from attrs import frozen
 
+from coord.aliases import from_data
 from coord.errors import ErrorCode, error_from
 from coord.old_names.renamed import add_old_names
 from coord.recipes.gates.condition_tree import refuse_namesakes
@@ -181,7 +182,7 @@ def parse_condition(text: str | bytes) -> Condition:
         Misuse: the text is not a condition; the message says where it is wrong.
     """
     try:
-        found: Condition = msgspec.json.decode(text, type=Condition)
+        found: Condition = from_data(msgspec.json.decode(text), cast("Any", Condition))
     except (msgspec.MsgspecError, RecursionError) as error:
         raise error_from(ErrorCode.INVALID_OPTION, f"no condition: {error}") from None
     return found

@@ -4,8 +4,11 @@ Every change is one transaction. If its answer is lost, the call raises MaybeDon
 no harm, except that `open` and `shut` are then recorded twice.
 """
 
+from datetime import timedelta
+
 from attrs import frozen
 
+from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind, KeyValue
@@ -235,17 +238,24 @@ class GateStore:
                 return
         raise Contended
 
-    async def wait(self, name: str, timeout_s: float | None = None) -> GateState:
+    async def wait(
+        self,
+        name: str,
+        timeout_s: float | timedelta | None = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> GateState:
         """Wait until a gate is open, with a watch, and return its state.
 
         Args:
             name: the name of the gate.
-            timeout_s: how long to wait at most, in seconds; None for any time.
+            timeout: how long to wait at most; None for any time.
 
         Raises:
             TimeoutError: the gate is still closed.
             UnknownGate: there is no such gate, or it was deleted.
         """
+        timeout_s = to_seconds("timeout", timeout, timeout_s)
         async with time_limit(timeout_s, f"gate {name} has not opened"):
             return await self._wait(name)
 

@@ -483,7 +483,7 @@ async def replay(site: Site, job_id: JobId, by: str = "") -> None:
         found = await find_surely(site, job_id)
         if found.state is not State.DEAD or found.job is None:
             raise NotReplayable(
-                f"job {job_id} is {found.state.value}; only dead jobs can be replayed"
+                f"job {job_id} is {found.state.label}; only dead jobs can be replayed"
             )
         move, keys = await resuming(site, found), FlowKeys(site.places, job_id)
         noted = [keys.noting(act(site, "retry", by))] if found.job.is_durable else []

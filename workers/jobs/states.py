@@ -14,10 +14,20 @@ class State(Enum):
     PARKED = "parked"  #: waits for a limit, or for a worker that can run it
     READY = "ready"  #: may be claimed
     HELD = "held"  #: claimed by a worker
+    RUNNING = HELD  #: the same; keys, JSON and metrics call it "held"
     DONE = "done"  #: succeeded
     DEAD = "dead"  #: has failed for good; can be replayed
     CANCELLED = "cancelled"  #: cancelled by request
     EXPIRED = "expired"  #: was not started in time
+
+    @property
+    def label(self) -> str:
+        """Its name for people; `State(label)` is the state again."""
+        return "running" if self is State.HELD else self.value
+
+    @classmethod
+    def _missing_(cls, value: object) -> "State | None":
+        return cls.HELD if value == "running" else None
 
 
 class Transition(Enum):

@@ -7,8 +7,10 @@ key: with `WhenTaken.KEEP`, the second call returns the id of the first job.
 """
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
+from datetime import timedelta
 from functools import cache, partial
 
+from coord.aliases import Duration, to_ms, to_seconds
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
@@ -57,7 +59,9 @@ class JobStore:
         job: Job,
         priority: int = PRIORITY_DEFAULT,
         when_taken: WhenTaken = WhenTaken.REJECT,
-        wait_max_ms: int = 0,
+        wait_max_ms: int | timedelta = 0,
+        *,
+        max_wait: Duration | None = None,
     ) -> JobId:
         """Enqueue one job, in one transaction, or two if its queue is under a limit.
 
@@ -66,7 +70,7 @@ class JobStore:
             job: the job; the caller must set its `created_unix_ms`.
             priority: 0 to 9; a higher one runs sooner.
             when_taken: what to do if its unique key is taken.
-            wait_max_ms: with `DEBOUNCE`, the job is due at the latest so long after the first of
+            max_wait: with `DEBOUNCE`, the job is due at the latest so long after the first of
                 the calls it stands for; 0 for no maximum.
 
         Returns:
@@ -78,6 +82,7 @@ class JobStore:
             Misuse: the name of the queue or the priority is invalid, or the job cannot be encoded.
             MaybeDone: the job may have been enqueued; see the module.
         """
+        wait_max_ms = to_ms("max_wait", max_wait, wait_max_ms, 0)
         new = NewJob(queue, job, priority, when_taken, wait_max_ms)
         job_id = await enqueue.enqueue(self.site, new)
         if when_taken not in (WhenTaken.KEEP, WhenTaken.DEBOUNCE):  # it may be an old one
@@ -124,7 +129,11 @@ class JobStore:
             return await waits.wait(self.site, job_id)
 
     def endings(
-        self, job_ids: Iterable[JobId | str], timeout_s: float | None = None
+        self,
+        job_ids: Iterable[JobId | str],
+        timeout_s: float | timedelta | None = None,
+        *,
+        timeout: Duration | None = None,
     ) -> AsyncGenerator[list[Told], None]:
         """Wait for many jobs; yield their endings in batches, as they become known.
 
@@ -133,7 +142,7 @@ class JobStore:
 
         Args:
             job_ids: the jobs.
-            timeout_s: the maximum time for all jobs together; None for no limit.
+            timeout: the maximum time for all jobs together; None for no limit.
 
         Returns:
             An iterator of lists of pairs: the index of a job in `job_ids`, and its ending. Instead
@@ -143,6 +152,7 @@ class JobStore:
         Raises:
             CoordError: during the iteration, if the cluster cannot be asked.
         """
+        timeout_s = to_seconds("timeout", timeout, timeout_s)
         return collect(self._waits, [*map(_parsed, job_ids)], timeout_s)
 
     @recorded("job")

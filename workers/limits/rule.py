@@ -9,10 +9,12 @@ unless that has a rule of its own, or fits a longer pattern.
 
 import re
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 import msgspec
 from attrs import frozen
 
+from coord.aliases import ALIAS, AliasedMeta, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.decoding import UNREADABLE
@@ -28,13 +30,13 @@ _WILDCARD = re.compile(r"\*(\.|\Z)")  # any other * is plain text
 _PLACEHOLDER = re.compile(r"\{[^\W\d]\w*\}")
 
 
-class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
+class Limit(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True):
     """The rule of a limit.
 
     Attributes:
         concurrency: number of jobs that may be ready or running at once; 0 for any number.
-        rate: number of jobs that start per `period_ms`; 0 for any number.
-        period_ms: the period of `rate`.
+        rate: number of jobs that start per `period`; 0 for any number.
+        period: the period of `rate`.
         burst: number of jobs that start at once after a quiet time; 0 for what the rate allows in
             50 ms, but at least 1.
     """
@@ -43,6 +45,8 @@ class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
     rate: int = 0
     period_ms: int = 1_000
     burst: int = 0
+    if TYPE_CHECKING:
+        period: Duration = ALIAS
 
     @property
     def burst_max(self) -> int:
@@ -142,7 +146,9 @@ _kept_decoder = msgspec.json.Decoder(_Kept)
 
 def encode_rule(rule: Limit, user: str = "") -> bytes:
     """Return a rule as stored, with the user who sets it, if any."""
-    return _encoder.encode(_Kept(rule.concurrency, rule.rate, rule.period_ms, rule.burst, user))
+    return _encoder.encode(
+        _Kept(rule.concurrency, rule.rate, rule.period_ms, rule.burst, set_user=user)
+    )
 
 
 def decode_rule(value: bytes) -> Limit | None:

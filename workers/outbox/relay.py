@@ -10,6 +10,7 @@ from typing import Any, Self
 
 from attrs import frozen
 
+from coord.aliases import Duration, to_ms, to_seconds
 from coord.errors import CoordError
 from coord.protocol.limits import MIB
 from coord.workers.jobs.job import DAY_MS, JobId
@@ -46,7 +47,14 @@ class Relay:
     """
 
     def __init__(
-        self, outbox: Outbox, database: Any, *, every_s: float = 1.0, receipts_ms: int = DAY_MS
+        self,
+        outbox: Outbox,
+        database: Any,
+        *,
+        every: Duration | None = None,
+        every_s: float = 1.0,
+        receipts: Duration | None = None,
+        receipts_ms: int = DAY_MS,
     ) -> None:
         """Prepare; nothing is opened.
 
@@ -55,13 +63,15 @@ class Relay:
             database: a URL such as "postgresql://host/shop", "mysql://…", "sqlite:///shop.db" or
                 "django:ALIAS"; an engine of SQLAlchemy; or a function that returns a new blocking
                 connection.
-            every_s: the pause after finding no row, or after an error. A database cannot tell of a
+            every: the pause after finding no row, or after an error. A database cannot tell of a
                 commit without slowing all commits down.
-            receipts_ms: for so long after its deletion, a restored row is not enqueued again.
+            receipts: for so long after its deletion, a restored row is not enqueued again.
 
         Raises:
             Misuse: `database` is none of these, or its library is not installed.
         """
+        every_s = to_seconds("every", every, every_s, 1.0)
+        receipts_ms = to_ms("receipts", receipts, receipts_ms, DAY_MS)
         self.relayed = 0
         self._app, self._table = outbox.app, outbox.table
         self._outbox = outbox

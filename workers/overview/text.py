@@ -65,14 +65,25 @@ def parts(overview: Overview, rates: Rates, now_unix_ms: int) -> Iterator[Part]:
     """Yield the tables that have rows, the most important rows first."""
     busiest = sorted(overview.queues, key=lambda queue: (-_weight(queue), queue.name))
     rows = [_queue_row(queue, rates) for queue in busiest]
-    columns = ("queue", *(state.value for state in QUEUE_STATES), "ended/s", "shut by")
+    columns = ("queue", *(state.label for state in QUEUE_STATES), "ended/s", "shut by")
     yield from _part("queues", columns, rows, overview.queues_count)
     rows = [_error_row(group, now_unix_ms) for group in overview.errors]
     yield from _part(
         "errors", ("error", "job", "queue", "dead", "retrying", "last"), rows, len(rows)
     )
     rows = [_worker_row(worker, rates, now_unix_ms) for worker in overview.workers]
-    columns = ("worker", "host", "queues", "slots", "held", "done", "failed", "ended/s", "up", "")
+    columns = (
+        "worker",
+        "host",
+        "queues",
+        "slots",
+        "running",
+        "done",
+        "failed",
+        "ended/s",
+        "up",
+        "",
+    )
     yield from _part("workers", columns, rows, len(rows))
     rows = [_running_row(overview, *each, now_unix_ms) for each in _running(overview.workers)]
     columns = ("running", "job", "attempt", "worker", "for", "progress", "")

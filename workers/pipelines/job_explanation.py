@@ -57,7 +57,7 @@ class JobExplanation(msgspec.Struct, frozen=True):
 
     def lines(self) -> Iterator[str]:
         """Yield the explanation as text."""
-        yield f"job {self.id} is {self.state}"
+        yield f"job {self.id} is {State(self.state).label}"
         for reason in self.reasons:
             yield f"  {reason.words}"
             yield from (f"    {line}" for line in reason.details)
@@ -154,7 +154,7 @@ async def order_reason(site: Site, found: Found) -> Reason | None:
     before = (await site.client.get(line, range_end=own, count_only=True)).count
     first = await find(site, first_id)
     words = f"order key {limit.removeprefix(ORDER_LIMITS)} has {before} jobs before it"
-    words += f"; the first, {first_id}, is {first.state.value if first else 'gone'}"
+    words += f"; the first, {first_id}, is {first.state.label if first else 'gone'}"
     if first is not None and first.state is State.DEAD:
         words += ": retry or delete it"
     return Reason("order", words, before, name=first_id)

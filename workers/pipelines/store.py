@@ -7,8 +7,9 @@ has a key.
 """
 
 from collections.abc import AsyncIterator, Callable, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 
+from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Put, TxnOp
@@ -158,17 +159,24 @@ class PipelineStore:
             start = reply.kvs[-1].key + b"\0"
         return found[:limit]
 
-    async def wait(self, pipeline: str, timeout_s: float | None = None) -> Run:
+    async def wait(
+        self,
+        pipeline: str,
+        timeout_s: float | timedelta | None = None,
+        *,
+        timeout: Duration | None = None,
+    ) -> Run:
         """Wait until a pipeline has ended, with a watch, and return its final progress.
 
         Args:
             pipeline: the id of the pipeline.
-            timeout_s: how long to wait at most, in seconds; None for any time.
+            timeout: how long to wait at most; None for any time.
 
         Raises:
             TimeoutError: the pipeline has not ended; it continues.
             UnknownPipeline: there is no such pipeline, or it was deleted.
         """
+        timeout_s = to_seconds("timeout", timeout, timeout_s)
         async with time_limit(timeout_s, f"pipeline {pipeline} has not ended"):
             return await self._wait(pipeline)
 

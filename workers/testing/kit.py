@@ -19,7 +19,8 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
-from coord.recipes.face import Face
+from coord.aliases import Duration, milliseconds, to_seconds
+from coord.recipes.face import Face, wrap
 from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient
 from coord.workers.app.hooks import enter_process
@@ -100,6 +101,7 @@ class Kit(_Common):
         app: App,
         *,
         start: str = START,
+        patience: Duration | None = None,
         patience_s: float = PATIENCE_S,
         check_flows: bool = True,
     ) -> None:
@@ -108,11 +110,12 @@ class Kit(_Common):
         Args:
             app: the application, which uses the kit while that is entered.
             start: the initial time in ISO 8601 format, in UTC unless it has an offset.
-            patience_s: how many real seconds a coroutine job may wait for something outside the
+            patience: how long, in real time, a coroutine job may wait for something outside the
                 kit.
             check_flows: whether to check that durable functions do the same at each replay. Each
                 one that returns is then replayed once more.
         """
+        patience_s = to_seconds("patience", patience, patience_s, PATIENCE_S)
         self._app = app
         self._start = start
         self._patience_s = patience_s
@@ -152,6 +155,7 @@ class Kit(_Common):
 
     def advance(
         self,
+        by: Duration = 0,
         *,
         days: float = 0,
         hours: float = 0,
@@ -164,7 +168,7 @@ class Kit(_Common):
         Raises:
             StillRunning: as for `run`.
         """
-        by_ms = _all_ms(days, hours, minutes, seconds, ms)
+        by_ms = _all_ms(by, days, hours, minutes, seconds, ms)
         self._driver.drive(self._world.advance(by_ms))
 
     def jobs(self, queue: str | None = None, state: State | None = None) -> list[Found]:
@@ -178,7 +182,7 @@ class Kit(_Common):
     @property
     def client(self) -> Face:
         """A blocking client of the store."""
-        return Face(self._portal, self._world.client)
+        return wrap(self._portal, self._world.client)
 
     @property
     def schedules(self) -> "blocking.ScheduleStore":
@@ -204,7 +208,7 @@ class Kit(_Common):
         return cast("blocking.GateStore", self._face(GateStore))
 
     def _face(self, kind: Callable[[LocalClient, Places, Timer], object]) -> Face:
-        return Face(self._portal, _made(kind, self._world))
+        return wrap(self._portal, _made(kind, self._world))
 
     def _wait_for(self, work: Coroutine[Any, Any, R]) -> R:
         return self._driver.drive(self._world.answered(work))
@@ -224,10 +228,12 @@ class AsyncKit(_Common):
         app: App,
         *,
         start: str = START,
+        patience: Duration | None = None,
         patience_s: float = PATIENCE_S,
         check_flows: bool = True,
     ) -> None:
         """Prepare; see `Kit`."""
+        patience_s = to_seconds("patience", patience, patience_s, PATIENCE_S)
         self._app = app
         self._start = start
         self._patience_s = patience_s
@@ -259,6 +265,7 @@ class AsyncKit(_Common):
 
     async def advance(
         self,
+        by: Duration = 0,
         *,
         days: float = 0,
         hours: float = 0,
@@ -267,7 +274,7 @@ class AsyncKit(_Common):
         ms: int = 0,
     ) -> None:
         """See `Kit.advance`."""
-        await self._world.advance(_all_ms(days, hours, minutes, seconds, ms))
+        await self._world.advance(_all_ms(by, days, hours, minutes, seconds, ms))
 
     async def jobs(self, queue: str | None = None, state: State | None = None) -> list[Found]:
         """See `Kit.jobs`."""
@@ -317,5 +324,11 @@ def _made(kind: Callable[[LocalClient, Places, Timer], S], world: KitWorld) -> S
     return kind(world.client, world.app.places, world.timer)
 
 
-def _all_ms(days: float, hours: float, minutes: float, seconds: float, ms: int) -> int:
-    return round(1000 * (((days * 24 + hours) * 60 + minutes) * 60 + seconds)) + ms
+def _all_ms(
+    by: Duration, days: float, hours: float, minutes: float, seconds: float, ms: int
+) -> int:
+    return (
+        round(1000 * (((days * 24 + hours) * 60 + minutes) * 60 + seconds))
+        + ms
+        + milliseconds("by", by)
+    )

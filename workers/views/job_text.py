@@ -36,7 +36,7 @@ def job_json(found: Found) -> dict[str, Any]:
 def job_row(found: Found) -> tuple[object, ...]:
     """Return a job's row of a listing: id, state, name, attempt, created, further details."""
     created = when(found.created_unix_ms)
-    state = found.state.value
+    state = found.state.label
     return str(found.id), state, found.name, found.attempt, created, _remark(found)
 
 
@@ -46,7 +46,7 @@ JOB_COLUMNS = ("id", "state", "name", "attempt", "created", "")
 def job_lines(found: Found) -> Iterator[str]:
     """Yield the details of a job, line by line."""
     yield f"job       {found.id}"
-    yield f"state     {found.state.value}"
+    yield f"state     {found.state.label}"
     yield f"name      {found.name}"
     yield f"priority  {found.id.priority}"
     yield f"attempt   {found.attempt}" + (f" of {found.job.attempts_max}" if found.job else "")

@@ -6,10 +6,12 @@ import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from attrs import field, frozen
 from attrs.validators import and_, ge, le, matches_re
 
+from coord.aliases import ALIAS, Duration, aliased
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.queue_patterns import check_queue_or_pattern
@@ -72,8 +74,18 @@ PLACES_OF_APP = Places()
 _TAG = re.compile(r"[^\s,]+")
 
 
+if TYPE_CHECKING:
+
+    @frozen(kw_only=True)
+    class _CrewSettingsAliases:
+        cancel_grace: Duration = ALIAS
+else:
+    _CrewSettingsAliases = object
+
+
+@aliased
 @frozen
-class CrewSettings:
+class CrewSettings(_CrewSettingsAliases):
     """Settings of a worker's child processes.
 
     Attributes:
@@ -83,7 +95,7 @@ class CrewSettings:
         child_memory_bytes_max: a child that uses more memory than this after a job is replaced; 0
             for never.
         child_memory_bytes_hard: limit for the address space of a child; 0 for none.
-        cancel_grace_ms: how long a job may continue after it was asked to end; then it is killed.
+        cancel_grace: how long a job may continue after it was asked to end; then it is killed.
         include: more modules with jobs, besides those that the application includes.
         logs_json: whether the output of jobs goes to the worker's log as lines of JSON.
     """
@@ -110,8 +122,21 @@ def _name(instance: object, attribute: object, value: str) -> None:
     check_name("worker", value)
 
 
+if TYPE_CHECKING:
+
+    @frozen(kw_only=True)
+    class _WorkerSettingsAliases:
+        ttl: Duration = ALIAS
+        grace: Duration = ALIAS
+        hand_back: Duration = ALIAS
+        cleanup: Duration = ALIAS
+else:
+    _WorkerSettingsAliases = object
+
+
+@aliased
 @frozen
-class WorkerSettings:
+class WorkerSettings(_WorkerSettingsAliases):
     """Settings of a worker.
 
     Attributes:
@@ -122,15 +147,15 @@ class WorkerSettings:
             else of the longest pattern that it fits.
         fair: claim from all queues evenly; if not, from the first one that has jobs, and evenly
             from those of one pattern.
-        ttl_ms: time to live of its session: after so long without a renewal, its jobs go to other
-            workers; at least 100.
-        grace_s: how long running jobs may continue when the worker is told to stop.
+        ttl: time to live of its session: after so long without a renewal, its jobs go to other
+            workers; at least 100 ms.
+        grace: how long running jobs may continue when the worker is told to stop.
         tags: labels for people.
         places: the keys of its space. Default: the space of the application.
         steward: whether it may become the steward.
-        hand_back_s: how long it tries to return jobs when it ends; after that, they return when its
+        hand_back: how long it tries to return jobs when it ends; after that, they return when its
             lease expires.
-        cleanup_s: how long jobs may clean up after the grace time, and after them the hooks of
+        cleanup: how long jobs may clean up after the grace time, and after them the hooks of
             their processes; then they are killed.
         only_steward: it needs no queue, and also wakes durable functions without knowing any.
     """

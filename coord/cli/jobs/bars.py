@@ -114,7 +114,7 @@ class Lines:
         """Print that the job has ended; with several jobs, also how many have ended."""
         self._sum.end(job, state)
         summed = f" ({self._sum})" if self._sum.total > 1 else ""
-        click.echo(f"{job} {state.value}{summed}", err=True)
+        click.echo(f"{job} {state.label}{summed}", err=True)
 
 
 class Drawn:

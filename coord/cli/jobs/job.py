@@ -31,7 +31,7 @@ from coord.workers.views.job_text import (
     job_row,
 )
 
-_STATES = [state.value for state in State]
+_STATES = [*(state.label for state in State), State.HELD.value]
 _ORDER = (
     State.HELD,
     State.READY,
@@ -139,10 +139,10 @@ async def list_(
     \b
     Example:
         coord job list
-        coord job list mail --state held --watch
+        coord job list mail --state running --watch
         coord job list mail --state dead -w json
     """
-    wanted = [state for state in _ORDER if not states or state.value in states]
+    wanted = [state for state in _ORDER if not states or state in map(State, states)]
 
     def is_wanted(found: Found) -> bool:
         job = found.job
@@ -184,8 +184,8 @@ async def cancel(
 ) -> None:
     """Cancel jobs: waiting jobs at once, running jobs by a request to their workers.
 
-    Prints each id with its state: cancelled, held (its worker was asked to stop it), or its earlier
-    final state. A durable function first undoes its work.
+    Prints each id with its state: cancelled, running (its worker was asked to stop it), or its
+    earlier final state. A durable function first undoes its work.
 
     \b
     Example:
@@ -245,4 +245,4 @@ def _print_state(job_id: JobId, state: State, form: Format) -> None:
     if form is Format.JSON:
         print_json({"id": str(job_id), "state": state.value})
     else:
-        click.echo(f"{job_id} {state.value}")
+        click.echo(f"{job_id} {state.label}")

@@ -22,7 +22,7 @@ from coord.workers.jobs.tracebacks import headline
 from coord.workers.views.job_text import job_json, when
 
 COUNTED = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
-COLUMNS = ("queue", *(state.value for state in COUNTED), "limit", "shut by")
+COLUMNS = ("queue", *(state.label for state in COUNTED), "limit", "shut by")
 _PURGED = [state.value for state in State if state is not State.HELD]
 
 
@@ -84,7 +84,7 @@ async def show(store: JobStore, form: Format, name: str, watch: bool) -> None:
             _print_views([view], form)
             return
         for state in COUNTED:
-            click.echo(f"{state.value:9} {view.counts[state]}")
+            click.echo(f"{state.label:9} {view.counts[state]}")
         if view.limit:
             click.echo(f"limit     {view.limit}")
         for why, said in sorted(view.shut.items()):

@@ -54,7 +54,17 @@ async def list_(store: JobStore, form: Format) -> None:
     if form is Format.JSON:
         print_json([_json(each) for each in found])
     elif form is Format.TABLE:
-        columns = ("worker", "host", "pid", "queues", "slots", "held", "done", "failed", "ending")
+        columns = (
+            "worker",
+            "host",
+            "pid",
+            "queues",
+            "slots",
+            "running",
+            "done",
+            "failed",
+            "ending",
+        )
         print_table((*columns, "functions"), map(_row, found))
     else:
         for each in found:

@@ -122,8 +122,12 @@ def test_a_copy_is_checked_by_the_application_and_keeps_hidden_values(browser):
         "times"
         in browser.post("/api/jobs/start", 400, **body, args=shown | {"times": "x"})["error"]
     )
-    copy = browser.post("/api/jobs/start", **body, args=shown | {"to": "bob"})["id"]
+    copy = browser.post(
+        "/api/jobs/start", **body, args=shown | {"to": "bob"}, options={"hard_limit": 2}
+    )["id"]
     found = browser.call(lambda: browser.jobs.find(copy))
+    assert found.job.hard_limit_ms == 2_000
+    assert browser.get("/api/jobs?state=running")["jobs"] == []
     assert (found.args, found.tags) == (args | {"to": "bob"}, ("vip",))
     assert (found.id.queue, found.id.priority, found.job.attempts_max) == ("mail", 7, 9)
 

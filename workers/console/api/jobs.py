@@ -298,8 +298,12 @@ def _match_of(request: Request) -> Match:
     }
     if query.get("order", "newest") != "newest":
         raise Misuse("order: only newest is possible", ErrorCode.INVALID_OPTION)
-    if unknown := set(query.getlist("state")) - {state.value for state in State}:
-        states = ", ".join(state.value for state in State)
+    if (
+        unknown := set(query.getlist("state"))
+        - {state.label for state in State}
+        - {State.HELD.value}
+    ):
+        states = ", ".join(state.label for state in State)
         detail = f"no job has the state {min(unknown)!r:.100}; there are {states}"
         raise Misuse(f"{detail}. A job that has failed for good is dead", ErrorCode.INVALID_OPTION)
     fields |= {name: query.getlist(name) for name in ("queue", "state") if name in query}

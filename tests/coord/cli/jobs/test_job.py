@@ -313,3 +313,20 @@ def test_a_job_without_a_name_is_refused(coord_command: Any) -> None:
     result = coord_command("job", "submit", "", "a=1")
     assert result.exit_code == 2
     assert "name of its function" in result.stderr
+
+
+def test_a_job_takes_the_standard_flags_and_is_listed_as_running(coord_command: Any) -> None:
+    flags = ("--queue", "mail", "--max-attempts", "2", "--result-ttl", "0", "--header", "a=b=c")
+    job = job_of(coord_command, submitted(coord_command, "send", *flags))
+    assert (job.attempts_max, job.result_ttl_ms, job.headers) == (2, 0, {"a": "b=c"})
+
+    async def claim() -> None:
+        client = coord_command.cluster.client()
+        lease = (await client.grant(ttl=60)).lease
+        await HandWorker(client, lease, coord_command.store.places).take("mail")
+
+    asyncio.run(claim())
+    for state in ("running", "held"):
+        listing = ("job", "list", "mail", "--state", state)
+        assert " running " in coord_command(*listing).stdout
+        assert '"held"' in coord_command(*listing, "-w", "json").stdout

@@ -1,5 +1,6 @@
 """What Django promises of a backend, and what coord adds; run by Django's own test runner."""
 
+import dataclasses
 import socket
 import unittest
 from datetime import UTC, datetime, timedelta
@@ -96,6 +97,16 @@ class Results(InKit, SimpleTestCase):
     @unittest.skipIf(django.VERSION < (6, 1), "the decorator passes options on from Django 6.1")
     def test_the_decorator_takes_options_of_coord(self):
         assert call_of(root.task(attempts_max=9)(tasks.echo.func)).options.attempts_max == 9
+
+    def test_a_task_takes_every_option_in_either_spelling(self):
+        plain = {
+            each.name: getattr(tasks.shaky, each.name)
+            for each in dataclasses.fields(root.base.Task)
+        }
+        task = type(tasks.shaky)(**plain, max_attempts=9, hard_limit=2, headers={"a": "b"})
+        options = call_of(task.using(priority=1), order=1).options
+        assert (options.attempts_max, options.hard_limit_ms) == (9, 2_000)
+        assert options.headers == {"a": "b"}
 
     def test_unknown_and_foreign_ids_are_refused(self):
         other = tasks.query_in_thread.options(delay_ms=1000).enqueue().id

@@ -35,7 +35,7 @@ def fail(how):
 
 
 @task(takes_context=True)
-@job_options(attempts_max=3, backoff=Backoff(1), unique=Unique(), limits="order.{kwargs[order]}")
+@job_options(max_attempts=3, backoff=Backoff(1), unique=Unique(), limits="order.{kwargs[order]}")
 def shaky(context, order):
     if context.attempt < 3:
         raise ValueError(context.attempt)

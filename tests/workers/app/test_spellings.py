@@ -1,0 +1,109 @@
+"""The standard spellings do what the ones with units do."""
+
+import pydoc
+from datetime import UTC, datetime, timedelta
+
+import msgspec
+import pytest
+
+from coord.errors import Misuse
+from coord.workers import (
+    App,
+    Backoff,
+    Context,
+    Flow,
+    Job,
+    Kit,
+    Limit,
+    Order,
+    QueueSize,
+    Retry,
+    Snooze,
+    State,
+    Unique,
+    Waited,
+    blocking,
+)
+from coord.workers.gates.gate import parse_condition
+from coord.workers.jobs.options import JobOptions, options_from_data, with_options
+from coord.workers.jobs.order import with_order
+
+HOUR = timedelta(hours=1)
+HOUR_MS = 3_600_000
+
+
+def test_a_job_is_delayed_and_retried_by_timedeltas() -> None:
+    app, attempts = App(), []
+
+    @app.job(max_attempts=2, delay_ms=1)
+    def fail(ctx: Context) -> None:
+        attempts.append((ctx.attempt, ctx.max_attempts))
+        raise Retry(after=HOUR)
+
+    with Kit(app) as kit:
+        handle = fail.options(delay=HOUR).enqueue()
+        kit.advance(HOUR - timedelta(seconds=1))
+        assert attempts == []
+        kit.advance(HOUR)
+        assert attempts == [(1, 2)]
+        kit.advance(2)
+        assert handle.wait(timeout=HOUR).state is State.DEAD
+        assert isinstance(app.jobs, blocking.JobStore)
+        assert isinstance(kit.limits, blocking.LimitStore)
+
+
+def test_values_are_equal_in_either_spelling() -> None:
+    assert Backoff(base=0.5, max=HOUR) == Backoff(500, max_ms=HOUR_MS)
+    assert Unique(window=HOUR) == Unique(window_ms=HOUR_MS)
+    assert Limit(rate=1, period=HOUR) == Limit(rate=1, period_ms=HOUR_MS)
+    assert Snooze(HOUR).after_ms == Snooze(after=3600).after_ms == Snooze(HOUR_MS).after_ms
+    written = parse_condition('{"type": "waited", "queue": "q", "duration": 3600}')
+    assert written == Waited("q", HOUR) == Waited("q", HOUR_MS)
+
+
+@pytest.mark.parametrize(
+    ("options", "cause"),
+    [
+        ({"delay": 1, "delay_ms": 1000}, "delay is given twice"),
+        ({"max_attempts": 0}, "max_attempts 0"),
+        ({"max_attempts": HOUR}, "max_attempts"),
+        ({"delay": -HOUR}, "delay"),
+        ({"delay": 1e308}, "delay"),
+        ({"hard_limit": None}, "hard_limit"),
+        ({"retries": 3}, "no option 'retries'.*max_attempts"),
+        ({"backoff": {"bas": 1}}, "backoff.*bas"),
+        ({"at": "tomorrow"}, "at: "),
+    ],
+)
+def test_a_wrong_option_is_refused_by_name(options: dict[str, object], cause: str) -> None:
+    with pytest.raises(Misuse, match=cause):
+        JobOptions().changed(options_from_data(options))
+
+
+def test_options_can_be_written_as_json() -> None:
+    data = {"at": "2030-01-01T00:00:00Z", "backoff": {"base": 2}, "unique": {"window": 3600}}
+    assert options_from_data(data) == {
+        "at": datetime(2030, 1, 1, tzinfo=UTC),
+        "backoff": Backoff(2_000),
+        "unique": Unique(window=HOUR),
+    }
+
+
+def test_other_limits_leave_the_order_key_of_a_stored_job() -> None:
+    job = Job("f", limits=with_order(("old",), Order("k")))
+    assert with_options(job, {"limits": ["new"]}).limits == with_order(("new",), Order("k"))
+    with pytest.raises(Misuse, match="no option 'delay' here"):
+        with_options(job, {"delay": 1})
+
+
+def test_running_is_stored_as_held() -> None:
+    assert State("running") is State.RUNNING is State("held")
+    assert msgspec.json.decode(b'"running"', type=State).value == "held"
+    assert b'"held"' in msgspec.json.encode(QueueSize("q", 1, "running"))
+
+
+@pytest.mark.parametrize(("cls", "name"), [(App, "borrowed"), (Flow, "say"), (Flow, "conduct")])
+def test_plumbing_is_callable_but_not_advertised(cls: type, name: str) -> None:
+    assert callable(getattr(cls, name))
+    assert name not in dir(cls) + dir(object.__new__(cls))
+    assert f" {name}(" not in pydoc.plain(pydoc.render_doc(cls))
