@@ -130,7 +130,7 @@ class FlowLink:
 
     def __init__(self, context: "JobContext", run: int, job: Job, send: Send) -> None:
         self.id, self.attempt, self.job = context.id, context.attempt, job
-        self.request_stop: Callable[[bytes], None] | None = None
+        self.hear: Callable[[bytes], None] | None = None
         self.is_over = False
         self._context = context
         self._run = run
@@ -164,7 +164,7 @@ class FlowLink:
 
     def deliver(self, body: bytes) -> None:
         """Pass a message of the worker to the function, if that still runs."""
-        if (hear := self.request_stop) is not None:
+        if (hear := self.hear) is not None:
             hear(body)
 
     def cut(self) -> None:
