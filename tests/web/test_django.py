@@ -23,7 +23,7 @@ def manage(start, tmp_path):
 
 def test_the_backend_passes_its_cases(manage, tmp_path):
     manage("test", "shop.cases")
-    assert "Ran 16 tests" in (tmp_path / "log").read_text()
+    assert "Ran 17 tests" in (tmp_path / "log").read_text()
 
 
 def test_declaring_a_task_opens_no_socket_even_before_django_is_set_up(start, tmp_path):

@@ -111,7 +111,7 @@ async def show_job(request: Request) -> dict[str, Any]:
     details = job_json(found)
     details["run"] = redacted(found.job and run_of(found.job))
     if details["job"] is not None:
-        details["job"]["headers"].pop(RUN, None)  # it has the parameters as one text
+        details["job"].get("headers", {}).pop(RUN, None)  # it has the parameters as one text
     is_cut = False
     for part, value in (("job", "args"), ("ending", "args"), ("ending", "result")):
         if details[part] is not None:
