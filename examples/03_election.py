@@ -9,8 +9,8 @@ from coord.recipes import Election
 async def main() -> None:
     async with aio.connect() as client:
         election = Election(client, "examples/office/")
-        async with client.session(ttl_ms=5000) as second_session:
-            async with client.session(ttl_ms=5000) as first_session:
+        async with client.session(ttl=5) as second_session:
+            async with client.session(ttl=5) as first_session:
                 first = await election.campaign(first_session, "first")
                 print("elected: first")
                 waiting = asyncio.create_task(election.campaign(second_session, "second"))

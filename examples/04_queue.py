@@ -13,13 +13,13 @@ async def main() -> None:
         for body in ("one", "two", "three"):
             await queue.put(body)
 
-        careless_session = await client.session(ttl_ms=5000)
+        careless_session = await client.session(ttl=5)
         careless = Consumer(queue, careless_session, "careless")
         (lost,) = await careless.take()
         print("careless holds", lost.body.decode())
         await careless_session.close()  # it "dies": the item is back in its place in line
 
-        async with client.session(ttl_ms=5000) as session:
+        async with client.session(ttl=5) as session:
             careful = Consumer(queue, session, "careful")
             for item in await careful.take(10):
                 await careful.complete(item, {"length": len(item.body)})

@@ -15,8 +15,8 @@ async def main() -> None:
         small = Instance("10.0.0.2:80")
 
         async with registry.follow("search") as instances:
-            async with registry.register("search", small, ttl_ms=5000):
-                async with registry.register("search", big, ttl_ms=5000):
+            async with registry.register("search", small, ttl=5):
+                async with registry.register("search", big, ttl=5):
                     await instances.until(lambda: len(instances.living) == 2)
                     for instance in await registry.lookup("search"):
                         print(instance.address, dict(instance.metadata))

@@ -23,7 +23,7 @@ async def main() -> None:
                 print(seen.name, seen.what.value, seen.value.decode())
 
             # A process that dies stops renewing its lease; this one never renews it at all.
-            lease = (await client.grant(ttl_ms=300)).lease
+            lease = (await client.grant(ttl=0.3)).lease
             await client.put(PREFIX + "n2", "doomed", lease=lease)
             for _ in range(2):
                 seen = await sightings.get()

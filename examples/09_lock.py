@@ -10,12 +10,12 @@ async def main() -> None:
     async with aio.connect() as client:
         lock = Lock(client, "examples/lock")
         write = [ops.put("examples/written-under-lock", "something")]
-        doomed = await client.session(ttl_ms=5000)
-        async with client.session(ttl_ms=5000) as ann, client.session(ttl_ms=5000) as bob:
+        doomed = await client.session(ttl=5)
+        async with client.session(ttl=5) as ann, client.session(ttl=5) as bob:
             lost = await lock.acquire(doomed)
             print("trying, bob gets it:", await lock.try_acquire(bob) is not None)
             try:
-                await lock.acquire(bob, timeout_ms=50)
+                await lock.acquire(bob, timeout=0.05)
             except StillHeld:
                 print("bob waited for a while, and left the line")
 

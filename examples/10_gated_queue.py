@@ -9,7 +9,7 @@ PREFIX = "examples/gated/"
 
 
 async def main() -> None:
-    async with aio.connect() as client, client.session(ttl_ms=5000) as session:
+    async with aio.connect() as client, client.session(ttl=5) as session:
         await client.delete(PREFIX, prefix=True)
         queue = Queue(client, PREFIX + "queue/")
         for body in ("parse", "link"):

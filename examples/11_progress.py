@@ -21,7 +21,7 @@ def show(board: Board) -> None:
 
 async def main() -> None:
     async with aio.connect() as client, Board(client, PREFIX) as board:
-        first, second = await client.session(ttl_ms=5000), await client.session(ttl_ms=5000)
+        first, second = await client.session(ttl=5), await client.session(ttl=5)
         async with (
             Reporter(client, first, PREFIX, by="w1") as of_first,
             Reporter(client, second, PREFIX, by="w2") as of_second,

@@ -27,7 +27,7 @@ async def main() -> None:
             await client.txn([share.guard()], [ops.put(f"examples/lines/{share.item}", "...")])
             await asyncio.Event().wait()  # here it would read lines, until the machine moves
 
-        first, second = (Partitioner(client, PREFIX, name, ttl_ms=5000) for name in ("c1", "c2"))
+        first, second = (Partitioner(client, PREFIX, name, ttl=5) for name in ("c1", "c2"))
         async with Live(client, PREFIX + "claims/") as claims:
             for number in range(1, 5):
                 await first.add(f"10.0.0.{number}")  # anybody may, at any time

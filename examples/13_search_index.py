@@ -22,7 +22,7 @@ async def main() -> None:
             return "all that can be found"
 
         async def search(name: str) -> Built:
-            async with client.session(ttl_ms=5000) as session:
+            async with client.session(ttl=5) as session:
                 return await build.take_part(session, lambda office: compute(name, office), name)
 
         doomed = asyncio.create_task(search("s1"))

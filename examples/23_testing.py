@@ -1,6 +1,7 @@
 """Jobs tested without a cluster: the kit runs them here, and time passes when the test says so."""
 
 import logging
+from datetime import timedelta
 
 from coord.workers import App, Context, Cron, Job, Kit, Limit, Schedule, Snooze, State, Stuck
 
@@ -8,7 +9,7 @@ app = App()
 sent: list[str] = []
 
 
-@app.job(queue="mail", attempts_max=3)
+@app.job(queue="mail", max_attempts=3)
 def send(to: str) -> str:
     sent.append(to)
     return f"letter to {to}"
@@ -24,7 +25,7 @@ async def invite(ctx: Context, names: list[str]) -> int:
 @app.job
 def ask(ctx: Context) -> str:
     if len(sent) < 8:
-        raise Snooze(3_600_000)
+        raise Snooze(timedelta(hours=1))
     return "enough"
 
 
@@ -56,7 +57,7 @@ def try_again(kit: Kit) -> None:
 
 
 def wait_in_line(kit: Kit) -> None:
-    kit.limits.set("queue.mail", Limit(rate=1, period_ms=60_000, burst=1))
+    kit.limits.set("queue.mail", Limit(rate=1, period=timedelta(minutes=1), burst=1))
     app.enqueue_many(send.call(name) for name in ("kim", "lee"))
     kit.run()
     print("parked by the limit:", kit.counts("mail")[State.PARKED])

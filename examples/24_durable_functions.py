@@ -182,7 +182,7 @@ def bill(flow: Flow, tenant: str, month: Month) -> None:
 
 async def buy(order: int) -> str:
     """10. The handler of a web framework: a second click gets the same job."""
-    return await (await fulfil.enqueue_async(order)).result(timeout_s=20)
+    return await (await fulfil.enqueue_async(order)).result(timeout=20)
 
 
 async def click_twice() -> None:

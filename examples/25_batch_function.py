@@ -2,6 +2,7 @@
 
 import logging
 from dataclasses import dataclass
+from datetime import timedelta
 
 from coord.workers import App, JobFailed, Kit, NoRetry
 
@@ -16,7 +17,7 @@ class Page:
     text: str
 
 
-@app.batch(Page, size=100, wait_ms=2000)
+@app.batch(Page, size=100, wait=timedelta(seconds=2))
 def index(pages: list[Page]) -> list[int | Exception]:
     print("a call of", len(pages))
     return [len(page.text.split()) or NoRetry(f"{page.url} is empty") for page in pages]

@@ -10,6 +10,6 @@ except ImportError:  # before Django 6
 
 
 @task
-@job_options(attempts_max=5)
+@job_options(max_attempts=5)
 def ship(order):
     Order.objects.filter(id=order).update(state="shipped")
