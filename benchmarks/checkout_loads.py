@@ -13,10 +13,16 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import count
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from benchmarks import compare_etcd, compare_gateway, compare_jobs, workloads
-from benchmarks.coord_cluster import CoordCluster
-from benchmarks.job_systems import coord_jobs
+if TYPE_CHECKING or Path("benchmarks").is_dir():
+    from benchmarks import compare_etcd, compare_gateway, compare_jobs, workloads
+    from benchmarks.coord_cluster import CoordCluster
+    from benchmarks.job_systems import coord_jobs
+else:  # a checkout of 0.3.0 or older
+    from tests.bench import compare_etcd, compare_gateway, compare_jobs, workloads
+    from tests.bench.coord_cluster import CoordCluster
+    from tests.bench.job_systems import coord_jobs
 
 Figures = dict[str, float]
 Loads = dict[str, Callable[[], Figures]]
