@@ -1,0 +1,7 @@
+"""The write-ahead log and the snapshots of a node, on disk.
+
+interfaces, threaded              what a node asks of its storage, and the threads that do it
+wal, log, snapshot_files          the opened data folder, and writing to it
+segment, record, items, snapshot  the file formats
+recovery, scrub, salvage          opening after a crash, finding damage, reading what is left
+"""

@@ -6,6 +6,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 EMPTY_WORDS = {"util", "utils", "helper", "helpers", "manager", "managers", "misc", "common"}
+MAP_ROW = re.compile(r"^ *(\w+/?(?:, \w+/?)*)  +\S", re.MULTILINE)
 
 
 def test_no_module_is_named_by_an_empty_word(sources: list[Any]) -> None:
@@ -35,6 +36,21 @@ def test_every_module_opens_with_its_purpose(sources: list[Any]) -> None:
         if words is None and not is_marker:
             silent.append(source.path)
     assert silent == []
+
+
+def test_the_map_of_a_package_names_modules_that_exist(
+    sources: list[Any], project_files: list[str]
+) -> None:
+    known = {name for path in project_files for name in (path, path.rpartition("/")[0])}
+    gone = [
+        f"{source.path}: {name}"
+        for source in sources
+        if (folder := source.path.removesuffix("__init__.py")) != source.path
+        for row in MAP_ROW.findall(ast.get_docstring(source.tree) or "")
+        for name in re.findall(r"\w+", row)
+        if not {f"{folder}{name}", f"{folder}{name}.py"} & known
+    ]
+    assert gone == []
 
 
 def test_every_test_is_named_by_a_sentence(sources: list[Any]) -> None:

@@ -1,0 +1,8 @@
+"""The child process of a worker: the only place where the code of jobs runs.
+
+sequential, concurrent  the two runners: one job at a time, or several
+attempt, batch          one call of a job function, from encoded job to outcome
+channel                 the pipes to the worker
+capture, log_lines      what jobs print and log
+process, programs       the state of the process, and the programs that jobs start
+"""

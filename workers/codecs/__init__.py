@@ -1,1 +1,6 @@
-"""Codecs change arguments and results on their way to the cluster: chain.py applies them."""
+"""Codecs change arguments and results on their way to the cluster.
+
+codec                                  the interface, and its errors
+chain                                  applies the codecs of an application in order
+compression, encryption, large_values  the built-in codecs
+"""

@@ -3,6 +3,11 @@
     from coord.workers.gates import AllOf, Gate, GateStore, QueueSize, Signal
 
 Names are imported on first use.
+
+gate, conditions  what a gate is, and what it can wait for
+evaluation        evaluates a condition at one revision
+store             `GateStore`, for programs
+chore             the steward opens and closes the gates
 """
 
 from coord.lazy_names import lazy_names

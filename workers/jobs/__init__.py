@@ -1,1 +1,11 @@
-"""Jobs: what one is (`job`), its keys, its changes of state (`transitions`), and the store."""
+"""Jobs in the store: the base of the job framework. Read the first three rows first.
+
+job, options                    a job as stored, and the table of its options
+keys                            the layout of all keys
+states, transitions             the states of a job, and each change as a transaction (no I/O)
+store                           `JobStore`, the front of the next three rows
+enqueue, debounce, spawns       creating jobs
+lookup, listing, search, waits  reading jobs, and waiting for their end
+cancellation, wakeup, purge     changing and removing jobs
+features, functions             what the living workers support, for rolling upgrades
+"""

@@ -3,6 +3,13 @@
     from coord.workers.pipelines import Collect, ForEach, Pipeline, PipelineStore, Stage
 
 Names are imported on first use, because a worker needs only few of them.
+
+spec, checks             the definition of a pipeline, and its validation
+run, keys                its stored progress
+store, start             `PipelineStore`, for programs
+plan                     decides the next step (no I/O)
+chore, stepper, release  the steward carries it out, and enqueues the jobs of a stage
+results, explanation     what stages returned, and what they wait for
 """
 
 from coord.lazy_names import lazy_names

@@ -1,0 +1,9 @@
+"""Schedules: jobs and pipelines that the steward starts once for each due time.
+
+schedule, checks, keys  a schedule, its validation, and its keys
+times, calendar         the due times of a rule (no I/O)
+store, edits            `ScheduleStore`, and edits with their history
+plan                    decides the next step of a schedule (no I/O)
+chore, firing           the steward's loop, and the transaction for each decision
+runs, manual_runs       the history of runs; runs on request and backfills
+"""

@@ -1,0 +1,6 @@
+"""The steward: the elected worker that does the cluster-wide background work, as chores.
+
+steward      the election, and running the chores during a term
+chore        what chores are built from, also those of limits, gates, pipelines and schedules
+due, spawns  the chores for due times and for pending spawns
+"""

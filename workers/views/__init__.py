@@ -1,1 +1,6 @@
-"""Jobs, schedules, pipelines and gates as text and JSON, for commands and the console alike."""
+"""Text and JSON forms that commands and the console share.
+
+job_text, flow_text       jobs, and the journals of durable functions
+schedule_text, run_text   schedules, and their runs and backfills
+pipeline_text, gate_text  pipelines and gates
+"""

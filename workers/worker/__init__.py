@@ -1,0 +1,10 @@
+"""The worker process: it claims jobs and records their outcomes, but never runs their code.
+
+worker, settings        the process, which starts a new session when one is lost
+session                 joins the parts below, which a job passes in this order
+fetcher, offers         claim jobs, or have them assigned while idle
+gatherer                collects the jobs of batch functions
+dispatcher, child_pool  run claimed jobs in child processes
+settlement, committer   turn outcomes into transactions, and send them
+canceller, shutdown     end jobs early
+"""
