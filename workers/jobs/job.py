@@ -189,6 +189,8 @@ class Job(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True
         metered: whether it was last admitted under a rate, so that its worker reports its start.
         was_claimed: whether a worker has claimed it and given it up without an attempt.
         lost: how many of its `tries` were lost with their workers, and are not yet in `history`.
+        in_line_revision: since when it is ready or parked, if it has moved between the two and a
+            gate may need to know; else 0.
     """
 
     name: str
@@ -222,6 +224,7 @@ class Job(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True
     metered: bool = False
     was_claimed: bool = False
     lost: int = 0
+    in_line_revision: int = 0
     if TYPE_CHECKING:
         max_attempts: int = ALIAS
         soft_limit: Duration = ALIAS

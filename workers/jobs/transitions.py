@@ -12,6 +12,7 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.errors import CoordError, Misuse
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import (
     Compare,
@@ -34,6 +35,7 @@ from coord.workers.jobs.job import (
     encode_ending,
     encode_job,
     encode_record,
+    enqueued_revision,
     rank,
 )
 from coord.workers.jobs.keys import Places, QueuePlaces
@@ -335,6 +337,29 @@ def into_line(
     return steps
 
 
+_MARKS_BYTES = 128  # what admitting or parking a job may add to it
+
+
+def in_line_since(kv: KeyValue, job: Job) -> int:
+    """Return the revision since which a job with the key `kv` is ready or parked."""
+    if kv.claims:  # it has returned from a lost worker
+        return kv.mod_revision
+    if job.limits and not job.in_line_revision and not _has_room_for_marks(kv):
+        return enqueued_revision(kv.key.rpartition(b"/")[2])
+    return job.in_line_revision or kv.create_revision
+
+
+def _staying_in_line(kv: KeyValue, job: Job) -> Job:
+    """Return a job that keeps its `in_line_since` under a new key."""
+    if not _has_room_for_marks(kv):
+        return job
+    return msgspec.structs.replace(job, in_line_revision=in_line_since(kv, job))
+
+
+def _has_room_for_marks(kv: KeyValue) -> bool:
+    return len(kv.value) + _MARKS_BYTES <= VALUE_BYTES_MAX
+
+
 def limits_of(job: Job, queue: str, *, queue_limited: bool) -> tuple[str, ...]:
     """Return the limits of a job, depending on whether its whole queue is under a limit now."""
     own = tuple(limit for limit in job.limits if limit != queue_limit(queue))
@@ -417,10 +442,12 @@ def admit_if(
     unchanged: Iterable[Compare],
     *,
     metered: bool = False,
+    gated: bool = False,
 ) -> Move:
     """Return the step of `admit`, given the conditions on which the decision is based.
 
-    With `metered`, its entries are PENDING until its worker reports the start.
+    With `metered`, its entries are PENDING until its worker reports the start. With `gated`, it
+    keeps its `in_line_since`, by which a gate knows the members of a batch.
 
     Raises:
         Misuse: the job is too large to be marked as metered.
@@ -428,7 +455,8 @@ def admit_if(
     # Built without the checks of `ops`, which cost a tenth of an admission: the store has accepted
     # the value, and keys with these names.
     ready, name, value = places.queue(job_id.queue).ready, job_id.encode(), kv.value
-    if metered != job.metered:
+    if gated or metered != job.metered:
+        job = _staying_in_line(kv, job) if gated else job
         value = encode_job(msgspec.structs.replace(job, metered=metered))
     steps: list[TxnOp] = [DeleteRange(kv.key), Put(ready + job_id.item.encode(), value)]
     for waiting, admitted in _entry_prefixes(places, job.limits):
@@ -463,6 +491,7 @@ def revoke(places: Places, job_id: JobId, kv: KeyValue, job: Job, limits: tuple[
     The job itself now counts the attempts lost with workers, because the store counts them only
     for the old key.
     """
+    job = _staying_in_line(kv, job)
     counted = msgspec.structs.replace(job, tries=job.tries + kv.claims, lost=job.lost + kv.claims)
     return Move(
         (ops.modified(kv.key, "==", kv.mod_revision),),
@@ -493,7 +522,7 @@ def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limit
     at, item = places.queue(job_id.queue), job_id.item.encode()
     fresh = msgspec.structs.replace(
         job, tries=0, snoozes=0, started_unix_ms=0, due_unix_ms=0, expires_unix_ms=0,
-        was_claimed=False, lost=0,
+        was_claimed=False, lost=0, in_line_revision=0,
     )  # fmt: skip
     steps = into_line(places, job_id, fresh, queue_limited=queue_limited)
     steps += order.entering(places, job_id, job)
@@ -669,7 +698,7 @@ def put_back(
 
 def _given_up(job: Job, attempt: int) -> Job:
     """Return a job as it waits again after a claim for `attempt`, which is not counted."""
-    marked = msgspec.structs.replace(job, tries=attempt - 1, was_claimed=True)
+    marked = msgspec.structs.replace(job, tries=attempt - 1, was_claimed=True, in_line_revision=0)
     try:
         encode_job(marked)
     except Misuse:  # a job of the maximum size has no room for the mark
@@ -681,7 +710,7 @@ def put_off(places: Places, job_id: JobId, job: Job, worker: str, token: int, du
     """Return the step that lets a held job wait until `due_ms` (Unix), with the value `job`."""
     at, item, name = places.queue(job_id.queue), job_id.item.encode(), str(job_id).encode()
     key = at.held_by(worker) + item
-    waiting = msgspec.structs.replace(job, due_unix_ms=due_ms)
+    waiting = msgspec.structs.replace(job, due_unix_ms=due_ms, in_line_revision=0)
     guards: tuple[Compare, ...] = (
         ops.created(key, "==", token),
         ops.missing(places.cancel(job_id)),
