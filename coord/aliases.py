@@ -20,6 +20,7 @@ from typing import Any, TypeAlias, TypeVar, cast
 import msgspec
 import msgspec.inspect
 
+from coord.durations import parse_ms
 from coord.errors import ErrorCode, Misuse
 
 Duration: TypeAlias = timedelta | float
@@ -244,12 +245,50 @@ class AliasedMeta(msgspec.StructMeta):
 
 
 def from_data(data: object, kind: type[T]) -> T:
-    """Like `msgspec.convert`, for what people write: structs at any depth may use aliases.
+    """Like `msgspec.convert`, for what people write: see `resolved_names`, at any depth.
 
     Raises:
         msgspec.ValidationError: the data is not of this type; the message names the place.
     """
-    return msgspec.convert(_resolved(data, _type_info(kind), "$"), kind)
+    return msgspec.convert(resolved_data(data, kind), kind)
+
+
+def resolved_data(data: object, kind: object) -> Any:
+    """Return the data that `from_data` converts, which still tells what was left out."""
+    return _resolved(data, _type_info(kind), "$")
+
+
+def resolved_names(given: Mapping[Any, Any], fields: tuple[str, ...]) -> dict[str, Any]:
+    """Return what people have written in the names and units of some fields.
+
+    Names may be aliases, in any case and with hyphens. Durations may be texts, such as "5m".
+
+    Raises:
+        Misuse: a name is unknown or given twice, or a duration is none.
+    """
+    aliases, named = _aliases_of(fields), {}
+    for key, value in given.items():
+        name = key if key in fields else field_name(key)
+        if name not in fields and name not in aliases.fields:
+            known = ", ".join(alias_of(each) or each for each in fields)
+            raise Misuse(f"unknown field `{key}`; there are {known}", ErrorCode.INVALID_OPTION)
+        if name in named:
+            raise _given_twice(name)
+        is_duration = isinstance(value, str) and unit_of(aliases.fields.get(name, ""))
+        named[name] = _seconds_in(name, value) if is_duration else value
+    return aliases.resolve(named)
+
+
+def field_name(written: object) -> str:
+    """Return the name that people mean by "Max-Attempts"."""
+    return str(written).strip().lower().replace("-", "_").replace(" ", "_")
+
+
+def _seconds_in(name: str, text: str) -> float:
+    if (ms := parse_ms(text)) is None:
+        detail = f"{name} {text!r:.100}: write a duration such as 90s, 5m, 2h or 1d"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return ms / 1000
 
 
 _type_info: Callable[[Any], msgspec.inspect.Type] = functools.cache(msgspec.inspect.type_info)
@@ -262,16 +301,23 @@ def _resolved(data: object, kind: msgspec.inspect.Type | None, path: str) -> obj
         case dict() | list(), msgspec.inspect.UnionType(types=choices):
             for choice in choices:
                 data = _resolved(data, choice, path)
+        case str(), msgspec.inspect.LiteralType(values=words):
+            return field_name(data) if field_name(data) in words else data
+        case str(), msgspec.inspect.EnumType(cls=members):
+            return next((each.value for each in members if each.value == field_name(data)), data)
         case list() as items, msgspec.inspect.CollectionType(item_type=inner):
             return [_resolved(item, inner, f"{path}[{at}]") for at, item in enumerate(items)]
         case dict() as values, msgspec.inspect.DictType(value_type=inner):
             return {key: _resolved(each, inner, f"{path}.{key}") for key, each in values.items()}
         case dict() as values, msgspec.inspect.StructType(fields=fields, tag=tag) as struct:
-            if tag is not None and values.get(struct.tag_field, tag) != tag:
-                return data
-            types = {field.encode_name: field.type for field in fields}
+            types: dict[str, Any] = {field.encode_name: field.type for field in fields}
+            if struct.tag_field is not None:
+                tags = [values[key] for key in values if field_name(key) == struct.tag_field]
+                if [field_name(each) for each in tags] != [field_name(tag)]:
+                    return data
+                types[struct.tag_field] = msgspec.inspect.LiteralType((str(tag),))
             try:
-                values = _aliases_of(tuple(types)).resolve(values)
+                values = resolved_names(values, tuple(types))
             except Misuse as error:
                 raise msgspec.ValidationError(f"{error} - at `{path}`") from None
             return {key: _resolved(values[key], types.get(key), f"{path}.{key}") for key in values}

@@ -1,4 +1,28 @@
-"""Writes durations for people."""
+"""Writes durations for people, and reads theirs."""
+
+import re
+
+_UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1_000, "ms": 1}
+_PART = re.compile(
+    r"([0-9]{1,12}(?:\.[0-9]+)?)\s*(ms|d(?:ays?)?|h(?:ours?)?|m(?:inutes?|in)?|s(?:econds?|ec)?)\s*"
+)
+
+
+def parse_ms(text: str) -> int | None:
+    """Return the milliseconds of "90s", "1h30m" or "2 days"; None if it is no such text."""
+    text = text.strip().lower()
+    if not text or _PART.sub("", text):
+        return None
+    parts = _PART.findall(text)
+    return round(
+        sum(float(count) * _UNITS_MS.get(unit, _UNITS_MS[unit[0]]) for count, unit in parts)
+    )
+
+
+def exact_text(ms: int) -> str:
+    """Return a duration in the largest unit that loses nothing: "90m"."""
+    unit = next(unit for unit, size_ms in _UNITS_MS.items() if ms % size_ms == 0) if ms else "s"
+    return f"{ms // _UNITS_MS[unit]}{unit}"
 
 
 def span_text(ms: float) -> str:

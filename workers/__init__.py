@@ -63,6 +63,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.pipelines.spec": "Collect ForEach Pipeline Stage",
         "coord.workers.pipelines.store": "PipelineStore",
         "coord.workers.schedules.runs": "RunRecord",
+        "coord.workers.schedules.calendar": "Calendar",
         "coord.workers.schedules.schedule": (
             "Backfill CatchUp Cron Every Once Overlap Schedule ScheduleRule schedule_for"
         ),

@@ -13,6 +13,7 @@ from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.transitions import queue_limit
+from coord.workers.reconcile.kind import record_key
 from coord.workers.schedules.keys import SchedulePlaces
 
 
@@ -60,9 +61,9 @@ def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     """May run jobs and be the steward, but not edit schedules."""
     _check_no(queues)
     schedules = SchedulePlaces(Places(space))
-    low = space
+    declared, low = record_key(Places(space), "schedule"), space
     given = list(viewer(space))
-    for closed in sorted((schedules.specs, schedules.histories)):
+    for closed in sorted((schedules.specs, schedules.histories, declared)):
         given.append(permission("write", low, range_end=closed))
         low = prefix_end(closed)
     return (*given, permission("write", low, range_end=prefix_end(space)))

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from coord.durations import parse_ms
 from coord.durations import seconds_text as seconds_text
 from coord.protocol import limits
 
@@ -43,7 +44,7 @@ class LeaseType(click.ParamType):  # type: ignore[type-arg]  # generic only in n
 
 
 class SecondsType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
-    """A time in seconds, with decimals, converted to milliseconds."""
+    """A time in seconds, with decimals, or with units as in "5m", converted to milliseconds."""
 
     name = "seconds"
 
@@ -52,7 +53,7 @@ class SecondsType(click.ParamType):  # type: ignore[type-arg]  # generic only in
         if isinstance(value, int):
             return value
         try:
-            time_ms = round(float(value) * 1000)
+            time_ms = parse_ms(str(value)) or round(float(value) * 1000)
         except (ValueError, OverflowError):
             self.fail(f"{value!r} is not a number of seconds", param, ctx)
         if not 1 <= time_ms <= limits.LEASE_TTL_MS_MAX:

@@ -121,7 +121,7 @@ def endpoints_from(
     if isinstance(given, str) and given.strip().lower() == REQUIRED:
         detail = f"{ENDPOINTS_VARIABLE} is {REQUIRED!r}, but no address was given"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
-    parts = given.split(",") if isinstance(given, str) else list(given)
+    parts = given.rstrip(", \t\r\n").split(",") if isinstance(given, str) else list(given)
     if not all(isinstance(part, str) for part in parts):
         raise Misuse(f"addresses must be str, got {given!r:.200}", ErrorCode.INVALID_OPTION)
     addresses = [address for part in parts for address in _addresses(part.strip())]

@@ -13,6 +13,7 @@ from typing import Any
 from coord.old_names.renamed import add_old_names
 
 MOVED = {
+    "coord.workers.console.redaction": "coord.workers.views.redaction",
     "coord.celery.command": "coord.cli.celery",
     "coord.celery.joint": "coord.celery.batch",
     "coord.cli.parent_death": "coord.process.parent_death",

@@ -3,6 +3,8 @@
 function, batching   a declared job function, and one that takes many jobs in a call
 arguments            checks and converts arguments, with `pydantic_types` and `json_form`
 call, stages         a call with its options, as a job or as part of a pipeline
+catalog              declarations for those who know only a name, with `published` and `shapes`
+pipeline_data        a pipeline from a file, completed from the catalog
 handle               the result of an enqueued job
 context, log_fields  what a running job can use
 hooks, running       code around jobs, and a function ready to run within it

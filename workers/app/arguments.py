@@ -13,7 +13,7 @@ import os
 import sys
 import types
 import typing
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from fractions import Fraction
 from numbers import Real
 from pathlib import Path, PurePath
@@ -192,6 +192,23 @@ class Signature:
         for each, value in plain.items():
             self._real(each, value)
         return plain
+
+    def check(self, plain: Mapping[str, object], unseen: Collection[str] = ()) -> None:
+        """Check arguments in plain form, and the names of some whose values are not known yet.
+
+        Raises:
+            BadArguments: one does not match or is missing; the message names it.
+        """
+        for each in (*plain, *unseen):
+            if not self._takes(each):
+                known = ", ".join(self._parameters) or "none"
+                raise BadArguments(
+                    f"{self._name}: got an unexpected argument {each!r}; it takes {known}"
+                )
+        if missing := sorted(self._required - {*plain, *unseen, self._extra}):
+            raise BadArguments(f"{self._name}: missing a required argument: {missing[0]!r}")
+        for each, value in plain.items():
+            self._real(each, value)
 
     def read(self, texts: Mapping[str, str]) -> dict[str, object]:
         """Return arguments from text: "3" becomes a number if the function expects one.

@@ -2,6 +2,7 @@
 
 import base64
 from collections.abc import Mapping
+from datetime import date
 from enum import Enum
 from typing import Any
 
@@ -31,6 +32,8 @@ def as_json(value: Any) -> Any:
             return {str(as_json(key)): as_json(each) for key, each in value.items()}
         case list() | tuple() | set() | frozenset():
             return [as_json(each) for each in value]
+        case date():
+            return value.isoformat()
         case bytes():
             return base64.b64encode(value).decode()
         case _:

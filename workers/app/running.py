@@ -30,12 +30,13 @@ from coord.workers.app.context import (
     part_of,
 )
 from coord.workers.app.hooks import Hooks, as_blocking, seeing_calls
+from coord.workers.app.published import with_declaration
 from coord.workers.app.pydantic_types import validator_of
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.codec import StorageUnavailable, Undecodable
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import Job, JobId, own_args
-from coord.workers.jobs.options import options_like
+from coord.workers.jobs.options import JobOptions, options_like
 
 STORAGE_AGAIN_MS = 5_000
 _HASH_CHARS = 8
@@ -55,6 +56,7 @@ class Runnable:
         version: the version of a durable function; 0 for any other.
         codecs: those of its application; with `plain_result`, only for its arguments.
         batch: what a batch function has beside. Then `call` runs one of its jobs.
+        options: the options it is declared with.
     """
 
     run_in: str
@@ -70,14 +72,16 @@ class Runnable:
     plain_result: bool = False
     _wait: Callable[[Coroutine[Any, Any, Any]], Any] = asyncio.run
     batch: BatchFunction | None = None
+    options: JobOptions | None = None
 
     @property
     def parameters(self) -> Parameters:
         """Its parameters, as workers publish them."""
         found, codecs = told(self._signature.parameters), self.codecs.names if self.codecs else ()
-        return msgspec.structs.replace(
+        found = msgspec.structs.replace(
             found, limits=self.limits, version=self.version, codecs=codecs
         )
+        return with_declaration(found, self.options, self._signature) if self.options else found
 
     def call(self, running: Running, args: Mapping[str, object]) -> object:
         """Call the function within the hooks; for an async function, return the coroutine.

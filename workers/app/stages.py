@@ -31,7 +31,7 @@ def listed(*calls: AppCall[Any]) -> tuple[JobTemplate, ...]:
     Raises:
         Misuse: a job has a delay or a time; use a stage for that.
     """
-    made = ((call, _call(call.name, call.options, call.args)) for call in calls)
+    made = ((call, stage_call(call.name, call.options, call.args)) for call in calls)
     return tuple(
         CheckedCall(*msgspec.structs.astuple(each)) if call.checked else each for call, each in made
     )
@@ -50,7 +50,7 @@ def template(job: JobType[..., Any], **args: object) -> JobTemplate:
     Raises:
         Misuse: see `listed`.
     """
-    return _call(job.name, job.default_options, dict(args))
+    return stage_call(job.name, job.default_options, dict(args))
 
 
 def with_hooks(pipeline: Pipeline, hooks: Sequence[Hooks]) -> Pipeline:
@@ -129,7 +129,8 @@ def _hooked(call: JobTemplate, stage: Stage, hooks: Sequence[Hooks]) -> JobTempl
     return listed(shown)[0]
 
 
-def _call(name: str, options: JobOptions, args: dict[str, object]) -> JobTemplate:
+def stage_call(name: str, options: JobOptions, args: dict[str, object]) -> JobTemplate:
+    """Return the job of a stage with these options; see `listed`."""
     if options.delay_ms or options.at is not None:
         detail = f"{name}: a job of a pipeline has no delay or time of its own"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)

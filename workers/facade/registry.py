@@ -303,7 +303,8 @@ class Registry(Producer):
         return name
 
     def _add(self, job: JobType[..., Any], runnable: Runnable) -> JobType[..., Any]:
-        self._jobs[job.name], self._runnables[job.name] = job, runnable
+        self._jobs[job.name] = job
+        self._runnables[job.name] = evolve(runnable, options=job.default_options)
         self._origins[job.name] = Origin.of(job.function)
         return job
 

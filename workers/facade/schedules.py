@@ -1,22 +1,23 @@
 """Declares the schedules of an application."""
 
-from typing import (
-    Any,
-)
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import TYPE_CHECKING, Any, cast
 
-import msgspec
 from attrs import evolve
 
+from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call, hooked
 from coord.workers.app.hooks import Hooks
-from coord.workers.app.stages import changed_calls
-from coord.workers.codecs.chain import Codecs
-from coord.workers.codecs.codec import Undecodable
 from coord.workers.facade.stores import Stores
-from coord.workers.jobs.encoded import is_marked
 from coord.workers.jobs.headers import TRACE_HEADERS
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.schedule import Schedule, When, rule_of, schedule_for
+
+if TYPE_CHECKING:
+    from coord.workers.manifest.store import ManifestStore
+    from coord.workers.reconcile.plan import Change
+    from coord.workers.reconcile.reconciler import Collected
 
 
 class Schedules(Stores):
@@ -31,54 +32,118 @@ class Schedules(Stores):
         zone: str = "UTC",
         by: str = "",
         why: str = "",
+        overwrite: bool = False,
         **settings: Any,
     ) -> int:
         """Enqueue a call, or start a pipeline, whenever it is due.
 
-        Programs can call this at every start: an unchanged schedule stays as it is, and a paused
-        one stays paused unless `paused` is given.
+        Programs can call this at every start. It changes only the settings that have changed since
+        the last call, so what people have edited, paused or removed stays so. Where both have
+        changed one setting, the edit stays, and the conflict is logged and recorded.
 
         Args:
-            name: the name of the schedule; an existing one is replaced.
+            name: the name of the schedule.
             when: a cron line such as "0 3 * * *", a timedelta for an interval, a datetime for a
                 single time, or a rule.
             call: a pipeline, or a job with its options. The overlap policy replaces its unique key.
-            zone: the time zone of a cron line.
+            zone: the time zone of the rule, its calendar and its runs.
             by: who changes the schedule, for the history; by default, the user of the cluster or
                 of this process.
             why: the reason, for the history.
-            settings: `overlap`, `catch_up`, `jitter_ms` and other fields of Schedule.
+            overwrite: also undo the edits of people; a pause only if `paused` is given.
+            settings: `overlap`, `jitter`, `calendar` and others, as for `ScheduleStore.edit`.
 
         Returns:
-            The current revision of the schedule.
+            The current revision of the schedule; 0 if it stays removed, and inside `applying`.
 
         Raises:
             Misuse: the schedule is invalid, or would never be due; nothing was changed.
         """
-        from coord.workers.schedules.store import ScheduleStore  # late, as in `Stores`
+        from coord.workers.reconcile.reconciler import collect  # late, as in `Stores`
+        from coord.workers.schedules.settings import OF_THE_EDIT, checked_settings, with_settings
 
         rule, hooks = rule_of(when, zone), (*self.hooks, _Untraced()) if self.hooks else ()
         if isinstance(call, Pipeline):
-            schedule = Schedule.of_pipeline(name, self._prepared(call, hooks), rule, **settings)
+            schedule = Schedule.of_pipeline(name, self._prepared(call, hooks), rule)
         else:
             call = evolve(hooked(call, hooks), codecs=call.codecs or self.codecs)
-            schedule = schedule_for(name, rule, call.new_job(0), **settings)
-        store = await self.store()
-        schedules = ScheduleStore(store.client, self.places, self.timer)
-        found = await schedules.get(name)
-        if found is not None and found.schedule.paused and "paused" not in settings:
-            schedule = msgspec.structs.replace(schedule, paused=True)
-        if (
-            found is not None
-            and self.codecs
-            and _same_decoded(self.codecs, found.schedule, schedule)
-        ):
-            schedule = found.schedule  # each encryption gives other bytes
-        return await schedules.set(schedule, by=by, why=why)
+            schedule = schedule_for(name, rule, call.new_job(0))
+        manifests = await self._manifests()
+        kind, why = manifests.schedules, why or settings.get("note", "")
+        stated = checked_settings(
+            {each: settings[each] for each in settings if each not in OF_THE_EDIT}
+        )
+        if again := stated.keys() & {"cron", "every_ms", "at", "job", "args", "pipeline"}:
+            detail = f"schedule {name}: {min(again)} is given by `when` or `call` already"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        schedule = with_settings(name, schedule, stated, kind.catalog)
+        definition = kind.definition(schedule, stated, overwrite=overwrite, by=by, why=why)
+        if collect(definition):
+            return 0
+        await manifests.reconciler.declare(definition)
+        return (await kind.desk.read(name))[1]
 
     def schedule(self, name: str, when: When, call: Call[Any] | Pipeline, **settings: Any) -> int:
         """Enqueue a call whenever it is due, blocking; see `schedule_async`."""
         return self.wait(self.schedule_async(name, when, call, **settings))
+
+    @contextmanager
+    def applying(
+        self, source: str, *, overwrite: bool = False, by: str = "", why: str = ""
+    ) -> Iterator[list["Change"]]:
+        """Declare all schedules, gates and limits of a source in a `with` block.
+
+        Calls of `schedule`, `gates.set` and `limits.set` take effect when the block ends without
+        an exception. What the source had last time and no longer has is then removed. The edits of
+        people stay, as for `schedule`.
+
+        Args:
+            source: a name that no other program or file of this space uses.
+            overwrite, by, why: as for `schedule`.
+
+        Yields:
+            A list that has the changes once the block has ended.
+
+        Raises:
+            Misuse, Refused: something cannot be stored; nothing was changed.
+            Unavailable, MaybeDone: some changes may have been made; repeating makes the rest.
+        """
+        from coord.workers.reconcile.reconciler import collecting
+
+        changes: list[Change] = []
+        with collecting() as collected:
+            yield changes
+        changes += self.wait(self._apply(source, collected, overwrite=overwrite, by=by, why=why))
+
+    @asynccontextmanager
+    async def applying_async(
+        self, source: str, *, overwrite: bool = False, by: str = "", why: str = ""
+    ) -> AsyncIterator[list["Change"]]:
+        """Like `applying`, for `async with`."""
+        from coord.workers.reconcile.reconciler import collecting
+
+        changes: list[Change] = []
+        with collecting() as collected:
+            yield changes
+        changes += await self._apply(source, collected, overwrite=overwrite, by=by, why=why)
+
+    async def _apply(self, source: str, collected: "Collected", **settings: Any) -> list["Change"]:
+        from coord.workers.reconcile.reconciler import collect, log_drift
+
+        own = [each.with_defaults(**settings) for each in collected.sources.pop("", [])]
+        changes = []
+        for name, definitions in {**collected.sources, source: own}.items():
+            if not collect(*definitions, source=name):  # a command may only want to see them
+                changes += await (await self._manifests()).apply(name, definitions, **settings)
+        for change in changes:
+            log_drift(change)
+        return changes
+
+    async def _manifests(self) -> "ManifestStore":
+        from coord.workers.app.catalog import Application, Catalog
+        from coord.workers.manifest.store import ManifestStore
+
+        return ManifestStore(await self.store(), Catalog(cast("Application", self)))
 
 
 class _Untraced(Hooks):
@@ -88,20 +153,3 @@ class _Untraced(Hooks):
         headers = call.options.headers
         kept = {name: headers[name] for name in headers if name not in TRACE_HEADERS}
         return evolve(call, options=evolve(call.options, headers=kept))
-
-
-def _same_decoded(codecs: Codecs, one: Schedule, other: Schedule) -> bool:
-    """Tell whether two schedules have the same arguments, codecs and everything else."""
-
-    def decoded(job: Any, *_: object) -> Any:
-        marks = {name: True for name in job.args if is_marked([name])}
-        return msgspec.structs.replace(job, args=codecs.decode_args(job.name, job.args) | marks)
-
-    def opened(each: Schedule) -> Schedule:
-        pipeline = None if each.pipeline is None else changed_calls(each.pipeline, decoded)
-        return msgspec.structs.replace(each, job=decoded(each.job), pipeline=pipeline)
-
-    try:
-        return opened(one).says_the_same(opened(other))
-    except Undecodable:  # its key is gone, so it has to be replaced
-        return False

@@ -45,7 +45,7 @@ class Stores(AppBase):
         """The schedules, with blocking versions of all methods of ScheduleStore."""
         from coord.workers.schedules.store import ScheduleStore
 
-        return cast("blocking.ScheduleStore", self._facing(ScheduleStore))
+        return cast("blocking.ScheduleStore", self._facing(ScheduleStore, self))
 
     @property
     def pipelines(self) -> "blocking.PipelineStore":

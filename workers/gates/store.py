@@ -12,19 +12,15 @@ from coord.aliases import Duration, to_seconds
 from coord.client import ops
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import EventKind, KeyValue
-from coord.protocol.requests import Compare, TxnOp
+from coord.protocol.requests import Compare
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.errors import UnknownGate
 from coord.workers.gates.chore import changing, forgetting, noting
-from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.gates.conditions import (
     SignalRecord,
     encode_given,
-    is_new,
-    leaves,
-    signal_names_of,
 )
 from coord.workers.gates.evaluation import GateExplanation, explain
 from coord.workers.gates.gate import (
@@ -34,15 +30,16 @@ from coord.workers.gates.gate import (
     GateState,
     check_gate,
     decode,
-    encode,
 )
+from coord.workers.gates.kind import GateKind
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.activity import ActivityLog, recorded
-from coord.workers.jobs.features import Feature, Features
+from coord.workers.jobs.activity import ActivityLog, is_person, recorded
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.waits import time_limit
+from coord.workers.reconcile.kind import Definition
+from coord.workers.reconcile.reconciler import Reconciler, collect
 
 
 @frozen
@@ -54,11 +51,6 @@ class GateStatus:
     spec_kv: KeyValue
     state_kv: KeyValue
     revision: int = 0
-
-    def is_releasing(self, gate: Gate) -> bool:
-        """Tell whether this is the same batch gate, and in the middle of a batch."""
-        is_releasing = gate.rearm == "empty" and self.state.is_open and not self.state.by_hand
-        return is_releasing and self.gate == gate
 
     def guards(self) -> list[Compare]:
         """Return the conditions that the gate is unchanged."""
@@ -75,18 +67,20 @@ class GateStore:
         self._places = GatePlaces(places or Places())
         self._timer = timer or WallTimer()
         self.activity: ActivityLog = ActivityLog(client, places or Places(), self._timer)
+        self._reconciler = Reconciler(client, self._places.space, self.activity)
 
-    @recorded("gate")
-    async def set(self, gate: Gate, by: str = "", *, keep: bool = False) -> None:
-        """Define or redefine a gate: it is then closed, and all its signals are deleted.
+    async def set(self, gate: Gate, by: str = "", *, keep: bool | None = None) -> None:
+        """Define or redefine a gate. Programs can call this at every start.
 
-        Only a batch that an unchanged gate is releasing goes on, as if `keep` were given.
+        A program changes only what it has changed since its last call, so approvals and the edits
+        of people stay. Another condition or queue closes the gate and deletes its signals.
 
         Args:
             gate: the definition.
-            by: who defines it.
-            keep: keep the signals that the new condition still names, and also the state if the
-                condition is unchanged.
+            by: the person who defines it. That replaces the whole definition, as False does below.
+            keep: True keeps the signals that a new condition still names, and also the state if
+                the condition is unchanged. False replaces the definition, closes the gate and
+                deletes its signals, unless it is unchanged and in the middle of a batch.
 
         Raises:
             Misuse: the gate is invalid or can never open; the message says what is wrong.
@@ -95,38 +89,13 @@ class GateStore:
             Contended: there were too many concurrent changes.
         """
         check_gate(gate)
-        space, parts = self._places.space, leaves(gate.condition)
-        if gate.hold_returned or any(map(is_new, parts)):
-            what = f"gate {gate.name!r}"
-            await Features(self._client, space).require(Feature.CONDITIONS, what)
-            await check_pipelines_exist(self._client, space, parts)
-        places, now_unix_ms = self._places, self._timer.now_unix_ms()
-        user = await user_of(self._client)
-        for _ in range(TRIES_MAX):
-            before = await self._find(gate.name)
-            guards = [ops.missing(places.spec(gate.name))] if before is None else before.guards()
-            openings = 0 if before is None else before.state.openings
-            state = GateState(False, now_unix_ms, (), openings=openings)
-            gone: list[TxnOp] = [ops.delete(places.signals(gate.name), prefix=True)]
-            if before is not None and (keep or before.is_releasing(gate)):
-                named = signal_names_of(gate.condition)
-                old = (name for name in signal_names_of(before.gate.condition) if name not in named)
-                gone = [ops.delete(places.signals(gate.name) + name.encode()) for name in old]
-                state = before.state if before.gate.condition == gate.condition else state
-            steps: list[TxnOp] = [
-                ops.put(places.spec(gate.name), encode(gate)),
-                ops.put(places.state(gate.name), encode(state)),
-                *gone,
-                noting(places, gate.name, GateEvent(now_unix_ms, "set", _who(by), user)),
-            ]
-            if before is not None and before.gate.queue not in ("", gate.queue):
-                steps.append(ops.delete(places.shut(before.gate)))
-            if gate.queue and not state.is_open:
-                steps.append(ops.put(places.shut(gate), gate.note))
-            steps += await forgetting(self._client, places, gate.name)
-            if (await self._client.txn(guards, steps)).succeeded:
-                return
-        raise Contended
+        definition = Definition(self._kind(keep), gate.name, gate, overwrite=keep is False, by=by)
+        if keep is not False and not is_person(by):
+            await self._reconciler.declare(definition)
+        elif not collect(definition):
+            await self._replace(gate.name, gate, by, keep=bool(keep))
+            if is_person(by):
+                await self.activity.note("set", "gate", gate.name, by=by)
 
     async def list(self) -> list[tuple[Gate, GateState]]:
         """Return all gates and their states, by name."""
@@ -225,18 +194,7 @@ class GateStore:
             UnknownGate: there is no such gate.
             Contended: there were too many concurrent changes.
         """
-        places = self._places
-        for _ in range(TRIES_MAX):
-            found = await self._find_surely(name)
-            steps: list[TxnOp] = [
-                ops.delete(places.gate(name), prefix=True),
-                ops.delete(places.history(name), prefix=True),
-            ]
-            if found.gate.queue:
-                steps.append(ops.delete(places.shut(found.gate)))
-            if (await self._client.txn(found.guards(), steps)).succeeded:
-                return
-        raise Contended
+        await self._replace(name, None, "", keep=False)
 
     async def wait(
         self,
@@ -258,6 +216,18 @@ class GateStore:
         timeout_s = to_seconds("timeout", timeout, timeout_s)
         async with time_limit(timeout_s, f"gate {name} has not opened"):
             return await self._wait(name)
+
+    def _kind(self, keep: bool | None) -> GateKind:
+        return GateKind(self._client, self._places.space, self._timer, keep)
+
+    async def _replace(self, name: str, gate: Gate | None, by: str, *, keep: bool) -> None:
+        for _ in range(TRIES_MAX):
+            before = await (self._find_surely(name) if gate is None else self._find(name))
+            guards = [ops.missing(self._places.spec(name))] if before is None else before.guards()
+            move = await self._kind(keep).write(name, before.gate if before else None, gate, by, "")
+            if (await self._client.txn([*guards, *move.compare], move.ops)).succeeded:
+                return await self._reconciler.replaced("gate", name, by)
+        raise Contended
 
     async def _wait(self, name: str) -> GateState:
         key = self._places.state(check_name("gate", name))

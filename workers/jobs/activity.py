@@ -74,6 +74,11 @@ class Activity(msgspec.Struct, kw_only=True):
 _collected: ContextVar[list[Activity] | None] = ContextVar("activities", default=None)
 
 
+def is_person(by: str) -> bool:
+    """Tell whether a change is a person's: it names one, or a command or the console makes it."""
+    return bool(by) or _collected.get() is not None
+
+
 class ActivityLog:
     """The log of one space."""
 
@@ -156,7 +161,7 @@ def recorded(kind: str, action: str = "", *, is_rare: bool = False) -> Callable[
             result = await method(store, *args, **named)
             given = dict(zip(names, args, strict=False)) | named
             by = given.get("by") or ""
-            if result is not False and (is_rare or by or _collected.get() is not None):
+            if result is not False and (is_rare or is_person(by)):
                 first = given.pop(names[0])
                 texts = [each for each in (first, result) if isinstance(each, str)]
                 name = texts[0] if texts else first.name

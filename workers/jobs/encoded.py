@@ -31,6 +31,21 @@ def is_marked(args: Iterable[str]) -> bool:
     return any(name.startswith(MARK) for name in args)
 
 
+def split_encoded(args: Mapping[str, object]) -> tuple[dict[str, object], dict[str, str]]:
+    """Return the plain and the encoded arguments of a job, without the marks."""
+    if not is_marked(args):
+        return dict(args), {}
+    encoded = {name: str(value) for name, value in args.items() if is_encoded(value)}
+    plain = (name for name in args if name not in encoded and not name.startswith(MARK))
+    return {name: args[name] for name in plain}, encoded
+
+
+def marks_of(encoded: Iterable[str]) -> dict[str, object]:
+    """Return the marks that a job with these encoded arguments has."""
+    names = {name for text in encoded for name in text[len(START) :].partition(")")[0].split()}
+    return {MARK + name: True for name in sorted(names)}
+
+
 def in_words(names: str) -> str:
     """Return what some codecs have done, for people: "compressed, encrypted (key 3)"."""
     words = (

@@ -9,10 +9,13 @@ from collections.abc import Collection
 from functools import cached_property
 
 import msgspec
+from msgspec.structs import replace
 
+from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.encoded import MARK, in_words
 from coord.workers.jobs.job import FLOW, Job
+from coord.workers.jobs.keys import Places
 
 VERSION = 1
 _HASH_CHARS = 16
@@ -29,6 +32,8 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         limits: the limits it is declared with, as names or templates of arguments.
         version: the version of a durable function; 0 for any other.
         codecs: the names of the codecs that its application can decode.
+        options: its declared options that are not the defaults, as JSON; "" if unknown.
+        shapes: the types of its arguments by name, as JSON; see `coord.workers.app.shapes`.
     """
 
     required: tuple[str, ...] = ()
@@ -38,6 +43,8 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     limits: tuple[str, ...] = ()
     version: int = 0
     codecs: tuple[str, ...] = ()
+    options: str = ""
+    shapes: str = ""
 
     def fault(self, args: Collection[str]) -> str:
         """Return why it cannot be called with arguments of these names; "" if it can."""
@@ -122,9 +129,23 @@ def wanted_by(job: Job, refused: Collection[str] = (), why: str = "") -> Wanted:
     return Wanted(job.name, tuple(sorted(job.args)), tuple(sorted(refused)), why)
 
 
+def last_functions_key(places: Places, application: str = "") -> bytes:
+    """Return the key of the record that outlives an application's workers; the prefix for ""."""
+    return places.space + b"application/" + application.encode()
+
+
 def encode_functions(known: KnownFunctions) -> bytes:
-    """Return an encoded record; the same functions always give the same bytes."""
-    return msgspec.json.encode(known, order="deterministic")
+    """Return an encoded record; the same functions always give the same bytes.
+
+    With thousands of functions, first the shapes and then the options are left out to make it fit.
+    """
+    value = msgspec.json.encode(known, order="deterministic")
+    for detail in ("shapes", "options"):
+        if len(value) > VALUE_BYTES_MAX // 2:
+            less = {name: replace(each, **{detail: ""}) for name, each in known.functions.items()}
+            known = replace(known, functions=less)
+            value = msgspec.json.encode(known, order="deterministic")
+    return value
 
 
 def decode_functions(value: bytes) -> KnownFunctions | None:

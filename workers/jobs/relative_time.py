@@ -3,21 +3,18 @@
 import re
 from datetime import datetime, time, timedelta
 
+from coord.durations import exact_text, parse_ms
 from coord.errors import ErrorCode, Misuse
 from coord.workers.jobs.checks import YEAR_MS
 from coord.workers.jobs.run_info import local_time
 
 _TIME_OF_DAY = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])(?::([0-5][0-9]))?")
-_DURATION = re.compile(r"([0-9]{1,12}) ?(ms|s|m|min|h|d)")
-_UNITS_MS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "min": 60_000, "s": 1_000, "ms": 1}
 
 
 def relative_text(value: str | time | timedelta) -> str:
     """Return a relative time as it is stored."""
     if isinstance(value, timedelta):
-        total_ms = value // timedelta(milliseconds=1)
-        unit = next(unit for unit, size_ms in _UNITS_MS.items() if total_ms % size_ms == 0)
-        return f"{total_ms // _UNITS_MS[unit]}{unit}"
+        return exact_text(value // timedelta(milliseconds=1))
     return value.isoformat() if isinstance(value, time) else value
 
 
@@ -29,8 +26,7 @@ def parse_relative(what: str, text: str) -> time | int:
     """
     if clock := _TIME_OF_DAY.fullmatch(text.strip()):
         return time(int(clock[1]), int(clock[2]), int(clock[3] or 0))
-    found = _DURATION.fullmatch(text.strip())
-    if found and 0 < (after_ms := int(found[1]) * _UNITS_MS[found[2]]) <= YEAR_MS:
+    if (after_ms := parse_ms(text)) and after_ms <= YEAR_MS:
         return after_ms
     raise Misuse(
         f"{what} {text!r:.100}: write a time of day, such as 07:00, or a duration of up to a year "

@@ -1,14 +1,12 @@
 """LimitStore: sets limits, and reads them at one revision. The steward enforces them."""
 
 import asyncio
-import logging
 from collections.abc import Mapping, Sequence
 
 from attrs import frozen
 
 from coord.client import ops
 from coord.errors import Misuse
-from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import only
@@ -17,27 +15,25 @@ from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.names import BUILT_IN_LIMITS, check_name
+from coord.workers.jobs.names import BUILT_IN_LIMITS
 from coord.workers.limits.bucket import Bucket, decode_bucket
 from coord.workers.limits.fifo import Line, order
+from coord.workers.limits.kind import LimitKind
 from coord.workers.limits.rule import (
     Limit,
     StoredRule,
-    check_rule,
     check_rule_name,
     encode_rule,
     queue_of,
     rule_for,
     rule_names,
-    rule_warnings,
     stored_rule,
 )
 from coord.workers.limits.usage import bucket_of, room_of
+from coord.workers.reconcile.reconciler import collect
 
 LIMITS_MAX = 200  # per read
 QUEUES_MAX = 100  # queues whose first jobs are merged
-
-log = logging.getLogger("coord.workers")
 
 
 @frozen
@@ -232,6 +228,7 @@ class LimitStore:
         self._client = client
         self._places = places or Places()
         self._timer = timer or WallTimer()
+        self._kind = LimitKind(client, self._places)
         self.activity: ActivityLog = ActivityLog(client, self._places, self._timer)
 
     @recorded("limit")
@@ -252,15 +249,11 @@ class LimitStore:
         Raises:
             Misuse: the name or the rule is invalid.
         """
-        typed, name = name, check_rule_name(name)
-        user = await user_of(self._client)
-        key, value = self._places.rule(name), encode_rule(check_rule(rule), user)
-        steps: list[TxnOp] = [ops.put(key, value), ops.delete(self._places.bucket(name))]
-        if queue := self._queue(name):
-            steps.append(ops.put(self._places.queue(queue).limit, name))
-        await self._client.txn([ops.value(key, "==", value)], failure=steps)
-        for warning in rule_warnings(typed, rule):
-            log.warning("limit %.200r: %s", typed, warning)
+        definition = self._kind.definition(name, rule)
+        if not collect(definition):
+            name, value = definition.name, encode_rule(rule, await user_of(self._client))
+            is_same = ops.value(self._places.rule(name), "==", value)
+            await self._client.txn([is_same], failure=self._kind.steps(name, value))
 
     @recorded("limit")
     async def remove(self, name: str) -> bool:
@@ -272,10 +265,7 @@ class LimitStore:
             Whether it had a rule of its own.
         """
         name = check_rule_name(name)
-        rule = self._places.rule(name)
-        steps: list[TxnOp] = [ops.delete(rule), ops.delete(self._places.bucket(name))]
-        if queue := self._queue(name):
-            steps.append(ops.delete(self._places.queue(queue).limit))
+        rule, steps = self._places.rule(name), self._kind.steps(name, None)
         return (await self._client.txn([ops.exists(rule)], steps)).succeeded
 
     async def list(self) -> Sequence[LimitView]:
@@ -314,11 +304,3 @@ class LimitStore:
         own = self._places.waiting(limit) + str(job_id).encode()
         reply: RangeReply = await self._client.get(first, range_end=own, count_only=True)
         return reply.count
-
-    def _queue(self, name: str) -> str | None:
-        """Return the queue to which a limit applies as a whole."""
-        queue = queue_of(name)
-        return None if queue is None else check_name("queue", queue)
-
-
-add_old_names(__name__)

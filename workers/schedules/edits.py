@@ -24,10 +24,13 @@ from coord.workers.errors import (
     UnknownSchedule,
 )
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.order import order_limit
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
-from coord.workers.schedules.checks import check_schedule, decode_schedule
+from coord.workers.pipelines.start import check_gates
+from coord.workers.schedules.checks import check_schedule, decode_schedule, is_new_rule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.plan import after_edit
 from coord.workers.schedules.schedule import (
@@ -88,8 +91,7 @@ class EditContext:
         """
         check_name("schedule", name)
         reads = [ops.get(self.places.spec(name)), ops.get(self.places.state(name))]
-        user = await user_of(self.client)
-        signed = evolve(signed, user=user, by=signed.by or ("" if user else this_person()))
+        signed = await self._with_user(signed)
         for _ in range(TRIES_MAX):
             spec, state = map(only, (await self.client.txn(success=reads)).replies)
             stands_at = spec.mod_revision if spec else 0
@@ -97,13 +99,54 @@ class EditContext:
                 raise ScheduleChanged(name, stands_at)
             old = decode_schedule(spec.value) if spec else None
             new = change(old)
-            if new == old or (new is not None and old is not None and new.says_the_same(old)):
+            if new is old or (new is not None and old is not None and new.says_the_same(old)):
                 return stands_at
             move = self._edited(name, signed, (spec, state), old, new)
             done = await self.client.txn(move.compare, move.ops)
             if done.succeeded:
                 return done.revision
         raise Contended
+
+    async def put(self, name: str, signed: EditAuthor, new: Schedule, revision: int | None) -> int:
+        """Like `edit`, for a schedule that does not depend on the current one."""
+        if new.name != name:
+            raise error_from(ErrorCode.INVALID_OPTION, f"schedule {name!r} cannot be renamed")
+        return await self.edit(name, signed, lambda _: new, revision)
+
+    async def read(self, name: str) -> tuple[Schedule | None, int]:
+        """Return a schedule and its revision; None and 0 if there is none."""
+        spec = only(await self.client.get(self.places.spec(check_name("schedule", name))))
+        return (decode_schedule(spec.value), spec.mod_revision) if spec else (None, 0)
+
+    async def prepare(
+        self, name: str, signed: EditAuthor, old: Schedule | None, new: Schedule | None
+    ) -> Move:
+        """Return the transaction of an edit; the caller must require that `old` is still stored."""
+        reads = [ops.get(self.places.spec(name)), ops.get(self.places.state(name))]
+        spec, state = map(only, (await self.client.txn(success=reads)).replies)
+        return self._edited(name, await self._with_user(signed), (spec, state), old, new)
+
+    async def check_storable(self, old: Schedule | None, new: Schedule) -> None:
+        """Check a valid schedule against the clock and the cluster.
+
+        Raises:
+            Misuse: its rule is new, and never due.
+            Refused: it needs all workers to be upgraded first.
+        """
+        # A calendar may end a schedule that exists.
+        if old is None or msgspec.structs.replace(old.rule, calendar=new.rule.calendar) != new.rule:
+            self.check_ever_due(new)
+        features = Features(self.client, self.places.space)
+        if new.pipeline is not None:
+            await check_gates(self.client, self.places.space, new.pipeline)
+        elif order_limit(new.job):
+            await features.require(Feature.ORDER, "a job with an order key")
+        if new.params or new.deadlines or (new.pipeline and new.pipeline.has_run_times):
+            await features.require(
+                Feature.RUNS, "a schedule with parameters, deadlines or a RunTime"
+            )
+        if is_new_rule(new.rule):
+            await features.require(Feature.CALENDARS, f"the rule of schedule {new.name!r}")
 
     async def undo(self, name: str, to: int | None, by: str, why: str) -> int:
         """Restore a version; see `ScheduleStore.undo`."""
@@ -128,6 +171,10 @@ class EditContext:
         if next_due(schedule.rule, self.timer.now_unix_ms()) is None:
             detail = f"schedule {schedule.name!r}: its rule is never due any more"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+    async def _with_user(self, signed: EditAuthor) -> EditAuthor:
+        user = await user_of(self.client)
+        return evolve(signed, user=user, by=signed.by or ("" if user else this_person()))
 
     def _edited(
         self,

@@ -9,10 +9,11 @@ if arguments contain bytes. The first byte distinguishes the two, as for jobs.
 
 from datetime import datetime, timedelta
 from enum import Enum
-from typing import Any, Literal, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeAlias, TypeVar
 
 import msgspec
 
+from coord.aliases import ALIAS, AliasedMeta, Aliases, Duration
 from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
@@ -21,6 +22,7 @@ from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.relative_time import relative_text
 from coord.workers.jobs.run_info import RunOutcome
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.reconcile.merge import same
 from coord.workers.schedules.calendar import Calendar
 
 CATCH_UP_MS = 3_600_000
@@ -50,7 +52,7 @@ class Cron(msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):
     calendar: Calendar | None = None
 
 
-class Every(msgspec.Struct, frozen=True, omit_defaults=True, tag="every"):
+class Every(msgspec.Struct, frozen=True, omit_defaults=True, tag="every", metaclass=AliasedMeta):
     """Due at `anchor_unix_ms` and every `interval_ms` after it, regardless of daylight saving time.
 
     The anchor is independent of when the schedule was created, so edits do not move the due times.
@@ -62,6 +64,17 @@ class Every(msgspec.Struct, frozen=True, omit_defaults=True, tag="every"):
     anchor_unix_ms: int = 0
     zone: str = "UTC"
     calendar: Calendar | None = None
+    if TYPE_CHECKING:
+
+        def __init__(
+            self,
+            interval_ms: int | timedelta = ...,
+            anchor_unix_ms: int = ...,
+            zone: str = ...,
+            calendar: Calendar | None = ...,
+            *,
+            interval: Duration = ...,
+        ) -> None: ...
 
 
 class Once(msgspec.Struct, frozen=True, omit_defaults=True, tag="once"):
@@ -126,7 +139,7 @@ class CatchUp(Enum):
     LATEST = "latest"  #: only the latest
 
 
-class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
+class Schedule(msgspec.Struct, frozen=True, omit_defaults=True, metaclass=AliasedMeta):
     """A schedule.
 
     Attributes:
@@ -178,6 +191,10 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
     start_by: str = ""
     finish_by: str = ""
     keep_runs: int = KEEP_RUNS
+    if TYPE_CHECKING:
+        catch_up_window: Duration = ALIAS
+        jitter: Duration = ALIAS
+        expires_after: Duration = ALIAS
 
     def __post_init__(self) -> None:
         for kind, value in self.deadlines.items():
@@ -192,7 +209,7 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
         Raises:
             Misuse: there is no such field.
         """
-        _check_fields(name, settings)
+        settings = _as_fields(name, settings)
         return cls(name, NO_JOB, rule, pipeline=pipeline, **settings)
 
     @property
@@ -229,7 +246,7 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
                 edited_user=self.edited_user,
             )
             == self
-        )
+        ) and same(_args(self), _args(other))
 
 
 def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedule:
@@ -245,7 +262,7 @@ def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedul
     Raises:
         Misuse: there is no such field.
     """
-    _check_fields(name, settings)
+    settings = _as_fields(name, settings)
     job = new.job
     expires_ms = job.expires_unix_ms - job.created_unix_ms if job.expires_unix_ms else 0
     plain = msgspec.structs.replace(
@@ -259,12 +276,14 @@ def schedule_for(name: str, rule: Rule, new: NewJob, **settings: Any) -> Schedul
     )
 
 
-def _check_fields(name: str, settings: dict[str, Any]) -> None:
+def _as_fields(name: str, given: dict[str, Any]) -> dict[str, Any]:
+    settings = Aliases(Schedule.__struct_fields__).resolve(given)
     for each in settings:
         if each not in Schedule.__struct_fields__:
             known = ", ".join(Schedule.__struct_fields__)
             detail = f"schedule {name}: no field {each!r}; there are {known}"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return settings
 
 
 # --- records of what a schedule has done ----------------------------------------------------------

@@ -6,9 +6,11 @@ lost, the call raises MaybeDone. Repeating `set`, `pause`, `resume` and `remove`
 `undo` may go back one more version, and `run` may enqueue a second job if overlap is allowed.
 """
 
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping
+from contextlib import suppress
 from datetime import datetime
 from itertools import islice
+from typing import Any
 
 import msgspec
 from attrs import frozen
@@ -16,23 +18,27 @@ from attrs import frozen
 from coord.client import ops
 from coord.protocol.model import EventKind
 from coord.protocol.requests import RangeReply
+from coord.recipes.errors import Contended
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.workers.errors import UnknownSchedule
+from coord.workers.app.catalog import Application, Catalog, read_catalog
+from coord.workers.errors import ScheduleChanged, UnknownSchedule
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.checks import check_whole
-from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
-from coord.workers.jobs.order import order_limit
 from coord.workers.jobs.run_info import local_time
-from coord.workers.pipelines.start import check_gates
+from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.reconcile.plan import Drift
+from coord.workers.reconcile.reconciler import Reconciler, drift
 from coord.workers.schedules import manual_runs
-from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule, is_new_rule
+from coord.workers.schedules.checks import as_meant, check_schedule, decode_schedule
 from coord.workers.schedules.edits import EditAuthor, EditContext, Version, read_history, there
 from coord.workers.schedules.firing import active_job, read_schedule
+from coord.workers.schedules.job_settings import as_declared
 from coord.workers.schedules.keys import FIRINGS_KEPT, SchedulePlaces
+from coord.workers.schedules.kind import ScheduleKind
 from coord.workers.schedules.manual_runs import BackfillRequest, Day, known_schedule
 from coord.workers.schedules.plan import wake_unix_ms
 from coord.workers.schedules.runs import Fired as Fired
@@ -45,6 +51,7 @@ from coord.workers.schedules.schedule import (
     StartedId,
     decode,
 )
+from coord.workers.schedules.settings import checked_settings, with_entries, with_settings
 from coord.workers.schedules.times import dues
 
 
@@ -70,10 +77,17 @@ class ScheduleStore:
     """The schedules of one space, accessed through one client."""
 
     def __init__(
-        self, client: KeyStore, places: Places | None = None, timer: Timer | None = None
+        self,
+        client: KeyStore,
+        places: Places | None = None,
+        timer: Timer | None = None,
+        app: Application | None = None,
     ) -> None:
+        """Prepare; `app` checks and encodes edited arguments, instead of what workers publish."""
+        self._app = app
         self._desk = EditContext(client, SchedulePlaces(places or Places()), timer or WallTimer())
         self.activity: ActivityLog = ActivityLog(client, places or Places(), self._desk.timer)
+        self._reconciler = Reconciler(client, self.places.space, self.activity)
 
     @property
     def client(self) -> KeyStore:
@@ -96,7 +110,8 @@ class ScheduleStore:
     ) -> int:
         """Create a schedule, or replace the one with the same name.
 
-        An identical schedule is left unchanged, so programs can set their schedules at every start.
+        An identical schedule is left unchanged. A job that has only a name and arguments gets the
+        declared options. To keep the edits of people, use `App.schedule` or `edit` instead.
         The zone "localtime" is stored under its real name. A step longer than its field, as in
         `*/90 * * * *`, is logged.
 
@@ -116,26 +131,84 @@ class ScheduleStore:
             ScheduleChanged: the current schedule has another revision.
         """
         check_schedule(schedule)
-        if schedule.pipeline is not None:
-            await check_gates(self.client, self.places.space, schedule.pipeline)
-        elif order_limit(schedule.job):
-            features = Features(self.client, self.places.space)
-            await features.require(Feature.ORDER, "a job with an order key")
-        has_run_times = schedule.pipeline is not None and schedule.pipeline.has_run_times
-        if schedule.params or schedule.deadlines or has_run_times:
-            what = "a schedule with parameters, deadlines or a RunTime"
-            await Features(self.client, self.places.space).require(Feature.RUNS, what)
         schedule = as_meant(schedule)
-        if is_new_rule(schedule.rule):
-            features = Features(self.client, self.places.space)
-            await features.require(Feature.CALENDARS, f"the rule of schedule {schedule.name!r}")
+        old, _ = await self._desk.read(schedule.name)
+        if not (schedule.pipeline or schedule.job.checked or (old and old.job == schedule.job)):
+            schedule = as_declared(schedule, await self._catalog())
+        await self._desk.check_storable(old, schedule)
+        return await self._desk.put(schedule.name, EditAuthor("set", by, why), schedule, revision)
+
+    async def edit(
+        self,
+        name: str,
+        *,
+        unset: Collection[str] = (),
+        by: str = "",
+        why: str = "",
+        revision: int | None = None,
+        **settings: Any,
+    ) -> int:
+        """Change some settings of a schedule, and keep all others: `edit("a", cron="0 9 * * *")`.
+
+        Args:
+            name: the name of the schedule.
+            unset: the names of arguments to delete, or entries such as "params.region".
+            by, why, revision: as for `set`.
+            settings: those of a file for `coord apply`. The entries of `args`, `params` and
+                `headers` are added to the stored ones.
+
+        Returns:
+            The current revision of the schedule.
+
+        Raises:
+            UnknownSchedule: there is no schedule of this name.
+            Misuse: a setting is unknown or invalid, or the function does not take the arguments.
+            ScheduleChanged: the current schedule has another revision.
+        """
+        checked, catalog = checked_settings(settings), await self._catalog()
+        names = [unset] if isinstance(unset, str) else unset
 
         def change(old: Schedule | None) -> Schedule:
-            if old is None or old.rule != schedule.rule:
-                self._desk.check_ever_due(schedule)
-            return schedule
+            return with_settings(name, old, with_entries(there(old, name), checked, names), catalog)
 
-        return await self._desk.edit(schedule.name, EditAuthor("set", by, why), change, revision)
+        return await self.update(name, change, by=by, why=why, revision=revision)
+
+    @recorded("schedule", "set")
+    async def update(
+        self,
+        name: str,
+        change: Callable[[Schedule | None], Schedule],
+        *,
+        by: str = "",
+        why: str = "",
+        revision: int | None = None,
+    ) -> int:
+        """Store what `change` makes of the current schedule, or of None; otherwise like `set`.
+
+        Without `revision`, it is called again after a concurrent edit, so that both take effect.
+        """
+        for _ in range(TRIES_MAX):
+            old, read_at = await self._desk.read(name)
+            if revision not in (None, read_at):
+                raise ScheduleChanged(name, read_at)
+            check_schedule(new := change(old))
+            await self._desk.check_storable(old, new := as_meant(new))
+            with suppress(ScheduleChanged):
+                return await self._desk.put(name, EditAuthor("set", by, why), new, read_at)
+        raise Contended
+
+    async def drift(self, name: str = "") -> dict[str, Drift]:
+        """Return how the schedules that code or files declare differ from these, by name.
+
+        Args:
+            name: only this schedule; "" for all.
+        """
+        records = await self._reconciler.records(
+            kind := ScheduleKind(self._desk, Catalog(self._app)), name
+        )
+        specs, _ = await read_all(self.client, self.places.spec(name), prefix=not name)
+        stored = {key: decode_schedule(kv.value) for key, kv in specs.items()}
+        return {each: drift(kind, stored.get(kind.key(each)), records[each]) for each in records}
 
     @recorded("schedule", is_rare=True)
     async def pause(self, name: str, *, by: str = "", why: str = "") -> int:
@@ -165,6 +238,8 @@ class ScheduleStore:
     async def remove(self, name: str, *, by: str = "", why: str = "") -> int:
         """Remove a schedule; its history remains, and `undo` restores it.
 
+        With `by`, it is a person's edit, and stays removed although a program declares it.
+
         Returns:
             The revision that removed it.
 
@@ -175,7 +250,9 @@ class ScheduleStore:
         def change(old: Schedule | None) -> None:
             there(old, name)
 
-        return await self._desk.edit(name, EditAuthor("remove", by, why), change)
+        revision = await self._desk.edit(name, EditAuthor("remove", by, why), change)
+        await self._reconciler.replaced("schedule", name, by)
+        return revision
 
     @recorded("schedule", is_rare=True)
     async def undo(self, name: str, *, to: int | None = None, by: str = "", why: str = "") -> int:
@@ -211,6 +288,7 @@ class ScheduleStore:
                 ops.delete(at.missed_deadline(name)),
             ]
         )
+        await self._reconciler.forget("schedule", name)
         edits = reply.replies[0]
         assert isinstance(edits, RangeReply)
         return edits.count
@@ -452,6 +530,9 @@ class ScheduleStore:
                     gone = event.kind is EventKind.DELETE
                     schedule = None if gone else decode_schedule(event.kv.value)
                     yield event.kv.key.removeprefix(prefix).decode(), schedule
+
+    async def _catalog(self) -> Catalog:
+        return await read_catalog(self.client, self.places.space, self._app)
 
     async def _switch(self, name: str, signed: EditAuthor, *, paused: bool) -> int:
         def change(old: Schedule | None) -> Schedule:

@@ -10,10 +10,12 @@ from coord.workers.app import json_form
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.schedules.calendar import Calendar
 from coord.workers.schedules.edits import Version
 from coord.workers.schedules.schedule import Cron, Every, Once, Rule, Schedule
 from coord.workers.schedules.store import Fired, Listed
 from coord.workers.schedules.times import iso, line_in_words
+from coord.workers.views.redaction import redacted
 
 NOTE_CHARS = 40
 
@@ -113,9 +115,12 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
     if schedule.pipeline is None:
         yield f"job       {job.name} {json.dumps(json_form.as_json(job.args), ensure_ascii=False)}"
         yield f"queue     {schedule.queue}, priority {schedule.priority}"
+        limits = f", limits {' '.join(job.limits)}" if job.limits else ""
+        yield f"attempts  at most {job.attempts_max}{limits}"
     else:
-        yield f"pipeline  {_pipeline_text(schedule.pipeline)}"
+        yield f"pipeline  {pipeline_text(schedule.pipeline)}"
     yield f"rule      {rule_text(schedule.rule)}"
+    yield f"          {rule_words(schedule.rule)}"
     yield f"next      {next_text(listed)}"
     yield f"overlap   {schedule.overlap.value}{', hard' if schedule.hard_cancel else ''}"
     window = seconds_text(schedule.catch_up_ms)
@@ -124,6 +129,10 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
         yield f"jitter    {seconds_text(schedule.jitter_ms)}s"
     if schedule.expires_ms:
         yield f"expires   {seconds_text(schedule.expires_ms)}s after it was enqueued"
+    if schedule.params:
+        yield f"params    {json.dumps(schedule.params, ensure_ascii=False)}"
+    for kind, deadline in schedule.deadlines.items():
+        yield f"{kind.replace('_', ' '):<10}{deadline}"
     yield f"fired     {state.firings}, skipped {state.skipped}, missed {state.missed}"
     if state.buffered_unix_ms:
         yield f"waits     due {iso(state.buffered_unix_ms, zone)}, until the previous job ends"
@@ -153,27 +162,31 @@ def version_json(version: Version) -> dict[str, Any]:
     }
 
 
-def changes(before: Schedule | None, after: Schedule | None) -> Iterator[str]:
-    """Yield the differences between two versions, by field."""
+def changes(
+    before: Schedule | None, after: Schedule | None, *, redact: bool = False
+) -> Iterator[str]:
+    """Yield the differences between two versions, by field; with `redact`, without secrets."""
     if before is None or after is None:
         return
     old, new = _fields(before), _fields(after)
+    was, now = (redacted(each, full=True) if redact else each for each in (old, new))
     for field in new:
         if old[field] != new[field]:
-            yield f"{field}: {old[field]} -> {new[field]}"
+            yield f"{field}: {was[field]} -> {now[field]}"
 
 
 def _fields(schedule: Schedule) -> dict[str, object]:
     fields = {**json_form.as_json(schedule), "rule": rule_text(schedule.rule)}
     if schedule.pipeline is not None:
-        fields["pipeline"] = _pipeline_text(schedule.pipeline)
+        fields["pipeline"] = pipeline_text(schedule.pipeline)
+    fields["exclude"] = " ".join(map(str, (schedule.rule.calendar or Calendar()).exclude))
     job = fields.pop("job")
     for field in ("note", "edited_by", "edited_unix_ms", "edited_user"):
         del fields[field]
     return {**fields, **{f"job.{field}": value for field, value in job.items()}}
 
 
-def _pipeline_text(pipeline: Pipeline) -> str:
+def pipeline_text(pipeline: Pipeline) -> str:
     """Return a pipeline in one line; the checksum shows that its jobs were changed."""
     stages = " ".join(stage.name for stage in pipeline.stages)
     return f"{pipeline.name} (stages {stages}; checksum {zlib.crc32(encode(pipeline)):08x})"

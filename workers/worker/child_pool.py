@@ -137,6 +137,7 @@ class ChildPool:
         """The application, as a child last reported it."""
         self.calls: list[HeldCall] = []
         """The calls of batch functions that were given to children and are not answered."""
+        self.app_path = settings.app
         self._settings = settings
         self._timer = timer
         self._pace = pace

@@ -15,7 +15,7 @@ from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, next_batch
 from coord.recipes.parts.waiting import until_gone, while_kept
 from coord.workers.jobs.features import announcing
-from coord.workers.jobs.functions import KnownFunctions, encode_functions
+from coord.workers.jobs.functions import KnownFunctions, encode_functions, last_functions_key
 from coord.workers.jobs.keys import Places
 from coord.workers.worker_registry import WorkerCommand, WorkerEntry, read_command, read_entry
 
@@ -36,6 +36,7 @@ class Registration:
         look: Callable[[], WorkerEntry],
         obey: Callable[[WorkerCommand], None],
         known: Callable[[], KnownFunctions] = KnownFunctions,
+        application: str = "",
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -46,12 +47,14 @@ class Registration:
             look: returns the current entry.
             obey: called with each order.
             known: returns the job functions that the worker knows.
+            application: the name under which they stay published after its end; "" for none.
         """
         self._client = client
         self._session = session
         self._look = look
         self._obey = obey
         self._known = known
+        self._application = application
         self._places = places
         self._told = b""
         """The key that lists the functions of the worker."""
@@ -79,8 +82,8 @@ class Registration:
             with session_ends():
                 reply = await self._client.txn(
                     [ops.missing(self._key)],
-                    [put, telling, *features, ops.delete(self._order)],
-                    [ops.get(self._key), ops.txn([ours_already], [put, telling])],
+                    [put, *telling, *features, ops.delete(self._order)],
+                    [ops.get(self._key), ops.txn([ours_already], [put, telling[0]])],
                 )
             found = None if reply.succeeded else reply.replies[0]
             assert found is None or isinstance(found, RangeReply)
@@ -109,7 +112,7 @@ class Registration:
             steps: list[TxnOp] = [ops.put(self._key, ours, lease=self._session.lease)]
             told, telling = self._telling()
             if told != self._told:
-                steps += [telling, ops.delete(self._told)]
+                steps += [*telling, ops.delete(self._told)]
             try:
                 with session_ends():
                     await self._client.txn(success=steps)
@@ -119,11 +122,15 @@ class Registration:
             if self._session.lost.is_set():
                 raise SessionLost
 
-    def _telling(self) -> tuple[bytes, TxnOp]:
-        """Return the key for the functions of the worker, and the operation that writes it."""
+    def _telling(self) -> tuple[bytes, list[TxnOp]]:
+        """Return the key for the functions of the worker, and the operations that write them."""
         known = self._known()
         key = self._places.functions_of(known.hash, self._name)
-        return key, ops.put(key, encode_functions(known), lease=self._session.lease)
+        value = encode_functions(known)
+        puts: list[TxnOp] = [ops.put(key, value, lease=self._session.lease)]
+        if self._application and any(each.options for each in known.functions.values()):
+            puts.append(ops.put(last_functions_key(self._places, self._application), value))
+        return key, puts
 
     async def follow_commands(self) -> None:
         """Carry out each order given since `enter`, until cancelled."""

@@ -258,7 +258,13 @@ class Worker:
             self._statistics,
         )  # fmt: skip
         registration = Registration(
-            client, session, settings.places, self.entry, self._obey, lambda: self._pool.known
+            client,
+            session,
+            settings.places,
+            self.entry,
+            self._obey,
+            lambda: self._pool.known,
+            self._pool.app_path,
         )
         if await self._unless_stopped(registration.enter()):
             await self._unless_stopped(self._log_unserved())

@@ -2,7 +2,6 @@
 
 import asyncio
 import signal
-import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
@@ -13,12 +12,11 @@ from coord.certificates.port import PortTls
 from coord.cli.access import access, tls_access_options
 from coord.cli.arguments import SECONDS
 from coord.cli.console_process import check_installed
-from coord.cli.jobs.application import places_for, space_option
+from coord.cli.jobs.application import app_flag, load_named, places_for, space_option
 from coord.cli.own_store import tell_own_store
 from coord.cli.recipes.connection import until_told
 from coord.client.credentials import Access
 from coord.process.parent_death import die_with_parent
-from coord.workers.facade.load import load_app
 from coord.workers.jobs.store import JobStore
 
 
@@ -52,12 +50,7 @@ from coord.workers.jobs.store import JobStore
     metavar="FILE",
     help="Private key of the certificate, without a password.",
 )
-@click.option(
-    "-A",
-    "--app",
-    metavar="MODULE[:APP]",
-    help="The application, which then checks the jobs that are started on the page.",
-)
+@app_flag
 @space_option
 @click.option(
     "--endpoints",
@@ -104,10 +97,8 @@ def console(
     from coord.workers.console import server  # its libraries are an extra
     from coord.workers.console.sessions import Sessions
 
-    if app is not None:
-        sys.path.insert(0, "")  # as `python -m` does
-    application = load_app(app) if app else None
-    places, own_access = places_for(space, app), access()
+    application = loaded.app if (loaded := load_named(app)) else None
+    places, own_access = places_for(space, loaded and app), access()
     endpoints = endpoints or (application and ",".join(application.endpoints)) or None
     tls = PortTls(cert_file=cert_file or "", key_file=key_file or "")
 

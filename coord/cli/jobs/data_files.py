@@ -1,4 +1,4 @@
-"""Reads JSON, YAML and TOML into the same plain values; errors name the place.
+"""Reads and writes JSON, YAML and TOML as the same plain values; errors name the place.
 
 In all three, what JSON does not accept as a number, true, false or null is text: `no`, `on`,
 2026-11-22, 007.
@@ -9,13 +9,16 @@ import re
 import tomllib
 from collections.abc import Callable
 from pathlib import PurePath
-from typing import Any, NoReturn
+from typing import Any, NoReturn, Self
 
 import msgspec
+from attrs import frozen
 
-from coord.cli.jobs.yaml_text import parse_yaml
+from coord.cli.jobs.data_lines import DataPath, line_of_fault
+from coord.cli.jobs.yaml_text import parse_yaml, yaml_text
 from coord.errors import ErrorCode, Misuse
 from coord.process.text_files import STDIN, read_text_file, read_text_input
+from coord.workers.reconcile.merge import same
 
 BYTES_MAX = 256 * 1024 * 1024
 _ENDINGS = {".json": "JSON", ".yaml": "YAML", ".yml": "YAML", ".toml": "TOML"}
@@ -32,14 +35,92 @@ def read_data(source: str) -> object:
         Misuse: it cannot be read or has none of the three formats; the message names the file,
             cause and line.
     """
-    if source == "-":
-        return parse_data(read_text_input(), STDIN)
-    return parse_data(read_text_file(source, BYTES_MAX), source)
+    return DataFile.read(source).data
+
+
+@frozen
+class DataFile:
+    """A file that has been read, and can tell where a part of its data stands."""
+
+    name: str
+    text: str
+    data: object
+
+    @classmethod
+    def read(cls, source: str) -> Self:
+        """Read a file; see `read_data`."""
+        name = STDIN if source == "-" else source
+        text = read_text_input() if source == "-" else read_text_file(source, BYTES_MAX)
+        return cls(name, text, parse_data(text, name))
+
+    def line_of(self, fault: str, entry: DataPath = ()) -> int:
+        """Return the line that the message of a fault in an entry is about."""
+        return line_of_fault(self.text, form_of(self.name, self.text), self.data, entry, fault)
+
+
+def form_of(source: str, text: str) -> str:
+    """Return "JSON", "YAML" or "TOML", by the extension of a file, else by its first line."""
+    return _ENDINGS.get(PurePath(source).suffix.lower()) or _looks_like(text)
 
 
 def parse_data(text: str, source: str) -> object:
     """Parse a text; see `read_data`."""
-    return _parse(text, source, _ENDINGS.get(PurePath(source).suffix.lower()) or _looks_like(text))
+    form = form_of(source, text)
+    if form == "TOML" and not text.strip():  # valid, but more likely a redirection that failed
+        raise Misuse(f"{source} is empty", ErrorCode.INVALID_OPTION)
+    return _parse(text, source, form)
+
+
+def data_text(data: dict[str, Any], form: str) -> str:
+    """Return plain data as the text of a file that reads back the same.
+
+    Raises:
+        Misuse: the format cannot express a value, such as bytes in JSON or null in TOML.
+    """
+    write: dict[str, Callable[[Any], str]] = {
+        "JSON": _json_text,
+        "YAML": yaml_text,
+        "TOML": _toml_text,
+    }
+    try:
+        if same(_parse(text := write[form](data), "", form), data):
+            return text
+        cause = "it would read back as another"
+    except (TypeError, Misuse) as error:
+        cause = str(error).removeprefix(f" is not {form}: ")
+    raise Misuse(f"{form} cannot hold a value ({cause}); use YAML", ErrorCode.INVALID_OPTION)
+
+
+def _json_text(data: object) -> str:
+    return json.dumps(data, ensure_ascii=False, indent=2) + "\n"
+
+
+def _toml_text(data: dict[str, Any], path: tuple[str, ...] = ()) -> str:
+    """Write two levels as tables, and deeper values inline."""
+    tables = {key: each for key, each in data.items() if isinstance(each, dict) and len(path) < 2}
+    text = "".join(f"{_toml_pair(key, data[key])}\n" for key in data if key not in tables)
+    if path and (text or not tables):
+        text = f"\n[{'.'.join(map(_toml_key, path))}]\n{text}"
+    text += "".join(_toml_text(each, (*path, key)) for key, each in tables.items())
+    return text if path else text.lstrip()
+
+
+def _toml_pair(key: str, value: object) -> str:
+    return f"{_toml_key(key)} = {_toml_value(value)}"
+
+
+def _toml_key(key: str) -> str:
+    return key if re.fullmatch(r"[A-Za-z0-9_-]+", key) else _toml_value(key)
+
+
+def _toml_value(value: object) -> str:
+    if value is None:
+        raise TypeError("it has no null")
+    if isinstance(value, dict):
+        return "{" + ", ".join(_toml_pair(key, each) for key, each in value.items()) + "}"
+    if isinstance(value, list | tuple):
+        return "[" + ", ".join(map(_toml_value, value)) + "]"
+    return json.dumps(value, ensure_ascii=False)
 
 
 def parse_json(text: str, source: str) -> object:

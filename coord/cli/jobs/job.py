@@ -4,7 +4,6 @@ from collections.abc import Sequence
 
 import click
 
-from coord.cli.jobs.application import app_option
 from coord.cli.jobs.confirming import YES, confirm
 from coord.cli.jobs.job_codecs import codecs, decoded
 from coord.cli.jobs.job_flows import answer, flows_of, redo, signal, wake
@@ -67,7 +66,6 @@ job.add_command(wait)
 
 @job.command(name="show")
 @click.argument("job_id", type=JOB_ID, metavar="ID")
-@app_option(required=False)
 @write_out()
 @with_job_store
 async def show(store: JobStore, form: Format, job_id: JobId, app: str | None) -> None:

@@ -4,7 +4,6 @@ from contextlib import aclosing
 
 import click
 
-from coord.cli.jobs.application import app_option
 from coord.cli.jobs.job_codecs import decoded
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, write_out
@@ -21,7 +20,6 @@ from coord.workers.views.job_text import attempts_of, when
 @click.argument("job_id", type=JOB_ID, metavar="ID")
 @click.option("--attempt", type=click.IntRange(1), help="Only the log of this attempt.")
 @click.option("--follow", "-f", is_flag=True, help="Continue until the job has ended.")
-@app_option(required=False)
 @write_out()
 @with_job_store
 async def logs(

@@ -4,14 +4,15 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
-import msgspec
 
 from coord.cli.jobs.data_files import parse_json, read_data
 from coord.cli.jobs.moments import moment
 from coord.workers.app.call import Call
+from coord.workers.app.catalog import Catalog
+from coord.workers.app.catalog import guess as guess
 from coord.workers.facade.load import load_app
 from coord.workers.jobs.option_types import OptionChanges
-from coord.workers.jobs.options import JobOptions, Unique
+from coord.workers.jobs.options import Unique
 from coord.workers.jobs.order import Order
 
 
@@ -21,6 +22,7 @@ def typed_call(
     pairs: Sequence[str],
     given: str | None,
     changes: OptionChanges,
+    catalog: Catalog | None = None,
 ) -> Call[Any]:
     """Return the call for a command line.
 
@@ -30,20 +32,25 @@ def typed_call(
         pairs: arguments as NAME=VALUE.
         given: alternatively, arguments as a JSON object, or @ and a file name.
         changes: options given on the command line.
+        catalog: the declarations to use instead of `app`.
 
     Raises:
         Misuse: no such job, or arguments that do not fit.
         UsageError: not an object, or not a pair.
     """
+    catalog = catalog or Catalog(load_app(app) if app else None)
+    catalog.require(name)
+    return catalog.call(name, typed_args(name, pairs, given, catalog), changes)
+
+
+def typed_args(
+    name: str, pairs: Sequence[str], given: str | None, catalog: Catalog
+) -> dict[str, Any]:
+    """Return the arguments on a command line, in plain form; see `typed_call`."""
     texts = split_pairs(pairs)
-    args = json_object(given) if given is not None else None
-    if args is not None and texts:
+    if given is not None and texts:
         raise click.UsageError("--json and NAME=VALUE are mutually exclusive")
-    if app is None:
-        options = JobOptions().changed(changes)
-        return Call(name, {each: guess(texts[each]) for each in texts} | (args or {}), options)
-    job = load_app(app).job_type(name).options(**changes)
-    return job.call(**(args if args is not None else job.signature.read(texts)))
+    return catalog.read(name, texts) if given is None else json_object(given)
 
 
 def split_pairs(pairs: Sequence[str]) -> dict[str, str]:
@@ -75,14 +82,6 @@ def json_object(given: str) -> dict[str, Any]:
     if not isinstance(found, dict):
         raise click.UsageError("--json needs an object with the arguments by name")
     return found
-
-
-def guess(text: str) -> Any:
-    """Return the JSON value of a text, or the text itself if it is not JSON."""
-    try:
-        return msgspec.json.decode(text)
-    except (msgspec.MsgspecError, RecursionError):
-        return text
 
 
 def option_changes(said: Mapping[str, Any]) -> OptionChanges:

@@ -6,11 +6,12 @@ from typing import Any, cast
 
 import click
 
-from coord.cli.jobs.application import places_for, space_option
+from coord.cli.jobs.application import job_space
 from coord.cli.recipes.connection import with_aio_client
 from coord.recipes.parts.interfaces import SessionStore
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.keys import Places
 from coord.workers.jobs.store import JobStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
@@ -19,12 +20,12 @@ Command = Callable[..., Coroutine[Any, Any, None]]
 def with_job_store(command: Command) -> Callable[..., int]:
     """Run a coroutine with a JobStore, and add the options that select cluster and space."""
 
-    @space_option
+    @job_space
     @with_aio_client
     @functools.wraps(command)
-    async def run(client: SessionStore, *args: Any, space: str | None, **kwargs: Any) -> None:
+    async def run(client: SessionStore, *args: Any, places: Places, **kwargs: Any) -> None:
         # Clients of commands can also create leases, which the recipes' port does not declare.
-        store = JobStore(cast("JobClient", client), places_for(space, kwargs.get("app")))
+        store = JobStore(cast("JobClient", client), places)
         async with store.activity.acting("command"):
             await command(store, *args, **kwargs)
 

@@ -6,7 +6,7 @@ from typing import Any
 import click
 import msgspec
 
-from coord.cli.jobs.application import app_option
+from coord.cli.jobs.application import check_option, using_catalog
 from coord.cli.jobs.job_flags import job_flags
 from coord.cli.jobs.job_options import option_changes, typed_call
 from coord.cli.jobs.job_store import with_job_store
@@ -25,7 +25,7 @@ from coord.workers.jobs.store import JobStore
     metavar="OBJECT",
     help="Arguments as a JSON object or @FILE, instead of NAME=VALUE.",
 )
-@app_option(required=False)
+@check_option
 @job_flags(OPTIONS)
 @write_out()
 @with_job_store
@@ -36,12 +36,14 @@ async def submit(
     arguments: Sequence[str],
     given: str | None,
     app: str | None,
+    checks: bool,
     **said: Any,
 ) -> None:
     """Enqueue the job NAME and print its id.
 
-    With -A, the name and arguments are checked against the application, and its declared options
-    are the defaults. Without -A, values are JSON if possible, else text.
+    The arguments are checked against the function, and its declared options are the defaults: by
+    the application in -A, else by what workers have published. For an unknown function, values are
+    JSON if possible, else text.
 
     \b
     Example:
@@ -49,7 +51,8 @@ async def submit(
         coord job submit resize --json '{"path": "a.png", "widths": [100, 200]}' --queue images
         coord job wait "$(coord job submit send to=ann --delay 60)"
     """
-    call = typed_call(name, app, arguments, given, option_changes(said))
+    async with using_catalog(store.client, store.places, checks=checks) as catalog:
+        call = typed_call(name, app, arguments, given, option_changes(said), catalog)
     new = call.new_job(store.site.timer.now_unix_ms())
     await tell_if_nobody_runs(store.client, store.places, new.queue, new.job)
     job = msgspec.structs.replace(new.job, needs_hooks=True)

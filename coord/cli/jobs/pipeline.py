@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 import click
 
+from coord.cli.jobs.application import check_option, using_catalog
 from coord.cli.jobs.confirming import YES, confirm
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.known_names import known_option, tell_unknown
@@ -53,12 +54,14 @@ def pipeline() -> None:
 @click.option("--zone", help="The time zone of --due. Default: UTC.")
 @param_option
 @write_out()
+@check_option
 @with_job_store
 async def start(
     store: JobStore,
     form: Format,
     source: str,
     once: str,
+    checks: bool,
     due: str | None,
     zone: str | None,
     params: Sequence[str],
@@ -67,7 +70,7 @@ async def start(
 
     The file is JSON, YAML or TOML. The attribute is a Pipeline or a function that returns one.
     Invalid pipelines, such as stages that wait for each other in a circle, are refused with the
-    reason.
+    reason. The jobs of a file get the options that their functions are declared with.
 
     \b
     Example:
@@ -76,10 +79,12 @@ async def start(
     """
     if zone and not due:
         raise click.UsageError("--zone needs --due")
+    async with using_catalog(store.client, store.places, checks=checks) as catalog:
+        found = find_pipeline(source, catalog)
     zone = find_zone(zone or "UTC").key
     at = local_time(parse_time(due, zone), zone) if due else None
     given = parse_params(params, {}) or None
-    made = await _pipelines(store).start(find_pipeline(source), once, due=at, params=given)
+    made = await _pipelines(store).start(found, once, due=at, params=given)
     if form is Format.JSON:
         print_json({"id": made})
     else:

@@ -5,42 +5,55 @@ from importlib import import_module
 from pathlib import Path
 
 import click
-import msgspec
 
-from coord.cli.jobs.data_files import read_data
+from coord.cli.jobs.data_files import DataFile
 from coord.errors import ErrorCode, Misuse
-from coord.process.text_files import STDIN
+from coord.workers.app.catalog import Catalog
+from coord.workers.app.pipeline_data import pipeline_from
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.reconcile.reconciler import collecting
 
 
-def find_pipeline(source: str) -> Pipeline:
+def find_pipeline(source: str, catalog: Catalog | None = None) -> Pipeline:
     """Return the pipeline of a file, "-" or module:attribute.
 
     Args:
         source: in a module, the attribute must be a Pipeline or a function that returns one.
+        catalog: gives the options that a file leaves open, and checks its arguments.
 
     Raises:
         BadParameter: the module has no pipeline.
         Misuse: the file has no valid pipeline; the message names the place.
     """
-    module, colon, attribute = source.partition(":")
-    if colon and not Path(source).exists():
-        return _imported(source, module, attribute)
-    data = read_data(source)
+    if names_attribute(source):
+        return _from_module(source)
+    file = DataFile.read(source)
     try:
-        return msgspec.convert(data, Pipeline)
-    except msgspec.ValidationError as error:
-        where = STDIN if source == "-" else source
-        raise Misuse(f"{where} is not a pipeline: {error}", ErrorCode.INVALID_OPTION) from None
+        return pipeline_from(file.data, catalog or Catalog())
+    except Misuse as error:
+        detail = f"{file.name} is not a pipeline: {error} (line {file.line_of(str(error))})"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
 
 
-def _imported(source: str, module: str, attribute: str) -> Pipeline:
+def names_attribute(source: str) -> bool:
+    """Tell whether a source is module:attribute rather than a file."""
+    return ":" in source and not Path(source).exists()
+
+
+def imported(source: str) -> object:
+    """Return module:attribute; raise BadParameter if there is none."""
+    module, _, attribute = source.partition(":")
     if "" not in sys.path:
         sys.path.insert(0, "")  # as `python -m` does
     try:
-        found = getattr(import_module(module), attribute)
+        with collecting():  # importing it must not deploy its schedules
+            return getattr(import_module(module), attribute)
     except (ImportError, AttributeError, TypeError, ValueError) as error:
         raise _bad(f"{source}: {error}") from None
+
+
+def _from_module(source: str) -> Pipeline:
+    found = imported(source)
     if callable(found):
         try:
             found = found()

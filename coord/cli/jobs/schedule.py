@@ -9,9 +9,11 @@ from coord.cli.jobs.schedule_set import set_
 from coord.cli.jobs.schedule_store import with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.errors import UnknownSchedule
+from coord.workers.reconcile.plan import Drift
 from coord.workers.schedules.schedule import Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.schedules.times import iso
+from coord.workers.views.change_text import declared_json, drift_lines, drift_word
 from coord.workers.views.schedule_text import (
     COLUMNS,
     as_json,
@@ -54,14 +56,17 @@ async def list_(store: ScheduleStore, form: Format, watch: bool) -> None:
     """
 
     async def show_all() -> None:
-        found = await store.list()
+        found, drift = await store.list(), await store.drift()
         if form is Format.JSON:
-            print_json([as_json(each) for each in found])
+            print_json(
+                [as_json(each) | declared_json(drift.get(each.schedule.name)) for each in found]
+            )
         elif form is Format.TABLE:
-            print_table(COLUMNS, map(row, found))
+            rows = [(*row(each), drift_word(drift.get(each.schedule.name))) for each in found]
+            print_table((*COLUMNS, "source"), rows)
         else:
             for each in found:
-                click.echo(line(each))
+                click.echo(f"{line(each)}  {drift_word(drift.get(each.schedule.name))}".rstrip())
 
     await shown(store.client, store.places.space.schedules, show_all, watch=watch)
 
@@ -79,12 +84,13 @@ async def show(store: ScheduleStore, form: Format, name: str) -> None:
     """
     listed = await store.find(name)
     fired, standing = await store.firings(name), await store.standing(name)
+    drift = (await store.drift(name)).get(name)
     if form is Format.JSON:
-        print_json(as_json(listed, fired, standing))
+        print_json(as_json(listed, fired, standing) | declared_json(drift))
     elif form is Format.TABLE:
         print_table(COLUMNS, [row(listed)])
     else:
-        for each in lines(listed, fired, standing):
+        for each in (*lines(listed, fired, standing), *drift_lines(drift or Drift(""))):
             click.echo(each)
 
 

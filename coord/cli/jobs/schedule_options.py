@@ -4,53 +4,27 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import click
-import msgspec
 from attrs import frozen
 
 from coord.cli.arguments import SECONDS
-from coord.cli.jobs.job_options import guess, json_object, split_pairs, typed_call
+from coord.cli.jobs.job_flags import SPAN, job_flags
+from coord.cli.jobs.job_flags import SpanType as SpanType
+from coord.cli.jobs.job_options import option_changes, split_pairs, typed_args
 from coord.cli.jobs.pipeline_source import find_pipeline
-from coord.workers.jobs.job import Job
-from coord.workers.jobs.order import order_limit
+from coord.workers.app.catalog import Catalog, guess
+from coord.workers.facade.load import load_app
+from coord.workers.schedules.job_settings import JOB_OPTIONS
 from coord.workers.schedules.schedule import (
     CatchUp,
-    Cron,
-    Every,
-    Once,
     Overlap,
-    Rule,
     Schedule,
-    schedule_for,
 )
-from coord.workers.schedules.times import parse_time
-
-
-class SpanType(click.ParamType):  # type: ignore[type-arg]  # generic only in newer clicks
-    """A time in seconds, with decimals, converted to milliseconds; 0 removes it."""
-
-    name = "seconds"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Return milliseconds."""
-        return 0 if value in ("0", 0) else SECONDS.convert(value, param, ctx)
-
-
-SPAN = SpanType()
-_ZONE_ALONE = "--zone needs --cron, --at or --anchor"
-_JOB_FIELDS = (
-    "attempts_max",
-    "soft_limit_ms",
-    "hard_limit_ms",
-    "total_limit_ms",
-    "result_ttl_ms",
-    "limits",
-    "tags",
+from coord.workers.schedules.settings import (
+    checked_settings,
+    settings_of,
+    with_entries,
+    with_settings,
 )
-_TIME_FIELDS = ("overlap", "hard_cancel", "catch_up", "catch_up_ms", "jitter_ms", "paused")
-_OWN_FIELDS = (
-    "queue", "priority", "overlap", "catch_up", "catch_up_ms", "jitter_ms", "expires_ms",
-    "hard_cancel",
-)  # fmt: skip
 
 
 def _option(*names: str, **settings: Any) -> Callable[..., Any]:
@@ -67,22 +41,26 @@ def _one_of(kind: type[Overlap] | type[CatchUp]) -> dict[str, Any]:
 _OPTIONS = (
     _option("--cron", metavar="LINE", help="Due times as a cron expression: '*/5 * * * *'."),
     _option("--zone", help="Time zone, such as Europe/Berlin. Default: UTC."),
-    _option("--every", "every_ms", type=SECONDS, help="Interval between due times, in seconds."),
+    _option("--every", "every_ms", type=SECONDS, help="Interval between due times: 30, 5m, 2h."),
     _option("--anchor", metavar="TIME", help="With --every: the first due time, as for --at."),
     _option("--at", metavar="TIME", help="Due once: 2026-12-31T23:00, in --zone, or with +01:00."),
+    _option("--first-day", metavar="DAY", help="Not due before this day: 2027-01-04; '' for none."),
+    _option("--last-day", metavar="DAY", help="Not due after this day; '' for none."),
+    _option("--exclude", metavar="DAY", multiple=True, help="Also not due on this day."),
+    _option("--include", metavar="DAY", multiple=True, help="Take back an --exclude."),
+    _option(
+        "--holidays", metavar="REGION", help="Not due on its holidays: US, DE-BY; '' for none."
+    ),
+    _option("--working-days/--all-days", default=None, help="Whether to leave out weekends."),
     _option("--job", metavar="NAME", help="Name of the job to enqueue."),
     _option(
         "--pipeline",
         metavar="SOURCE",
         help="Start a pipeline instead: a file, - or module:attribute.",
     ),
-    _option("--json", "given", metavar="OBJECT", help="Arguments as a JSON object or @FILE."),
-    _option(
-        "--queue", metavar="NAME", help="Queue of the job. Default: the declared one, or 'default'."
-    ),
-    _option(
-        "--priority", type=click.IntRange(0, 9), help="0 to 9; higher runs sooner. Default: 4."
-    ),
+    _option("--json", "given", metavar="OBJECT", help="All arguments, as a JSON object or @FILE."),
+    _option("--replace-args", is_flag=True, help="Delete the arguments that are not given."),
+    _option("--unset", metavar="NAME", multiple=True, help="Delete an argument, or params.NAME."),
     _option(
         "--overlap", **_one_of(Overlap), help="If the previous job has not ended. Default: skip."
     ),
@@ -101,33 +79,11 @@ _OPTIONS = (
     _option(
         "--jitter", "jitter_ms", type=SPAN, help="Delay each firing by up to this many seconds."
     ),
-    _option(
-        "--expires",
-        "expires_ms",
-        type=SPAN,
-        help="Drop a job that was not started within this many seconds.",
-    ),
-    _option(
-        "--attempts", "attempts_max", type=click.IntRange(1), help="Attempts before a job is dead."
-    ),
-    _option(
-        "--soft-limit",
-        "soft_limit_ms",
-        type=SPAN,
-        help="Seconds after which an attempt is asked to stop.",
-    ),
-    _option(
-        "--hard-limit", "hard_limit_ms", type=SPAN, help="Seconds after which an attempt is killed."
-    ),
-    _option(
-        "--total-limit",
-        "total_limit_ms",
-        type=SPAN,
-        help="Seconds from the first start after which the job is dead.",
-    ),
-    _option("--keep", "result_ttl_ms", type=SPAN, help="Seconds to keep the result."),
-    _option("--limit", "limits", multiple=True, help="Name of a limit. May be repeated."),
-    _option("--tag", "tags", multiple=True, help="A label to search for. May be repeated."),
+    _option("--param", "params", metavar="NAME=VALUE", multiple=True, help="A parameter of runs."),
+    _option("--start-by", metavar="TIME", help="Deadline for the start of a run: 07:00 or 90m."),
+    _option("--finish-by", metavar="TIME", help="Deadline for its success; '' for none."),
+    _option("--keep-runs", type=int, help="Number of runs in the history. Default: 100."),
+    job_flags(JOB_OPTIONS),
 )
 
 
@@ -140,12 +96,13 @@ def schedule_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 @frozen
 class Said:
-    """The options given for a schedule."""
+    """The options given for a schedule; `catalog` has the declarations, instead of `app`."""
 
     name: str
     app: str | None
     arguments: Sequence[str]
     options: Mapping[str, Any]
+    catalog: Catalog | None = None
 
     def schedule(self, old: Schedule | None) -> Schedule:
         """Return a new schedule, or the old one with the given changes.
@@ -154,89 +111,61 @@ class Said:
             UsageError: options are missing or mutually exclusive.
             Misuse: the schedule is invalid.
         """
-        rule = self._rule(None if old is None else old.rule)
-        keeps_pipeline = old is not None and old.pipeline is not None and not self.options["job"]
-        if self.options.get("pipeline") or keeps_pipeline:
-            made = self._of_pipeline(rule, old)
-        else:
-            made = self._from_app(rule, old) if self.app else self._made(rule, old)
-            made = msgspec.structs.replace(made, pipeline=None)
-        changes = {
-            field: self.options[field] for field in _OWN_FIELDS if self.options[field] is not None
-        }
-        return msgspec.structs.replace(made, **changes)
+        catalog = self.catalog or Catalog(load_app(self.app) if self.app else None)
+        given = {name: value for name, value in self.options.items() if value not in (None, ())}
+        _check_usage(given, is_new=old is None)
+        before = settings_of(old) if old else {}
+        json, unset = given.pop("given", None), given.pop("unset", ())
+        has_all_args = given.pop("replace_args", False) or json is not None
+        if self.arguments or has_all_args:
+            function = given.get("job", before.get("job", ""))
+            given["args"] = typed_args(function, self.arguments, json, catalog)
+        if "pipeline" in given:
+            given["pipeline"] = find_pipeline(given["pipeline"], catalog)
+        if "params" in given:
+            given["params"] = _params(given["params"], before.get("params", {}))
+        given |= option_changes({name: given.pop(name, None) for name in ("order_key", "on_dead")})
+        settings = checked_settings(_with_days(given, before.get("exclude", ())))
+        if old is not None:
+            all_args = {"args": settings["args"]} if has_all_args else {}
+            settings = with_entries(old, settings, unset) | all_args
+        return with_settings(self.name, old, settings, catalog)
 
-    def _of_pipeline(self, rule: Rule, old: Schedule | None) -> Schedule:
-        if self.options["job"] or self.options["given"] or self.arguments or self._job_changes():
-            raise click.UsageError("a pipeline has its jobs, arguments and options in its source")
-        if not (source := self.options.get("pipeline")):
-            assert old is not None
-            return msgspec.structs.replace(old, rule=rule)
-        kept = {field: getattr(old, field) for field in _TIME_FIELDS} if old else {}
-        return Schedule.of_pipeline(self.name, find_pipeline(source), rule, **kept)
 
-    def _made(self, rule: Rule, old: Schedule | None) -> Schedule:
-        job = self._job(None if old is None else old.job)
-        if old is None:
-            return Schedule(self.name, job, rule)
-        return msgspec.structs.replace(old, job=job, rule=rule)
+def _check_usage(given: Mapping[str, Any], *, is_new: bool) -> None:
+    rules = given.keys() & {"cron", "every_ms", "at"}
+    if len(rules) > 1:
+        raise click.UsageError("--cron, --every and --at are mutually exclusive")
+    if "anchor" in given and rules - {"every_ms"}:
+        raise click.UsageError("--anchor needs --every")
+    if is_new and not rules:
+        raise click.UsageError("one of --cron, --every and --at is required")
+    if is_new and not given.keys() & {"job", "pipeline"}:
+        raise click.UsageError("--job is missing")
+    if is_new and "unset" in given:
+        raise click.UsageError("--unset needs a schedule that exists")
 
-    def _from_app(self, rule: Rule, old: Schedule | None) -> Schedule:
-        """Return the schedule with its job checked by the application, and its declared options."""
-        name = self.options["job"] or (old.job.name if old else None)
-        if name is None:
-            raise click.UsageError("--job is missing")
-        assert self.app is not None
-        changes: Any = self._job_changes()
-        call = typed_call(name, self.app, self.arguments, self.options["given"], changes)
-        made = schedule_for(self.name, rule, call.new_job(0))
-        if old is None:
-            return made
-        return msgspec.structs.replace(
-            old, rule=rule, job=made.job, queue=made.queue, expires_ms=made.expires_ms
+
+def _params(pairs: Sequence[str], before: Mapping[str, object]) -> dict[str, object]:
+    """Return typed parameters; one that is a text stays one, also if it looks like a number."""
+    texts = split_pairs(pairs).items()
+    return {
+        name: text if isinstance(before.get(name), str) else guess(text) for name, text in texts
+    }
+
+
+def _with_days(given: dict[str, Any], excluded: Sequence[object]) -> dict[str, Any]:
+    """Return options as settings: excluded days add up, and an empty text stands for none."""
+    found: dict[str, Any] = given | {
+        name: given[name] or None for name in given.keys() & {"first_day", "last_day"}
+    }
+    found |= {name: () for name in ("limits", "tags") if given.get(name) == ("",)}
+    if given.keys() & {"exclude", "include"}:
+        days, included = (
+            {*map(str, excluded), *given.get("exclude", ())},
+            {*found.pop("include", ())},
         )
-
-    def _job(self, old: Job | None) -> Job:
-        name = self.options["job"] or (old.name if old else None)
-        if name is None:
-            raise click.UsageError("--job is missing")
-        args: dict[str, object] = {} if old is None else old.args
-        texts, given = split_pairs(self.arguments), self.options["given"]
-        if given is not None and texts:
-            raise click.UsageError("--json and NAME=VALUE are mutually exclusive")
-        if given is not None:
-            args = json_object(given)
-        elif texts:
-            args = {each: guess(texts[each]) for each in texts}
-        changes = self._job_changes()
-        if old is not None and "limits" in changes and (ordered := order_limit(old)):
-            changes["limits"] += (ordered,)
-        return msgspec.structs.replace(old or Job(name), name=name, args=args, **changes)
-
-    def _job_changes(self) -> dict[str, Any]:
-        said = ((field, self.options[field]) for field in _JOB_FIELDS)
-        return {field: value for field, value in said if value not in (None, ())}
-
-    def _rule(self, old: Rule | None) -> Rule:
-        cron, every_ms, at = (self.options[each] for each in ("cron", "every_ms", "at"))
-        zone, anchor = self.options["zone"], self.options["anchor"]
-        if sum(each is not None for each in (cron, every_ms, at)) > 1:
-            raise click.UsageError("--cron, --every and --at are mutually exclusive")
-        if anchor is not None and every_ms is None:
-            raise click.UsageError("--anchor needs --every")
-        if cron is not None:
-            old_zone = old.zone if isinstance(old, Cron) else "UTC"
-            return Cron(" ".join(cron.split()), zone or old_zone)
-        if every_ms is not None:
-            if zone is not None and anchor is None:
-                raise click.UsageError(_ZONE_ALONE)
-            return Every(every_ms, parse_time(anchor, zone or "UTC") if anchor else 0)
-        if at is not None:
-            return Once(parse_time(at, zone or "UTC"))
-        if old is None:
-            raise click.UsageError("one of --cron, --every and --at is required")
-        if zone is not None:
-            if not isinstance(old, Cron):
-                raise click.UsageError(_ZONE_ALONE)
-            return Cron(old.line, zone)
-        return old
+        if included - days:
+            raise click.UsageError(f"--include {min(included - days)}: that day is not excluded")
+        found["exclude"] = sorted(days - included)
+    return found

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from coord.cli.jobs.application import app_option
+from coord.cli.jobs.application import check_option, using_catalog
 from coord.cli.jobs.known_names import known_option, tell_if_nobody_runs
 from coord.cli.jobs.schedule_options import Said, schedule_options
 from coord.cli.jobs.schedule_store import signed, with_schedules
@@ -26,8 +26,8 @@ SHOWN = 5
 @click.argument("name")
 @click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 @schedule_options
-@app_option(required=False)
 @click.option("--dry-run", is_flag=True, help="Print the next due times without changing anything.")
+@check_option
 @known_option
 @signed
 @write_out()
@@ -38,6 +38,7 @@ async def set_(
     name: str,
     arguments: Sequence[str],
     app: str | None,
+    checks: bool,
     dry_run: bool,
     only_known: bool,
     by: str,
@@ -46,9 +47,9 @@ async def set_(
 ) -> None:
     """Create or change the schedule NAME. The change takes effect at once.
 
-    Options that are not given keep their values. NAME=VALUE replaces all arguments of the job;
-    values are JSON if possible, else text. With -A, they are checked against the function's
-    annotations.
+    Options and arguments that are not given keep their values. A new job has the options that its
+    function is declared with, and arguments are checked against it: by the application in -A, else
+    by what workers have published.
 
     \b
     Example:
@@ -58,7 +59,9 @@ async def set_(
         coord schedule set nightly --cron '0 3 * * *' --pipeline nightly.yaml
     """
     found = await store.get(name)
-    schedule = Said(name, app, arguments, options).schedule(found.schedule if found else None)
+    async with using_catalog(store.client, store.places.space, checks=checks) as catalog:
+        said = Said(name, app, arguments, options, catalog)
+        schedule = said.schedule(found.schedule if found else None)
     if dry_run:
         check_schedule(schedule)
         _print_dry(as_meant(schedule), form)
@@ -67,7 +70,9 @@ async def set_(
         await tell_if_nobody_runs(
             store.client, store.places.space, queue, job, only_known=only_known
         )
-    await store.set(schedule, by=by, why=why, revision=found.revision if found else 0)
+    await store.update(
+        name, lambda _: schedule, by=by, why=why, revision=found.revision if found else 0
+    )
     listed = await store.get(name)
     assert listed is not None
     if form is Format.JSON:

@@ -6,10 +6,11 @@ from typing import Any
 
 import click
 
-from coord.cli.jobs.application import places_for, space_option
+from coord.cli.jobs.application import job_space
 from coord.cli.recipes.connection import with_aio_client
 from coord.process.user import this_person as this_person
 from coord.recipes.parts.interfaces import SessionStore
+from coord.workers.jobs.keys import Places
 from coord.workers.schedules.store import ScheduleStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
@@ -18,11 +19,11 @@ Command = Callable[..., Coroutine[Any, Any, None]]
 def with_schedules(command: Command) -> Callable[..., int]:
     """Run a coroutine with a ScheduleStore, and add the options that select cluster and space."""
 
-    @space_option
+    @job_space
     @with_aio_client
     @functools.wraps(command)
-    async def run(client: SessionStore, *args: Any, space: str | None, **kwargs: Any) -> None:
-        store = ScheduleStore(client, places_for(space, kwargs.get("app")))
+    async def run(client: SessionStore, *args: Any, places: Places, **kwargs: Any) -> None:
+        store = ScheduleStore(client, places)
         async with store.activity.acting("command"):
             await command(store, *args, **kwargs)
 

@@ -82,6 +82,7 @@ def _in_ms(context: click.Context, parameter: click.Parameter, value: float) -> 
 
 
 def _app(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    value = value and value.strip()
     if value is not None and not re.fullmatch(APP_PATTERN, value):
         detail = f"{value!r} is neither a module nor of the form package.module:attribute"
         raise click.BadParameter(detail, context, parameter)

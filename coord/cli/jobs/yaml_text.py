@@ -5,6 +5,7 @@ dates as objects that a job cannot accept.
 """
 
 import re
+from itertools import product
 from typing import Any, ClassVar
 
 import yaml  # type: ignore[import-untyped]
@@ -40,10 +41,24 @@ def _fault(problem: str, node: Any) -> Exception:
     return yaml.constructor.ConstructorError(None, None, problem, node.start_mark)  # type: ignore[no-any-return]
 
 
-for _name, _form, _first in _KINDS:
-    _Loader.add_implicit_resolver(
+class _Dumper(yaml.SafeDumper):  # type: ignore[misc]  # untyped
+    """Quotes each text that `_Loader` or YAML 1.1 would read as something else."""
+
+    def ignore_aliases(self, data: object) -> bool:
+        """Write equal values out, so that each can be edited alone."""
+        return True
+
+
+_class: Any
+for _class, (_name, _form, _first) in product((_Loader, _Dumper), _KINDS):
+    _class.add_implicit_resolver(
         f"tag:yaml.org,2002:{_name}", re.compile(rf"(?:{_form})\Z"), [*_first.replace("\0", ""), ""]
     )
+
+
+def yaml_text(data: object) -> str:
+    """Return plain data as YAML."""
+    return str(yaml.dump(data, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=100))
 
 
 def parse_yaml(text: str) -> object:
@@ -54,7 +69,7 @@ def parse_yaml(text: str) -> object:
             message says where.
     """
     try:
-        found = yaml.load(text, _Loader)  # a SafeLoader: plain values, never objects
+        found = _only_document(_Loader(text))  # a SafeLoader: plain values, never objects
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         place = f" (line {mark.line + 1}, column {mark.column + 1})" if mark else ""
@@ -64,6 +79,18 @@ def parse_yaml(text: str) -> object:
     if _count(found, {}) > VALUES_MAX:
         raise ValueError(f"its aliases expand to more than {VALUES_MAX} values")
     return found
+
+
+def _only_document(loader: _Loader) -> object:
+    """Return the one document that is not empty, so that a text may end in `---`."""
+    found = None
+    while loader.check_node():
+        node = loader.get_node()
+        if node.value != "":
+            if found is not None:
+                raise _fault("found another document, but a file holds one", node)
+            found = node
+    return None if found is None else loader.construct_document(found)
 
 
 def _count(value: object, known: dict[int, int]) -> int:

@@ -36,7 +36,7 @@ def test_the_environment_speaks_when_the_caller_does_not() -> None:
     assert endpoints_from(None, {}) == endpoints_from(None, {"COORD_ENDPOINTS": " "}) == ()
 
 
-@pytest.mark.parametrize("given", ["", ",", "a:1,", []])
+@pytest.mark.parametrize("given", ["", ",", "a:1,,b:2", []])
 def test_an_empty_address_is_refused(given: str | list[str]) -> None:
     with pytest.raises(Misuse):
         endpoints_from(given, {})
@@ -66,3 +66,7 @@ def test_the_folder_one_happens_to_be_in_is_no_home(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(pwd, "getpwuid", {}.__getitem__)  # a container's user without an entry
     with pytest.raises(Misuse, match="COORD_HOME"):
         embedded_home({})
+
+
+def test_a_comma_may_end_the_addresses():
+    assert endpoints_from(None, {"COORD_ENDPOINTS": "a:1,b:2,\r"}) == ("tcp://a:1", "tcp://b:2")

@@ -133,10 +133,11 @@ def test_a_schedule_is_created_run_paused_removed_and_restored(served: Served, p
     page.type("[name=seconds]", "3600")
     page.type("[name=job]", "report")
     page.click("form button", "Create")
-    page.wait_for("#main", "every 1 h")
+    page.wait_for("#main", "Every 1 h")
     page.click("button", "Pause")
     page.click("button", "Resume")
     page.click("button", "Run now")
+    page.click("dialog button", "Run now")
     page.wait_for("h1", "report")  # the job it enqueued
     assert counts(served, "default") == {State.READY: 1}
     page.open(f"{served.address}/schedules")
@@ -276,6 +277,7 @@ def test_a_schedule_starts_its_pipeline_whose_stage_is_run_anew(shop: Served, pa
     page.click("button", "Save")
     page.wait_for("body", "piped is saved")
     page.click("button", "Run now")
+    page.click("dialog button", "Run now")
     page.wait_for("h1", "done")
     page.click("button", "Run first anew")
     page.click("dialog button", "Run first anew")

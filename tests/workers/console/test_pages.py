@@ -135,7 +135,7 @@ def test_a_schedule_for_weekday_7_is_shown_as_due_on_sundays(served: Served, pag
 
     served.do(make)
     page.open(f"{served.address}/schedules")
-    page.wait_for("td", "Sundays at 08:00")
+    page.wait_for("td", "At 08:00 on Sunday")
 
 
 def test_all_running_pipelines_can_be_reached(served: Served, page: Page) -> None:

@@ -32,7 +32,12 @@ def test_nothing_is_left_of_jobs_that_ended_long_ago_but_rules_and_the_dead() ->
         kept = everything(kit)
         assert sum(key.startswith("coord/group/") for key in kept) == 7  # one is by its error
         kit.advance(days=60)
-        assert {key.split("/")[1] for key in everything(kit)} == {"group", "limit", "queue"}
+        assert {key.split("/")[1] for key in everything(kit)} == {
+            "application",
+            "group",
+            "limit",
+            "queue",
+        }
         app.jobs.purge("mail", State.DEAD)
         kit.advance(days=60)  # for the record of the purge
-        assert everything(kit) == ["coord/limit/few/bucket", "coord/limit/few/rule"]
+        assert everything(kit)[1:] == ["coord/limit/few/bucket", "coord/limit/few/rule"]

@@ -3,20 +3,22 @@
 from typing import Any
 
 import msgspec
+from attrs import evolve
 from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.errors import Refused
-from coord.workers.app.call import Call
+from coord.workers.app.catalog import read_catalog
 from coord.workers.console.console import Console, console_of
-from coord.workers.console.redaction import redacted, restored
 from coord.workers.console.responses import post, read_body
 from coord.workers.facade.app import App
 from coord.workers.jobs.bad_arguments import BadArguments
+from coord.workers.jobs.encoded import split_encoded
 from coord.workers.jobs.job import NOT_KEPT, JobId, plain_value
 from coord.workers.jobs.lookup import Found, find_surely
-from coord.workers.jobs.options import JobOptions, options_from_data
+from coord.workers.jobs.options import options_from_data
 from coord.workers.jobs.order import split_order
+from coord.workers.views.redaction import redacted, restored
 from coord.workers.worker_registry import knowing_workers
 
 
@@ -40,7 +42,7 @@ class StartBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def start(request: Request) -> dict[str, str]:
-    """Check the job as the application does, or else by the names that workers know; enqueue it."""
+    """Check the job against its declaration, and enqueue it with the declared options."""
     console, body = console_of(request), await read_body(request, StartBody)
     app: App | None = request.app.state.application
     args, changes = body.args, dict[str, Any]({"queue": body.queue} if body.queue else {})
@@ -48,16 +50,16 @@ async def start(request: Request) -> dict[str, str]:
         like = await find_surely(console.jobs.site, JobId.parse(body.like))
         args, changes = _arguments(args, like), _options(like) | changes
     options = options_from_data(body.options)
-    call: Call[Any]
-    if app is None:
+    catalog = await read_catalog(console.jobs.client, console.jobs.places, app)
+    catalog.require(body.name)
+    if codecs := catalog.codecs(body.name):
+        args = codecs.decode_args(body.name, args)
+    (plain, encoded), declared = split_encoded(args), catalog.options(body.name)
+    if declared is None:
         await _check_names(console, body.name, args)
-        call = Call(body.name, args, JobOptions().changed(changes | options))
-    else:
-        args = app.codecs.decode_args(body.name, args) if app.codecs else args
-        declared = app.job_type(body.name)
-        if declared.default_options.order:  # its key follows the edited arguments
-            changes.pop("order", None)
-        call = declared.options(**changes | options).call(**args)
+    elif declared.order and not encoded:  # its key follows the edited arguments
+        changes.pop("order", None)
+    call = evolve(catalog.call(body.name, plain, changes | options, encoded), args=args)
     new = call.new_job(console.jobs.site.timer.now_unix_ms())
     job = msgspec.structs.replace(new.job, needs_hooks=True)
     job_id = await console.jobs.enqueue(

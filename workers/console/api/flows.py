@@ -7,11 +7,11 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.workers.console.console import Console, console_of
-from coord.workers.console.redaction import redacted
 from coord.workers.console.responses import post, read_body
 from coord.workers.flows.store import FlowStore
 from coord.workers.jobs.job import JobId
 from coord.workers.views.flow_text import journal_json
+from coord.workers.views.redaction import redacted
 
 
 class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -15,7 +15,6 @@ from coord.workers.app.json_form import as_json
 from coord.workers.console.api.flows import journal_of
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.match import Match
-from coord.workers.console.redaction import redacted, redacted_pipeline
 from coord.workers.console.responses import (
     event_stream,
     get,
@@ -42,6 +41,7 @@ from coord.workers.overview.facts import why_in_short
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.views.job_text import attempts_of, job_json
 from coord.workers.views.pipeline_text import explanation_json
+from coord.workers.views.redaction import redacted, redacted_pipeline
 from coord.workers.worker_registry import read_entry
 
 PAGE_JOBS = 50

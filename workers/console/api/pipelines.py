@@ -7,9 +7,9 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.workers.console.console import console_of
-from coord.workers.console.redaction import redacted_pipeline
 from coord.workers.console.responses import get, int_parameter, post, read_body
 from coord.workers.views.pipeline_text import explanation_json, run_json
+from coord.workers.views.redaction import redacted_pipeline
 
 PAGE_PIPELINES = 50
 

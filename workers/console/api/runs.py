@@ -7,8 +7,8 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from coord.workers.console.console import console_of
-from coord.workers.console.redaction import redacted
 from coord.workers.console.responses import get, int_parameter, post, read_body
+from coord.workers.views.redaction import redacted
 from coord.workers.views.run_text import backfill_text, due_lines, record_json
 
 PAGE_RUNS = 30

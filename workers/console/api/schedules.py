@@ -9,27 +9,32 @@ from msgspec import UNSET, UnsetType
 from starlette.requests import Request
 from starlette.routing import Route
 
+from coord.aliases import from_data
 from coord.errors import ErrorCode, Misuse
+from coord.workers.app import json_form
+from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.console.console import Console, console_of
-from coord.workers.console.redaction import redacted, restored
 from coord.workers.console.responses import get, post, read_body
 from coord.workers.errors import UnknownSchedule
+from coord.workers.jobs.encoded import marks_of, split_encoded
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.schedule import CatchUp, Overlap, Rule, Schedule
+from coord.workers.schedules.settings import MAPPINGS, checked_settings, settings_of, with_settings
 from coord.workers.schedules.store import Listed
 from coord.workers.schedules.times import dues, iso
-from coord.workers.views.schedule_text import as_json, changes, rule_text, version_json, zone_of
+from coord.workers.views.change_text import declared_json
+from coord.workers.views.redaction import redacted, restored
+from coord.workers.views.schedule_text import (
+    as_json,
+    changes,
+    rule_text,
+    rule_words,
+    version_json,
+    zone_of,
+)
 
 NEXT_TIMES = 10
-_JOB_FIELDS = (
-    "attempts_max",
-    "soft_limit_ms",
-    "hard_limit_ms",
-    "total_limit_ms",
-    "result_ttl_ms",
-    "tags",
-)
 
 
 class TryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -39,7 +44,7 @@ class TryBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class SetBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Changes to a schedule; missing fields keep their values.
+    """Changes to a schedule; missing fields keep their values. A request may have any setting.
 
     Attributes:
         job: name of the job function.
@@ -81,21 +86,8 @@ class SetBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             for field in self.__struct_fields__
             if (value := getattr(self, field)) is not UNSET
         }
-        if old is None and not {"job", "rule"} <= given.keys():
-            raise Misuse("a new schedule needs a job and a rule", ErrorCode.INVALID_OPTION)
-        before = old.job if old is not None else Job("")
-        in_job = {field: given[field] for field in _JOB_FIELDS if field in given}
-        if "args" in given:
-            in_job["args"] = restored(given["args"], before.args)
-        job = msgspec.structs.replace(before, name=given.get("job", before.name), **in_job)
-        own = {
-            field: value
-            for field, value in given.items()
-            if field in Schedule.__struct_fields__ and field != "job"
-        }
-        if old is None:
-            return Schedule(name, job, **own)
-        return msgspec.structs.replace(old, job=job, **own)
+        del given["revision"], given["why"]
+        return _changed(name, old, given, Catalog())
 
 
 class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -117,7 +109,11 @@ class ActionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 async def list_schedules(request: Request) -> list[dict[str, Any]]:
     """Return all schedules with their next due times."""
-    return [_json(listed) for listed in await console_of(request).schedules.list()]
+    store = console_of(request).schedules
+    drift = await store.drift()
+    return [
+        _json(each) | declared_json(drift.get(each.schedule.name)) for each in await store.list()
+    ]
 
 
 async def show_schedule(request: Request) -> dict[str, Any]:
@@ -132,14 +128,16 @@ async def show_schedule(request: Request) -> dict[str, Any]:
     edits, before = [], None
     for version in history:
         edit = version_json(version)
-        edit["changes"] = list(changes(before, version.edit.schedule))
-        del edit["schedule"]  # its arguments may contain secrets; `changes` does not show them
+        edit["changes"] = list(changes(before, version.edit.schedule, redact=True))
+        del edit["schedule"]  # its arguments may contain secrets; `changes` hides them
         edits.append(edit)
         before = version.edit.schedule
+    declared = declared_json((await store.drift(name)).get(name))
     if listed is None:
-        return {"name": name, "removed": True, "history": edits}
+        return {"name": name, "removed": True, "history": edits, **declared}
     return {
         **_json(listed, await store.firings(name), await store.standing(name)),
+        **declared,
         "removed": False,
         "history": edits,
         "next": _next(console_of(request), listed.schedule),
@@ -151,20 +149,34 @@ async def try_rule(request: Request) -> dict[str, Any]:
     body = await read_body(request, TryBody)
     schedule = as_meant(Schedule("tried", Job("tried"), body.rule))
     check_schedule(schedule)
-    return {"rule": rule_text(schedule.rule), "next": _next(console_of(request), schedule)}
+    return {
+        "rule": rule_text(schedule.rule),
+        "rule_words": rule_words(schedule.rule),
+        "next": _next(console_of(request), schedule),
+    }
 
 
 async def set_schedule(request: Request) -> dict[str, Any]:
     """Create or change a schedule; return its revision."""
     console, name = console_of(request), request.path_params["name"]
-    body = await read_body(request, SetBody)
-    old = await console.schedules.get(name)
-    schedule = body.schedule(name, None if old is None else old.schedule)
-    revision = body.revision
-    if revision is None:
-        revision = 0 if old is None else old.revision
-    new = await console.schedules.set(schedule, by=console.user, why=body.why, revision=revision)
-    return {"name": name, "revision": new}
+    given = await read_body(request, dict[str, Any])
+    try:
+        body = from_data(
+            {each: given.pop(each) for each in given.keys() & {"revision", "why"}}, SetBody
+        )
+        given |= from_data(given.pop("options", {}), dict[str, Any])
+    except msgspec.ValidationError as error:
+        raise Misuse(f"the body is invalid: {error}", ErrorCode.INVALID_OPTION) from None
+    jobs, app = console.jobs, request.app.state.application
+    catalog = await read_catalog(jobs.client, jobs.places, app)
+    revision = await console.schedules.update(
+        name,
+        lambda old: _changed(name, old, given, catalog),
+        by=console.user,
+        why=body.why,
+        revision=body.revision,
+    )
+    return {"name": name, "revision": revision, "warnings": sorted(catalog.warnings)}
 
 
 async def run(request: Request) -> dict[str, Any]:
@@ -197,10 +209,24 @@ def _edit(method: str) -> Callable[[Request], Awaitable[dict[str, Any]]]:
     return edit
 
 
+def _changed(name: str, old: Schedule | None, given: dict[str, Any], catalog: Catalog) -> Schedule:
+    settings, before = checked_settings(given), settings_of(old) if old else {}
+    for each in settings.keys() & MAPPINGS:
+        settings[each] = restored(settings[each], before.get(each, {}))
+    if "pipeline" in settings:
+        settings |= restored({"pipeline": settings["pipeline"]}, json_form.as_json(before))
+    if "args" in settings:  # a page may leave out the marks of encoded arguments
+        encoded = split_encoded(before.get("args", {}))[1]
+        settings["args"] |= marks_of(
+            each for each in encoded.values() if each in settings["args"].values()
+        )
+    return with_settings(name, old, settings, catalog)
+
+
 def _json(listed: Listed, *more: Any) -> dict[str, Any]:
     shown = as_json(listed, *more)
-    shown["job"]["args"] = redacted(shown["job"]["args"], full=True)
-    shown["pipeline"] = redacted(shown["pipeline"], full=True)
+    shown |= {part: redacted(shown[part], full=True) for part in ("job", "pipeline", "params")}
+    shown["rule_words"] = rule_words(listed.schedule.rule)
     return {**shown, "runs": listed.schedule.runs, "rule_text": rule_text(listed.schedule.rule)}
 
 

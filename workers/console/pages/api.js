@@ -1,5 +1,7 @@
 // Requests to the console's JSON API.
 
+import { parseJson, toJson } from "./json.js";
+
 /** A failed request. `outcome` is "not done", or "maybe done" if it may have had an effect. */
 export class ApiError extends Error {
   constructor(message, status, outcome) {
@@ -67,7 +69,7 @@ export async function post(path, body = {}) {
 async function send(path, body) {
   const { token } = await getSession();
   const headers = { "content-type": "application/json", "x-coord-token": token };
-  return request(path, { method: "POST", headers, body: JSON.stringify(body) });
+  return request(path, { method: "POST", headers, body: toJson(body) });
 }
 
 async function request(path, options) {
@@ -79,7 +81,10 @@ async function request(path, options) {
 }
 
 async function read(response) {
-  const found = await response.json().catch(() => ({ error: `The console answered with status ${response.status}.` }));
+  const found = await response
+    .text()
+    .then(parseJson)
+    .catch(() => ({ error: `The console answered with status ${response.status}.` }));
   if (!response.ok) throw new ApiError(found.error, response.status, found.outcome);
   return found;
 }

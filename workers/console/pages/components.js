@@ -3,6 +3,7 @@
 import { isAllowed, post } from "./api.js";
 import { h } from "./dom.js";
 import { formatElapsed, formatRelative, formatTime, plural } from "./format.js";
+import { toJson } from "./json.js";
 
 /** A link to a page of the console. */
 export const link = (path, ...children) => h("a", { href: path }, ...children);
@@ -96,7 +97,7 @@ export const section = (title, ...children) => h("section", null, h("h2", null, 
 export const emptyText = (...text) => h("p", { class: "quiet" }, ...text);
 
 /** A value as indented JSON. */
-export const jsonText = (value) => h("pre", null, JSON.stringify(value, null, 2) ?? "");
+export const jsonText = (value) => h("pre", null, toJson(value, 2) ?? "");
 
 /** A button that sends a change and shows the result at the bottom of the page; null if the user may not.
  *

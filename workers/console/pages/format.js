@@ -78,35 +78,6 @@ export function formatBytes(value) {
   return `${value < 10 && at ? value.toFixed(1) : Math.round(value)} ${units[at]}`;
 }
 
-const DAYS = {
-  SUN: "Sundays",
-  MON: "Mondays",
-  TUE: "Tuesdays",
-  WED: "Wednesdays",
-  THU: "Thursdays",
-  FRI: "Fridays",
-  SAT: "Saturdays",
-};
-
-/** The days of a cron rule; undefined if they have no simple name. */
-function daysText(weekday) {
-  if (weekday === "*") return "every day";
-  if (["MON-FRI", "1-5"].includes(weekday)) return "working days";
-  return DAYS[weekday] ?? (/^[0-7]$/.test(weekday) ? Object.values(DAYS)[weekday % 7] : undefined); // 0 and 7 are Sunday
-}
-
-/** When a schedule is due: in words if the rule is simple, otherwise its cron expression. */
-export function ruleText(rule) {
-  if (rule.type === "every") return `every ${formatDuration(rule.interval_ms)}`;
-  if (rule.type === "once") return `once, at ${formatTime(rule.at_unix_ms)}`;
-  const [minute, hour, day, month, weekday] = rule.line.toUpperCase().split(/\s+/);
-  const days = daysText(weekday);
-  const isSimple = [minute, hour].every((each) => /^\d+$/.test(each)) && day === "*" && month === "*" && days;
-  return isSimple
-    ? `${days} at ${hour.padStart(2, "0")}:${minute.padStart(2, "0")}, ${rule.zone}`
-    : `cron ${rule.line}, ${rule.zone}`;
-}
-
 /** The rule of a limit. */
 export function limitText(rule) {
   if (!rule) return "no rule";

@@ -17,6 +17,7 @@ import {
 } from "./components.js";
 import { formatShortDuration, formatDuration } from "./format.js";
 import { startForm } from "./start_form.js";
+import { parseJson, toJson } from "./json.js";
 
 const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete" };
 const NEVER_UNIX_MS = Date.UTC(9999, 0);
@@ -170,7 +171,7 @@ function journal(job, refresh) {
   };
   const remarks = (row) =>
     [
-      row.value === null ? "" : JSON.stringify(row.value),
+      row.value === null ? "" : toJson(row.value),
       row.by && `by ${row.by}`,
       row.attempts > 1 ? `${row.attempts} attempts` : "",
       row.note,
@@ -204,7 +205,7 @@ function journal(job, refresh) {
 /** A value as typed: JSON, or else the text itself. */
 function parsed(text) {
   try {
-    return JSON.parse(text || "null");
+    return parseJson(text || "null");
   } catch {
     return text;
   }

@@ -14,11 +14,12 @@ import {
   relativeTime,
   section,
 } from "./components.js";
-import { browserZone, dateTimeField, formatClock, formatWeekday, ruleText, zone } from "./format.js";
+import { browserZone, formatClock, formatWeekday, zone } from "./format.js";
+import { toJson } from "./json.js";
+import { changedSettings, fieldsOf, NEW_RULE, RULE_FIELDS, ruleOf } from "./schedule_fields.js";
 import { pageOf, runSections } from "./runs.js";
 
 const NEW = "new";
-const NEW_RULE = { type: "cron", line: "0 8 * * MON-FRI", zone: browserZone };
 const TYPING_MS = 150; // delay after the last key before the due times are requested
 const OVERLAP = {
   skip: "skip this time",
@@ -56,6 +57,7 @@ export function view(data, _route, tools) {
     return [
       pageHeader(data.name, actionButton("Restore", `${at}/undo`, {}, { style: "strong", onDone: refresh })),
       emptyText("This schedule was removed."),
+      drift(data),
       history(data, at, refresh),
     ];
   }
@@ -64,7 +66,12 @@ export function view(data, _route, tools) {
       ? pageHeader("New schedule")
       : pageHeader(
           [data.name, " ", data.paused ? badge("paused") : null],
-          actionButton("Run now", `${at}/run`, {}, { style: "strong", onDone: ({ job }) => go(pageOf(job)) }),
+          actionButton(
+            "Run now",
+            `${at}/run`,
+            {},
+            { question: runQuestion(data), onDone: ({ job }) => go(pageOf(job)) },
+          ),
           data.paused
             ? actionButton("Resume", `${at}/resume`, {}, { onDone: refresh })
             : actionButton("Pause", `${at}/pause`, {}, { onDone: refresh }),
@@ -93,7 +100,7 @@ export function view(data, _route, tools) {
       : h(
           "p",
           null,
-          ruleText(data.rule),
+          data.rule_words,
           data.next_unix_ms
             ? [
                 ". Next: ",
@@ -104,6 +111,7 @@ export function view(data, _route, tools) {
             : null,
           data.unended ? [". ", link(pageOf(data.unended), `Its last ${kind}`), " is still running or waiting"] : null,
         ),
+    drift(data),
     h("div", { class: "beside" }, form(data, tools), due(data)),
     data.isNew ? null : runSections(data, data.activity, refresh),
     data.isNew ? null : history(data, at, refresh),
@@ -111,12 +119,12 @@ export function view(data, _route, tools) {
 }
 
 function form(data, { draw, refresh, go }) {
-  const rule = data.rule ?? NEW_RULE;
-  const type = edits?.type ?? rule.type;
+  const stored = fieldsOf(data);
+  const type = edits?.type ?? stored.type;
   const change = (event) => {
     const fields = formValues(event.currentTarget.form ?? event.currentTarget);
     edits = { revision: data.revision ?? 0, ...edits, ...fields };
-    if (["type", "line", "zone", "seconds", "at"].includes(event.target.name)) showPreview(fields, draw);
+    if (RULE_FIELDS.includes(event.target.name)) showPreview(ruleOf(data, fields), draw);
     draw();
   };
   const save = async (event) => {
@@ -125,22 +133,17 @@ function form(data, { draw, refresh, go }) {
     try {
       const name = data.name || fields.name;
       const body = {
-        job: fields.job,
-        args: JSON.parse(fields.args || "{}"),
-        queue: fields.queue,
-        overlap: fields.overlap,
+        ...changedSettings(data, fields),
         why: fields.why,
-        hard_cancel: fields.overlap === "cancel_old" && fields.cancel === "hard",
-        rule: ruleOf(fields),
         revision: edits?.revision ?? data.revision ?? 0,
       };
-      await post(`/api/schedules/${encodeURIComponent(name)}/set`, body);
+      const { warnings } = await post(`/api/schedules/${encodeURIComponent(name)}/set`, body);
       enter();
-      notify(`${name} is saved`);
+      notify([`${name} is saved`, ...warnings].join("; "));
       if (data.isNew) go(`/schedules/${name}`, { replace: true });
       else refresh();
     } catch (error) {
-      notify(error instanceof SyntaxError ? `Arguments: ${error.message}` : errorText(error), "bad");
+      notify(error instanceof SyntaxError ? `Arguments or parameters: ${error.message}` : errorText(error), "bad");
     }
   };
   const field = (label, name, value, more = {}) =>
@@ -173,21 +176,10 @@ function form(data, { draw, refresh, go }) {
       : null,
     choice("Rule", "type", type, { cron: "cron expression", every: "fixed interval", once: "once" }),
     type === "cron"
-      ? [
-          field("Minute, hour, day, month, day of the week", "line", rule.line ?? NEW_RULE.line, {
-            required: true,
-            class: "code",
-          }),
-          field("Time zone", "zone", rule.zone ?? browserZone, { list: "zones", required: true }),
-          h(
-            "datalist",
-            { id: "zones" },
-            Intl.supportedValuesOf("timeZone").map((each) => h("option", { value: each })),
-          ),
-        ]
+      ? field("Minute, hour, day, month, day of the week", "line", stored.line, { required: true, class: "code" })
       : null,
     type === "every"
-      ? field("Interval in seconds", "seconds", (rule.interval_ms ?? 3_600_000) / 1000, {
+      ? field("Interval in seconds", "seconds", stored.seconds, {
           type: "number",
           min: "0.001",
           step: "any",
@@ -195,12 +187,18 @@ function form(data, { draw, refresh, go }) {
         })
       : null,
     type === "once"
-      ? field(`Time, in ${browserZone}`, "at", rule.at_unix_ms ? dateTimeField(rule.at_unix_ms) : "", {
+      ? field(`Time, in ${browserZone}`, "at", stored.at, {
           type: "datetime-local",
           step: 1,
           required: true,
         })
       : null,
+    field("Time zone", "zone", stored.zone, { list: "zones", required: true }),
+    h(
+      "datalist",
+      { id: "zones" },
+      Intl.supportedValuesOf("timeZone").map((each) => h("option", { value: each })),
+    ),
     data.pipeline
       ? h(
           "p",
@@ -208,7 +206,7 @@ function form(data, { draw, refresh, go }) {
           `It starts ${data.runs}, with the stages ${data.pipeline.stages.map((stage) => stage.name).join(", ")}.`,
         )
       : [
-          field("Job function", "job", data.job?.name ?? "", { required: true }),
+          field("Job function", "job", stored.job, { required: true }),
           h(
             "label",
             { "data-key": "args" },
@@ -216,18 +214,44 @@ function form(data, { draw, refresh, go }) {
             h(
               "textarea",
               { name: "args", rows: 4, class: "code", "data-own": true, oninput: change, spellcheck: "false" },
-              JSON.stringify(data.job?.args ?? {}, null, 2),
+              stored.args,
             ),
           ),
-          field("Queue", "queue", data.queue ?? "default", { required: true }),
+          field("Queue", "queue", stored.queue, { required: !data.isNew, placeholder: "as declared" }),
         ],
-    choice("If the previous job has not ended", "overlap", data.overlap ?? "skip", OVERLAP),
+    choice("If the previous job has not ended", "overlap", stored.overlap, OVERLAP),
     data.pipeline && (edits?.overlap ?? data.overlap) === "cancel_old"
-      ? choice("The cancelled pipeline", "cancel", data.hard_cancel ? "hard" : "soft", {
+      ? choice("The cancelled pipeline", "cancel", stored.cancel, {
           soft: "still cleans up",
           hard: "skips its clean-up",
         })
       : null,
+    h(
+      "details",
+      { "data-key": "calendar" },
+      h("summary", null, "Calendar"),
+      h(
+        "div",
+        { class: "form" },
+        choice("Days", "days", stored.days, { all: "all days", working: "working days only" }),
+        field("Not on the public holidays of", "holidays", stored.holidays, { placeholder: "US, DE-BY, NYSE" }),
+        field("Not on these days", "exclude", stored.exclude, { placeholder: "2027-12-24, 2027-12-31" }),
+        field("First day", "first_day", stored.first_day, { type: "date" }),
+        field("Last day", "last_day", stored.last_day, { type: "date" }),
+      ),
+    ),
+    h(
+      "details",
+      { "data-key": "runs" },
+      h("summary", null, "Deadlines and parameters"),
+      h(
+        "div",
+        { class: "form" },
+        field("Must start by", "start_by", stored.start_by, { placeholder: "07:00 or 90m" }),
+        field("Must finish by", "finish_by", stored.finish_by, { placeholder: "07:00 or 90m" }),
+        field("Parameters, as JSON", "params", stored.params, { class: "code" }),
+      ),
+    ),
     field("Reason, for the history", "why", ""),
     edits && data.revision && edits.revision !== data.revision
       ? h(
@@ -247,7 +271,15 @@ function due(data) {
   return h(
     "aside",
     { "aria-live": "polite" },
-    h("h2", null, preview.next.length ? "Due times with the new rule" : "Next due times"),
+    h(
+      "h2",
+      null,
+      preview.next.length
+        ? "Due times with the new rule"
+        : data.paused
+          ? "Due times if it were resumed"
+          : "Next due times",
+    ),
     preview.error ? h("p", { class: "bad" }, preview.error) : null,
     next.length ? h("p", { class: "quiet" }, `in ${next[0].zone}`) : null,
     next.length
@@ -276,13 +308,13 @@ function due(data) {
 }
 
 /** Request the due times of the edited rule. */
-function showPreview(fields, draw) {
+function showPreview(rule, draw) {
   const current = ++previews;
   setTimeout(async () => {
     if (current !== previews) return;
     let found;
     try {
-      found = { next: (await post("/api/schedules/try", { rule: ruleOf(fields) })).next, error: "" };
+      found = { next: (await post("/api/schedules/try", { rule })).next, error: "" };
     } catch (error) {
       found = { next: [], error: error.message };
     }
@@ -292,11 +324,20 @@ function showPreview(fields, draw) {
   }, TYPING_MS);
 }
 
-/** @param {Record<string, string>} fields */
-function ruleOf({ type, line, zone, seconds, at }) {
-  if (type === "every") return { type, interval_ms: Math.round(Number(seconds ?? 3600) * 1000) };
-  if (type === "once") return { type, at_unix_ms: at ? new Date(at).getTime() : 0 };
-  return { type, line: (line ?? NEW_RULE.line).trim().replace(/\s+/g, " "), zone: zone ?? browserZone };
+/** The question before a run, which uses the stored schedule and not the form. */
+function runQuestion(data) {
+  const args = data.pipeline ? "" : ` with ${toJson(data.job.args).slice(0, 300)}`;
+  return `Run ${data.runs}${args} now?${edits ? " Your changes in the form are not saved, and do not apply." : ""}`;
+}
+
+/** How the schedule differs from the code or file that declares it. */
+function drift({ declared }) {
+  if (!declared?.lines.length) return null;
+  const lines = declared.lines.map((each) => h("li", null, each));
+  return section(
+    `Differs from ${declared.source || "the code"}`,
+    h("ul", { class: declared.conflicts.length ? "drift bad" : "drift" }, lines),
+  );
 }
 
 function history(data, at, refresh) {

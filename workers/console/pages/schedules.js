@@ -13,7 +13,7 @@ import {
   section,
   table,
 } from "./components.js";
-import { formatClock, ruleText, zone } from "./format.js";
+import { formatClock, zone } from "./format.js";
 
 export const topic = "schedules";
 export const title = () => "Schedules";
@@ -38,9 +38,9 @@ export function view({ schedules, calendar }, _route, { refresh }) {
       ? table(
           "By next due time",
           [
-            ["schedule", (each) => link(`/schedules/${each.name}`, each.name)],
+            ["schedule", (each) => [link(`/schedules/${each.name}`, each.name), driftMark(each.declared)]],
             ["runs", (each) => each.runs],
-            ["rule", (each) => ruleText(each.rule)],
+            ["rule", (each) => each.rule_words],
             [
               "next",
               (each) =>
@@ -116,4 +116,10 @@ function days({ first_unix_ms: first, count_max: most, schedules }) {
       ),
     ),
   );
+}
+
+/** Marks a schedule that differs from its source by more than a pause. */
+function driftMark(declared) {
+  if (!declared?.edits.some((each) => each.field !== "paused")) return null;
+  return declared.conflicts.length ? h("small", { class: "bad" }, " conflict") : h("small", null, " edited");
 }

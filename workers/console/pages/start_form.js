@@ -3,6 +3,7 @@
 import { isAllowed, post } from "./api.js";
 import { formValues, h } from "./dom.js";
 import { errorText, notify } from "./components.js";
+import { parseJson, toJson } from "./json.js";
 
 /** `like` is the id of the job to copy, if any. */
 export function startForm(title, { name, args, queue, like = "" }, go) {
@@ -17,7 +18,7 @@ export function startForm(title, { name, args, queue, like = "" }, go) {
         name,
         like,
         queue: fields.queue.trim(),
-        args: JSON.parse(fields.args.trim() || "{}"),
+        args: parseJson(fields.args.trim() || "{}"),
       });
       go(`/jobs/${id}`);
     } catch (error) {
@@ -37,11 +38,7 @@ export function startForm(title, { name, args, queue, like = "" }, go) {
         "label",
         null,
         "Arguments, as JSON",
-        h(
-          "textarea",
-          { name: "args", rows: 6, class: "code", "data-own": true, spellcheck: "false" },
-          JSON.stringify(args, null, 2),
-        ),
+        h("textarea", { name: "args", rows: 6, class: "code", "data-own": true, spellcheck: "false" }, toJson(args, 2)),
       ),
       h("label", null, "Queue", h("input", { name: "queue", value: queue, "data-own": true, autocomplete: "off" })),
       h("div", { class: "acts" }, h("button", { class: "strong" }, "Enqueue")),

@@ -96,12 +96,14 @@ def test_whoever_submits_a_job_that_nobody_runs_is_told(
     done = coord_command("job", "submit", *arguments)
     assert done.exit_code == ExitCode.OK
     assert told in done.stderr
-    assert bool(told) is bool(done.stderr)
+    assert bool(told) is ("will wait" in done.stderr)
 
 
 def test_a_worker_that_does_not_say_what_it_knows_may_know_anything(coord_command: Any) -> None:
     lives(coord_command, None)
-    assert coord_command("job", "submit", "anything", "--queue", "mail").stderr == ""
+    assert (
+        coord_command("job", "submit", "anything", "--queue", "mail").stderr.count("will wait") == 0
+    )
 
 
 def test_the_doctor_names_what_nobody_runs(coord_command: Any) -> None:

@@ -74,13 +74,13 @@ def spec(tmp_path: Path) -> str:
 def test_a_pipeline_is_started_followed_and_waited_for(
     coord_command: JobCommands, spec: str
 ) -> None:
-    made = coord_command("pipeline", "start", spec).output.strip()
+    made = coord_command("pipeline", "start", spec).stdout.strip()
     steward = _At(coord_command)
     assert steward.work() == 2
     shown = coord_command("pipeline", "show", made).output
     assert "stage load is done" in shown
     assert "no  signal go was given" in shown
-    (listed,) = json.loads(coord_command("pipeline", "list", "-w", "json").output)
+    (listed,) = json.loads(coord_command("pipeline", "list", "-w", "json").stdout)
     assert (listed["id"], listed["state"], listed["stages"]["send"]["state"]) == (
         made, "running", "waiting",
     )  # fmt: skip
@@ -90,7 +90,7 @@ def test_a_pipeline_is_started_followed_and_waited_for(
     waited = coord_command("pipeline", "wait", made, "--progress")
     assert (waited.stdout, waited.exit_code) == ("done\n", 0)
     assert "all: 3 of 3 done, 100 %" in waited.stderr
-    found = json.loads(coord_command("pipeline", "show", made, "-w", "json", "--watch").output)
+    found = json.loads(coord_command("pipeline", "show", made, "-w", "json", "--watch").stdout)
     assert found["stages"][1]["opened_by"][1] == "signal go was given (by ann: now)"
     assert coord_command("pipeline", "list", "-w", "simple").output == ""
     assert made in coord_command("pipeline", "list", "--ended", "-w", "simple").output
@@ -114,7 +114,7 @@ def test_one_that_waits_for_a_person_says_for_which_word_and_how_to_give_it(
 def test_one_that_failed_ends_wait_with_1_and_is_retried(
     coord_command: JobCommands, spec: str
 ) -> None:
-    made = coord_command("pipeline", "start", spec).output.strip()
+    made = coord_command("pipeline", "start", spec).stdout.strip()
     steward = _At(coord_command)
     assert steward.work(fail=True) == 2
     waited = coord_command("pipeline", "wait", made, "-w", "json")
@@ -130,7 +130,7 @@ def test_one_that_failed_ends_wait_with_1_and_is_retried(
 
 
 def test_it_is_ended_once_that_is_confirmed(coord_command: JobCommands, spec: str) -> None:
-    made = coord_command("pipeline", "start", spec).output.strip()
+    made = coord_command("pipeline", "start", spec).stdout.strip()
     refused = coord_command("pipeline", "cancel", made)
     assert (refused.exit_code, "cancel pipeline nightly with 0 open jobs" in refused.output) == (
         2,
@@ -143,10 +143,10 @@ def test_it_is_ended_once_that_is_confirmed(coord_command: JobCommands, spec: st
 
 
 def test_under_a_key_only_one_is_started(coord_command: JobCommands, spec: str) -> None:
-    first = coord_command("pipeline", "start", spec, "--once", "n-1").output
+    first = coord_command("pipeline", "start", spec, "--once", "n-1").stdout
     second = coord_command("pipeline", "start", "-", "--once", "n-1", given=Path(spec).read_text())
-    assert second.output == first
-    other = coord_command("pipeline", "start", spec, "--once", "n-2", "-w", "json").output
+    assert second.stdout == first
+    other = coord_command("pipeline", "start", spec, "--once", "n-2", "-w", "json").stdout
     assert json.loads(other)["id"] != first.strip()
 
 
@@ -207,7 +207,7 @@ def test_a_file_that_holds_no_pipeline_is_told_with_the_place(
 
 
 def test_a_job_is_explained_up_to_its_pipeline(coord_command: JobCommands, spec: str) -> None:
-    made = coord_command("pipeline", "start", spec).output.strip()
+    made = coord_command("pipeline", "start", spec).stdout.strip()
     steward = _At(coord_command)
     asyncio.run(coord_command.store.pause("default", "deploy"))
 
@@ -220,7 +220,7 @@ def test_a_job_is_explained_up_to_its_pipeline(coord_command: JobCommands, spec:
     told = coord_command("pipeline", "explain", job).output
     assert "queue default is held shut by pause: deploy" in told
     assert f"pipeline {made} (nightly) is running" in told
-    found = json.loads(coord_command("pipeline", "explain", job, "-w", "json").output)
+    found = json.loads(coord_command("pipeline", "explain", job, "-w", "json").stdout)
     assert (found["stage"], found["pipeline"]["id"], found["reasons"][0]["what"]) == (
         "load", made, "pause",
     )  # fmt: skip
@@ -258,7 +258,7 @@ def test_a_successful_stage_runs_again_only_with_again(coord_command: JobCommand
         - {name: alert, when: failure, collect: {stages: [load], call: {name: f}, failures_arg: x}}
         - {name: tidy, when: always, after: [load], jobs: [{name: tidy}]}
     """
-    made = coord_command("pipeline", "start", "-", given=source).output.strip()
+    made = coord_command("pipeline", "start", "-", given=source).stdout.strip()
     assert _At(coord_command).work() == 2
     assert "stage alert is skipped" in coord_command("pipeline", "show", made).output
     refused = coord_command("pipeline", "retry", made, "--stage", "load")
@@ -272,7 +272,7 @@ def test_a_successful_stage_runs_again_only_with_again(coord_command: JobCommand
     ("name", "call", "words"),
     [
         ("", {"name": "f"}, "pipeline ''"),
-        ("p", {"name": "f", "queue": " io "}, "stage 's', job 0: queue ' io '"),
+        ("p", {"name": "f", "queue": " io "}, "queue ' io '"),
         ("p", {"name": " f "}, "stage 's', job 0: name ' f '"),
         ("p", {"name": "f", "limits": ["disk "]}, "limit 'disk '"),
     ],

@@ -86,11 +86,11 @@ def test_a_later_set_changes_only_what_it_says(schedule: Schedules) -> None:
             "type": "every",
             "interval_ms": 1_500,
             "anchor_unix_ms": 0,
-            "zone": "UTC",
+            "zone": "America/New_York",
             "calendar": None,
         },
     )
-    assert after["job"]["args"] == {"to": "bob"}
+    assert after["job"]["args"] == {"to": "bob", "pages": [1, 2]}
     after = schedule.json("set", "report", "--json", '{"to": "eve"}', "--overlap", "queue")
     assert (after["job"]["args"], after["overlap"]) == ({"to": "eve"}, "queue")
 
@@ -235,11 +235,10 @@ def test_a_watched_list_is_printed_again_when_it_changes(schedule: Schedules) ->
         (("--at", "soon", "--job", "f"), "time 'soon'"),
         (("--cron", "* * * * *"), "--job is missing"),
         (("--job", "f"), "is required"),
-        (("--every", "5", "--zone", "Asia/Tokyo", "--job", "f"), "--zone needs"),
         (("--every", "5", "--job", "f", "x"), "'x' is not NAME=VALUE"),
         (("--every", "5", "--job", "f", "--json", "[1]"), "needs an object"),
         (("--every", "5", "--job", "f", "--jitter", "-1"), "'-1' seconds"),
-        (("--every", "5", "--job", "f", "--priority", "12"), "12 is not in the range"),
+        (("--every", "5", "--job", "f", "--priority", "12"), "priority 12: 0 to 9"),
         (("--every", "5", "--job", "f", "--overlap", "never"), "'never' is not one of"),
         (("--every", "5", "--job", "a/b"), "job 'a/b'"),
         (("--anchor", "2030-01-01", "--cron", "* * * * *", "--job", "f"), "--anchor needs"),

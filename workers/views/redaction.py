@@ -4,6 +4,9 @@ import re
 from typing import Any
 
 from coord.workers.app.json_form import as_json
+from coord.workers.jobs.bad_arguments import BadArguments
+from coord.workers.jobs.job import plain_value
+from coord.workers.reconcile.merge import same
 
 TEXT_CHARS_MAX = 2_000
 PARTS_MAX = 100  # elements shown of a list or an object
@@ -33,7 +36,13 @@ def redacted_pipeline(shown: dict[str, Any]) -> dict[str, Any]:
 
 
 def restored(new: dict[str, object], old: dict[str, object]) -> dict[str, object]:
-    """Return edited arguments in which hidden values are replaced by those of `old`."""
+    """Return edited arguments in which all that is as it was shown has its value from `old`.
+
+    So hidden texts survive, and also what JSON changes, such as bytes and the number 1.0.
+
+    Raises:
+        BadArguments: it is not clear which value a hidden one stands for.
+    """
     return {name: _restored(value, old.get(name)) for name, value in new.items()}
 
 
@@ -63,10 +72,31 @@ def _first(value: dict[str, Any]) -> dict[str, Any]:
 
 
 def _restored(new: object, old: object) -> object:
-    if new == HIDDEN and isinstance(old, str):
+    if new == HIDDEN:
+        if not isinstance(old, str):
+            raise BadArguments(f"a value is {HIDDEN}, but its place has changed; enter it again")
         return old
-    if isinstance(new, dict) and isinstance(old, dict):
-        return restored(new, old)
-    if isinstance(new, list) and isinstance(old, list) and len(new) == len(old):
-        return [_restored(each, before) for each, before in zip(new, old, strict=True)]
+    if _is_shown_as(old, new):
+        return old
+    if isinstance(new, dict):
+        return restored(new, old if isinstance(old, dict) else {})
+    if isinstance(new, list):
+        before = old if isinstance(old, list) else []
+        return [_restored(each, _origin(new, at, before)) for at, each in enumerate(new)]
     return new
+
+
+def _origin(new: list[object], at: int, old: list[object]) -> object:
+    """Return the old element that one of an edited list comes from; None if that is unclear."""
+    has_place = len(new) == len(old)
+    if has_place and _is_shown_as(old[at], new[at]):
+        return old[at]
+    if isinstance(new[at], dict | list) and len(old) <= PARTS_MAX:
+        if alike := [each for each in old if _is_shown_as(each, new[at])]:
+            return alike[0] if len(alike) == 1 else None
+        has_place = has_place and not any(_is_shown_as(old[at], each) for each in new)
+    return old[at] if has_place else None
+
+
+def _is_shown_as(stored: object, given: object) -> bool:
+    return same(plain_value(redacted(stored, full=True)), given)

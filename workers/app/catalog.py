@@ -1,0 +1,168 @@
+"""The declarations of job functions, for everything that knows a function only by its name.
+
+Commands, files and the console take the options that they leave open from here, and have their
+arguments checked. The application answers if it is at hand, and otherwise what workers publish.
+"""
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any, Protocol
+
+import msgspec
+from attrs import Factory, frozen
+
+from coord.errors import CoordError, ErrorCode
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.app.arguments import Signature, to_plain
+from coord.workers.app.call import Call
+from coord.workers.app.function import JobType
+from coord.workers.app.published import options_from, signature_from
+from coord.workers.app.running import Runnable
+from coord.workers.codecs.chain import Codecs
+from coord.workers.jobs.bad_arguments import BadArguments
+from coord.workers.jobs.encoded import ENCRYPTED
+from coord.workers.jobs.functions import KnownFunctions, decode_functions, last_functions_key
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.options import JobOptions
+from coord.workers.worker_registry import knowing_workers
+
+
+class Application(Protocol):
+    """The parts of an `App` that a catalog uses."""
+
+    codecs: Codecs | None
+
+    def find(self, name: str) -> Runnable | None:
+        """Return a function as workers run it; None if there is none of this name."""
+
+    def job_type(self, name: str) -> JobType[..., Any]:
+        """Return a job function; raise UnknownFunction if there is none of this name."""
+
+
+@frozen
+class _Declaration:
+    options: JobOptions
+    signature: Signature
+    warning: str = ""
+
+
+@frozen
+class Catalog:
+    """The job functions that one command or request knows.
+
+    Attributes:
+        app: the application, if it is at hand.
+        published: what workers have published, newest first.
+        checks: whether to refuse arguments that no known version of a function takes.
+        warnings: collects what could not be taken from a declaration, for people.
+    """
+
+    app: Application | None = None
+    published: Sequence[KnownFunctions] = ()
+    checks: bool = True
+    warnings: set[str] = Factory(set)
+
+    def options(self, name: str) -> JobOptions | None:
+        """Return the declared options of a function; None if it is unknown."""
+        return next((each.options for each in self._versions(name)), None)
+
+    def codecs(self, name: str) -> Codecs | None:
+        """Return the codecs for the arguments of a function, if they are at hand."""
+        return self.app.codecs if self.app and self.app.find(name) else None
+
+    def require(self, name: str) -> None:
+        """Raise UnknownFunction if there is an application, and nobody declares this function."""
+        if self.app is not None and self.checks and self.options(name) is None:
+            self.app.job_type(name)
+
+    def read(self, name: str, texts: Mapping[str, str]) -> dict[str, object]:
+        """Return typed arguments in plain form: by their annotations, else as JSON or text."""
+        for each in self._versions(name):
+            try:
+                return {arg: to_plain(value) for arg, value in each.signature.read(texts).items()}
+            except BadArguments:
+                if self.checks and self.app and self.app.find(name):
+                    raise
+        return {arg: guess(text) for arg, text in texts.items()}
+
+    def call(
+        self,
+        name: str,
+        args: Mapping[str, object],
+        changes: Mapping[str, Any],
+        unseen: Collection[str] = (),
+    ) -> Call[Any]:
+        """Return a call with the declared options.
+
+        Args:
+            name: the name of the function.
+            args: its arguments, in plain form.
+            changes: options that replace declared ones.
+            unseen: the names of further arguments, whose values are not known here.
+
+        Raises:
+            BadArguments: no known version of the function takes these arguments.
+            Misuse: an option is invalid.
+        """
+        found = self._accepting(name, args, unseen)
+        unknown = "no worker has declared it yet, so it gets default options and is not checked"
+        if warning := unknown if found is None else found.warning:
+            self.warnings.add(f"job {name}: {warning}; name its application with -A")
+        options = (found.options if found else JobOptions()).changed(changes)
+        is_checked = bool(self.checks and self.app and self.app.find(name))
+        return Call(name, dict(args), options, checked=is_checked, codecs=self.codecs(name))
+
+    def _accepting(
+        self, name: str, args: Mapping[str, object], unseen: Collection[str]
+    ) -> _Declaration | None:
+        faults = []
+        for each in self._versions(name):
+            try:
+                each.signature.check(args, unseen)
+            except BadArguments as error:
+                faults.append(error)
+            else:
+                return each
+        if faults and self.checks:
+            raise faults[0]
+        return next(self._versions(name), None)
+
+    def _versions(self, name: str) -> Iterator[_Declaration]:
+        if self.app is not None and self.app.find(name) is not None:
+            job = self.app.job_type(name)
+            yield _Declaration(job.default_options, job.signature)
+            return
+        for release in self.published:
+            parameters = release.functions.get(name)
+            if parameters is not None and parameters.options:  # 0.3.0 publishes none
+                options, missing = options_from(parameters)
+                lacks = [f"its option {each} is not applied" for each in missing]
+                if any(each.startswith(ENCRYPTED) for each in parameters.codecs):
+                    lacks.append("new arguments are not encrypted")
+                yield _Declaration(options, signature_from(name, parameters), ", ".join(lacks))
+
+
+async def read_catalog(
+    client: KeyStore, places: Places, app: Application | None = None, *, checks: bool = True
+) -> Catalog:
+    """Return the functions of living workers, and those that each application has last had."""
+    try:
+        living = await knowing_workers(client, places)
+        last, _ = await read_all(client, last_functions_key(places), prefix=True)
+    except CoordError as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise
+        return Catalog(app, (), checks)  # it warns of each function that it is asked for
+    living.sort(key=lambda each: -each.worker.started_unix_ms)
+    found = [*{each.worker.functions: each.known for each in living}.values()]
+    kept = sorted(last.values(), key=lambda kv: -kv.mod_revision)
+    found += [decode_functions(kv.value) for kv in kept]
+    return Catalog(app, [each for each in found if each is not None], checks)
+
+
+def guess(text: str) -> Any:
+    """Return the JSON value of a text, or the text itself if it is not JSON."""
+    try:
+        return msgspec.json.decode(text)
+    except (msgspec.MsgspecError, RecursionError):
+        return text

@@ -1,0 +1,98 @@
+"""A pipeline as people write it in a file: its jobs name only the options that they change."""
+
+from collections.abc import Iterator
+from typing import Any
+
+import attrs
+import msgspec
+
+from coord.aliases import resolved_data
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.catalog import Catalog
+from coord.workers.app.stages import changed_calls, stage_call, with_codecs
+from coord.workers.jobs.encoded import split_encoded
+from coord.workers.jobs.options import JobOptions
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+
+
+def without_remarks(data: object) -> object:
+    """Return a mapping without `description`, and keys such as `x-mail` that hold YAML anchors."""
+    if not isinstance(data, dict):
+        return data
+    names = {key: str(key).lower() for key in data}
+    return {
+        key: data[key] for key, name in names.items() if name != "description" and name[:2] != "x-"
+    }
+
+
+def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
+    """Return the pipeline in plain data, with the declared options and checked arguments.
+
+    Raises:
+        Misuse: it is no pipeline, or a function does not take its arguments; the message names
+            the place.
+    """
+    data = without_remarks(data)
+    if isinstance(data, dict) and isinstance(data.get("stages"), list):
+        data["stages"] = [without_remarks(each) for each in data["stages"]]
+    try:
+        plain = resolved_data(data, Pipeline)
+        pipeline = msgspec.convert(plain, Pipeline)
+    except msgspec.ValidationError as error:
+        raise Misuse(str(error), ErrorCode.INVALID_OPTION) from None
+    written = _written_calls(plain)
+
+    def completed(call: JobTemplate, stage: Stage) -> JobTemplate:
+        path, given = next(written)
+        changes = {name: getattr(call, name) for name in given if name not in ("name", "args")}
+        args, encoded = split_encoded(call.args)
+        try:
+            found = catalog.call(call.name, args, changes, (*stage.added_args, *encoded))
+            return _with_options(call, found.options)
+        except Misuse as error:
+            raise Misuse(f"{error} - at `{path}`", ErrorCode.INVALID_OPTION) from None
+
+    return _encoded(changed_calls(pipeline, completed), catalog)
+
+
+def pipeline_as_data(pipeline: Pipeline, catalog: Catalog) -> Any:
+    """Undo `pipeline_from`: return plain data without the options that are declared."""
+    plain = msgspec.to_builtins(pipeline, builtin_types=(bytes,))
+    calls = (call for stage in pipeline.stages for call in stage.calls)
+    for call, (_, written) in zip(calls, _written_calls(plain), strict=True):
+        declared = _with_options(call, catalog.options(call.name) or JobOptions())
+        for name in (
+            name for name in JobTemplate.__struct_fields__ if name not in ("name", "args")
+        ):
+            written.pop(name, None)
+            if getattr(call, name) != getattr(declared, name):
+                written[name] = msgspec.to_builtins(getattr(call, name))
+    return plain
+
+
+def _with_options(call: JobTemplate, options: JobOptions) -> JobTemplate:
+    # Its stage says when it starts.
+    return stage_call(call.name, attrs.evolve(options, delay_ms=0, at=None), call.args)
+
+
+def _written_calls(plain: Any) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the place and the data of each call, in the order of `Stage.calls`."""
+    for number, stage in enumerate(plain["stages"]):
+        if source := next((key for key in ("for_each", "collect") if stage.get(key)), None):
+            yield f"$.stages[{number}].{source}.call", stage[source]["call"]
+        else:
+            for at, call in enumerate(stage.get("jobs", ())):
+                yield f"$.stages[{number}].jobs[{at}]", call
+
+
+def _encoded(pipeline: Pipeline, catalog: Catalog) -> Pipeline:
+    """Apply the application's codecs, if all jobs are its own and none is encoded yet."""
+    app, calls = catalog.app, [call for stage in pipeline.stages for call in stage.calls]
+    if app is None or app.codecs is None or any(split_encoded(each.args)[1] for each in calls):
+        return pipeline
+    functions = {each.name: app.find(each.name) for each in calls}
+    if not all(functions.values()):
+        catalog.warnings.add("the pipeline has jobs of another application, so no codecs apply")
+        return pipeline
+    plain_results = {name for name, each in functions.items() if each and each.plain_result}
+    return with_codecs(pipeline, app.codecs, plain_results)

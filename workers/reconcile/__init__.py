@@ -1,0 +1,7 @@
+"""Lets a source, such as a program or a file, share schedules, gates and limits with people.
+
+merge       the three-way merge of what was declared, is stored, and is declared now (no I/O)
+kind        what schedules, gates and limits each provide for it, and the record of a declaration
+plan        decides what a declaration changes (no I/O)
+reconciler  reads, plans and writes
+"""

@@ -1,0 +1,115 @@
+"""What can be declared: the interface of schedules, gates and limits, and the stored record."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable
+from typing import ClassVar, Generic, Self, TypeVar
+
+import msgspec
+from attrs import evolve, frozen
+
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.transitions import Move
+from coord.workers.reconcile.merge import Fields
+
+T = TypeVar("T")
+
+
+class Kind(ABC, Generic[T]):
+    """How the definitions of one kind are stored, taken apart and written."""
+
+    name: ClassVar[str]
+    switches: ClassVar[frozenset[str]] = frozenset()
+    """Fields, such as a pause, whose edit does not keep a definition that has left its source."""
+
+    @abstractmethod
+    def key(self, name: str) -> bytes:
+        """Return the key of a definition."""
+
+    @abstractmethod
+    def encode(self, value: T) -> bytes:
+        """Return a definition as stored."""
+
+    @abstractmethod
+    def decode(self, stored: bytes) -> T | None:
+        """Return a definition; None if it is unreadable."""
+
+    @abstractmethod
+    def fields(self, value: T) -> Fields:
+        """Return the parts of a definition that can be changed separately."""
+
+    @abstractmethod
+    def build(self, name: str, fields: Fields) -> T:
+        """Undo `fields`; raise Misuse if they do not fit together."""
+
+    @abstractmethod
+    async def write(self, name: str, old: T | None, new: T | None, by: str, why: str) -> Move:
+        """Return the transaction that replaces a definition; None stands for none.
+
+        Raises:
+            NotDone: the new one cannot be stored now.
+        """
+
+    def groups(self, stored: Fields, declared: Fields) -> Iterable[Collection[str]]:
+        """Return the fields of two versions that cannot be mixed."""
+        return ()
+
+    async def versions(self, name: str) -> list[T]:
+        """Return the earlier versions of a definition, if they are kept."""
+        return []
+
+
+@frozen
+class Definition(Generic[T]):
+    """A schedule, gate or limit as its source declares it.
+
+    Attributes:
+        kind, name: what it is.
+        value: the checked definition; None if it has left the source.
+        overwrite: whether it replaces the edits of people.
+        unstated: fields that the source says nothing about, and that overwriting leaves alone.
+        by, why: author and reason, for the history.
+    """
+
+    kind: Kind[T]
+    name: str
+    value: T | None
+    overwrite: bool = False
+    unstated: frozenset[str] = frozenset()
+    by: str = ""
+    why: str = ""
+
+    def with_defaults(self, overwrite: bool = False, by: str = "", why: str = "") -> Self:
+        """Return it with the settings of its source, where it has none of its own."""
+        return evolve(
+            self, overwrite=self.overwrite or overwrite, by=self.by or by, why=self.why or why
+        )
+
+
+class LastDeclared(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The record under ``declared/KIND/NAME``.
+
+    Attributes:
+        value: the encoded definition, as it was declared last.
+        source: the source that removes it when it no longer has it; "" for none.
+        conflicts: the fields in which a change of the source has met an edit.
+        has_left: whether the source no longer has it, and only an edit keeps it.
+    """
+
+    value: bytes
+    source: str = ""
+    conflicts: tuple[str, ...] = ()
+    has_left: bool = False
+
+
+def decode_record(stored: bytes) -> LastDeclared | None:
+    """Return a decoded record; None if it is unreadable."""
+    try:
+        return msgspec.json.decode(stored, type=LastDeclared)
+    except UNREADABLE:
+        return None
+
+
+def record_key(places: Places, kind: str, name: str = "") -> bytes:
+    """Return the key of a record; without a name, the prefix of those of a kind."""
+    return places.space + f"declared/{kind}/{name}".encode()

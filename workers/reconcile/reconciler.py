@@ -1,0 +1,249 @@
+"""Applies declarations to the store.
+
+A definition and the record of its declaration are written in one transaction, on the condition
+that neither has changed since it was read. An edit at the same moment is therefore never lost, and
+a declaration whose answer was lost can be repeated.
+"""
+
+import logging
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any
+
+import msgspec
+from attrs import Factory, define, evolve, frozen
+
+from coord.client import ops
+from coord.errors import CoordError, ErrorCode, Misuse
+from coord.protocol.model import KeyValue
+from coord.recipes.errors import Contended
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.activity import ActivityLog, is_person
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.jobs.transitions import Move
+from coord.workers.reconcile.kind import (
+    Definition,
+    Kind,
+    LastDeclared,
+    T,
+    decode_record,
+    record_key,
+)
+from coord.workers.reconcile.merge import changed_fields
+from coord.workers.reconcile.plan import EXISTS, Change, Drift, Plan, drift_of, plan
+
+log = logging.getLogger("coord.workers")
+
+
+@define
+class Collected:
+    """Declarations that were held back, by the name of their source; "" for those without one."""
+
+    sources: dict[str, list[Definition[Any]]] = Factory(dict)
+    is_open: bool = True
+
+
+_collected: ContextVar[Collected | None] = ContextVar("declarations", default=None)
+
+
+@contextmanager
+def collecting() -> Iterator[Collected]:
+    """Collect the declarations that a program makes inside, instead of applying them."""
+    token = _collected.set(collected := Collected())
+    try:
+        yield collected
+    finally:
+        collected.is_open = False  # for tasks that were started inside, and live on
+        _collected.reset(token)
+
+
+def collect(*definitions: Definition[Any], source: str = "") -> bool:
+    """Hand declarations to `collecting`; return False if it is not active."""
+    collected = _collected.get()
+    if collected is None or not collected.is_open:
+        return False
+    collected.sources.setdefault(source, []).extend(definitions)
+    return True
+
+
+@frozen
+class Reconciler:
+    """Applies declarations in one space."""
+
+    client: KeyStore
+    places: Places
+    activity: ActivityLog
+
+    async def declare(self, definition: Definition[T]) -> None:
+        """Apply one declaration of a program, and log what keeps it from taking effect."""
+        if collect(definition):
+            return
+        try:
+            change = await self._apply(definition, "")
+        except CoordError as error:
+            if error.code is not ErrorCode.PERMISSION_DENIED:
+                raise
+            # A role written for 0.3.0 may cover the definition, but not its record.
+            change = await self._apply(definition, "", has_record=False)
+            key = record_key(self.places, change.kind, change.name).decode(errors="replace")
+            if change.action == "change":
+                log.warning("without the permission to write %s, edits are overwritten", key)
+        log_drift(change)
+
+    async def with_removals(
+        self,
+        source: str,
+        definitions: Sequence[Definition[Any]],
+        kinds: Sequence[Kind[Any]],
+        **settings: Any,
+    ) -> list[Definition[Any]]:
+        """Return the definitions of a source in the order of `kinds`, then those that have left it.
+
+        Args:
+            source: the name of the source.
+            definitions: all that it declares.
+            kinds: all kinds; they replace those of the definitions.
+            settings: `overwrite`, `by` and `why`, for definitions that have none of their own.
+
+        Raises:
+            Misuse: the source has no name, or declares something twice.
+        """
+        if not source:
+            raise Misuse("a source needs a name", ErrorCode.INVALID_OPTION)
+        present: list[Definition[Any]] = []
+        gone: list[Definition[Any]] = []
+        for kind in kinds:
+            names: set[str] = set()
+            for each in (each for each in definitions if each.kind.name == kind.name):
+                if each.name in names:
+                    detail = f"{source} declares {kind.name} {each.name!r} twice"
+                    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+                names.add(each.name)
+                present.append(evolve(each, kind=kind).with_defaults(**settings))
+            gone[:0] = [
+                Definition(kind, name, None, **settings)
+                for name, record in (await self.records(kind)).items()
+                if record.source == source and name not in names
+            ]
+        return present + gone
+
+    async def diff(self, source: str, definitions: Sequence[Definition[Any]]) -> list[Change]:
+        """Return what `apply` would do now; raise NotDone for what it would refuse."""
+        return [(await self._prepare(each, source))[0].change for each in definitions]
+
+    async def apply(self, source: str, definitions: Sequence[Definition[Any]]) -> list[Change]:
+        """Apply definitions one by one. Call `diff` first, so that a faulty one changes nothing."""
+        return [await self._apply(each, source) for each in definitions]
+
+    async def records(self, kind: Kind[T], name: str = "") -> dict[str, LastDeclared]:
+        """Return the last declarations of a kind by name, or only one; none without permission."""
+        prefix = record_key(self.places, kind.name)
+        kvs: Mapping[bytes, KeyValue] = {}
+        with _if_permitted():
+            kvs, _ = await read_all(self.client, prefix + name.encode(), prefix=not name)
+        found = ((key, decode_record(kvs[key].value)) for key in sorted(kvs))
+        return {key.removeprefix(prefix).decode(): each for key, each in found if each}
+
+    async def replaced(self, kind: str, name: str, by: str = "") -> None:
+        """Note a removal or replacement: a person's is an edit, a program's ends a declaration."""
+        if not is_person(by):
+            await self.forget(kind, name)
+
+    async def forget(self, kind: str, name: str) -> None:
+        """Delete the record of a declaration, so that the next one counts as the first."""
+        with _if_permitted():
+            await self.client.txn(success=[ops.delete(record_key(self.places, kind, name))])
+
+    async def _apply(
+        self, definition: Definition[T], source: str, *, has_record: bool = True
+    ) -> Change:
+        for _ in range(TRIES_MAX):
+            planned, move = await self._prepare(definition, source, has_record=has_record)
+            if not move.ops or (await self.client.txn(move.compare, move.ops)).succeeded:
+                await self._note(definition, planned)
+                return planned.change
+        raise Contended
+
+    async def _prepare(
+        self, definition: Definition[T], source: str, *, has_record: bool = True
+    ) -> tuple[Plan[T], Move]:
+        kind, name = definition.kind, definition.name
+        record_at = record_key(self.places, kind.name, name)
+        keys = (kind.key(name), record_at) if has_record else (kind.key(name),)
+        reply = await self.client.txn(success=[ops.get(key) for key in keys])
+        kvs = dict(zip(keys, map(only, reply.replies), strict=True))
+        stored = kind.decode(kv.value) if (kv := kvs[keys[0]]) else None
+        record = decode_record(kv.value) if (kv := kvs.get(record_at)) else None
+        if definition.value is None and (record is None or record.source != source):
+            kept = Change(kind.name, name, "keep", (), Drift(source))  # another source has it now
+            return Plan(kept, stored, record, ()), Move((), ())
+        base = record or await _inferred(definition, stored) if has_record else None
+        planned = plan(definition, source, stored, base)
+        compare = [ops.modified(key, "==", kv.mod_revision if kv else 0) for key, kv in kvs.items()]
+        move = Move((), ())
+        if planned.change.action != "keep":
+            move = await kind.write(name, stored, planned.value, definition.by, definition.why)
+        steps = list(move.ops)
+        if has_record and planned.record != record:
+            value = msgspec.json.encode(planned.record)
+            steps.append(ops.put(record_at, value) if planned.record else ops.delete(record_at))
+        return planned, Move((*compare, *move.compare), tuple(steps))
+
+    async def _note(self, definition: Definition[T], planned: Plan[T]) -> None:
+        """Record a change in the activity log; without values, which may be secret."""
+        change, by = planned.change, definition.by
+        # Programs may add schedules in large numbers, which concerns nobody.
+        is_routine = change.action == "add" and not (change.drift.source or is_person(by))
+        if change.action != "keep" and not is_routine:
+            fields = ", ".join(each.field for each in change.changed)
+            detail = "; ".join(filter(None, (definition.why, change.drift.source, fields)))
+            action = "remove" if change.action == "remove" else "set"
+            await self.activity.note(action, change.kind, change.name, detail, by)
+        if planned.new_conflicts:
+            await self.activity.note("conflict", change.kind, change.name, _kept(change), by)
+
+
+def drift(kind: Kind[T], stored: T | None, record: LastDeclared) -> Drift:
+    """Return how a stored definition differs from its last declaration."""
+    declared = None if record.has_left else kind.decode(record.value)
+    return drift_of(kind, record.source, stored, declared, record.conflicts)
+
+
+def log_drift(change: Change) -> None:
+    """Warn of a conflict, and of a declaration that a person has removed."""
+    if change.drift.conflicts or any(each.field == EXISTS for each in change.drift.edits):
+        log.warning("%s %s: %s; overwrite=True ends this", change.kind, change.name, _kept(change))
+
+
+def _kept(change: Change) -> str:
+    first = change.drift.edits[0]
+    if first.field != EXISTS:
+        fields = ", ".join(change.drift.conflicts)
+        return f"both its source and a person have changed {fields}; the person's edit stays"
+    if first.stored:
+        return "it has left its source, but stays because a person has edited it"
+    return "a person has removed it, and it stays removed"
+
+
+async def _inferred(definition: Definition[T], stored: T | None) -> LastDeclared | None:
+    """Return a record for what was once stored just as it is declared, such as by 0.3.0."""
+    kind, declared = definition.kind, definition.value
+    if stored is not None and declared is not None:
+        fields = kind.fields(declared)
+        for version in await kind.versions(definition.name):
+            if changed_fields(kind.fields(version), fields) <= definition.unstated:
+                return LastDeclared(kind.encode(declared))
+    return None
+
+
+@contextmanager
+def _if_permitted() -> Iterator[None]:
+    """Skip work on records for a role that has no access to them."""
+    try:
+        yield
+    except CoordError as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise

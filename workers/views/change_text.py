@@ -1,0 +1,109 @@
+"""Formats what applying a source changes, and how a definition differs from its source."""
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+from coord.aliases import alias_of, unit_of
+from coord.durations import exact_text
+from coord.workers.jobs.encoded import described
+from coord.workers.pipelines.spec import Pipeline
+from coord.workers.reconcile.merge import ABSENT, Difference
+from coord.workers.reconcile.plan import EXISTS, Change, Drift
+from coord.workers.schedules.kind import Encoded
+from coord.workers.views.redaction import redacted
+from coord.workers.views.schedule_text import pipeline_text
+
+_SIGNS = {"add": "+", "change": "~", "remove": "-", "keep": "="}
+
+
+def change_lines(change: Change) -> Iterator[str]:
+    """Yield a change as in a diff; nothing if the definition is as its source declares it."""
+    details = [
+        "{field}: {stored} -> {declared}".format_map(_texts(each)) for each in change.changed
+    ]
+    details += drift_lines(change.drift)
+    if change.taken_from:
+        details.append(f"taken over from the source {change.taken_from}")
+    if details or change.action != "keep":
+        sign = "!" if change.drift.conflicts else _SIGNS[change.action]
+        yield f"{sign} {change.kind} {change.name}"
+        yield from (f"    {each}" for each in details)
+
+
+def drift_lines(drift: Drift) -> Iterator[str]:
+    """Yield a line for each edit."""
+    source = f"the source {drift.source}" if drift.source else "the code"
+    for each in drift.edits:
+        if each.field != EXISTS:
+            text = "{field} is {stored}; {0} has {declared}".format(source, **_texts(each))
+        elif each.stored:
+            text = f"it has left {source}, but stays because it was edited"
+        else:
+            text = f"it stays removed, though {source} has it"
+        yield f"{'conflict' if each.field in drift.conflicts else 'edited'}: {text}"
+
+
+def drift_word(drift: Drift | None) -> str:
+    """Return a mark for lists; "" if a definition is as declared, or only paused."""
+    if drift is None or all(each.field == "paused" for each in drift.edits):
+        return ""
+    return "(conflict)" if drift.conflicts else "(edited)"
+
+
+def change_json(change: Change) -> dict[str, Any]:
+    """Return a change for JSON."""
+    return {
+        "kind": change.kind,
+        "name": change.name,
+        "action": change.action,
+        "changed": [_json(each) for each in change.changed],
+        "taken_from": change.taken_from,
+        **drift_json(change.drift),
+    }
+
+
+def declared_json(drift: Drift | None) -> dict[str, Any]:
+    """Return the field `declared` of a schedule: null if no source declares it."""
+    return {"declared": None if drift is None else drift_json(drift)}
+
+
+def drift_json(drift: Drift) -> dict[str, Any]:
+    """Return the edits of a definition for JSON."""
+    return {
+        "source": drift.source,
+        "edits": [_json(each) for each in drift.edits],
+        "conflicts": [_name(each) for each in drift.conflicts],
+        "lines": list(drift_lines(drift)),
+    }
+
+
+def _json(difference: Difference) -> dict[str, Any]:
+    sides = {"stored": difference.stored, "declared": difference.declared}
+    shown = {
+        side: _shown(difference.field, sides[side]) for side in sides if sides[side] is not ABSENT
+    }
+    return {"field": _name(difference.field), **shown}
+
+
+def _texts(difference: Difference) -> dict[str, str]:
+    shown = _json(difference)
+    return {"field": shown["field"]} | {
+        side: json.dumps(shown[side], ensure_ascii=False) if side in shown else ABSENT.value
+        for side in ("stored", "declared")
+    }
+
+
+def _name(field: str) -> str:
+    return field if "." in field else alias_of(field) or field
+
+
+def _shown(field: str, value: Any) -> Any:
+    if isinstance(value, Encoded):
+        stored = value.stored
+        return pipeline_text(stored) if isinstance(stored, Pipeline) else described(stored)
+    if field == "days_off":
+        return value and f"the dates for {value.partition(':')[0]}"
+    if "." not in field and unit_of(field) == "ms":
+        return exact_text(value)
+    return redacted({field: value}, full=True)[field]
