@@ -99,6 +99,7 @@ from coord.workers.pipelines.spec import ForEach as ForEach
 from coord.workers.pipelines.spec import Pipeline as Pipeline
 from coord.workers.pipelines.spec import Stage as Stage
 from coord.workers.pipelines.store import PipelineStore as PipelineStore
+from coord.workers.schedules.calendar import Calendar as Calendar
 from coord.workers.schedules.runs import RunRecord as RunRecord
 from coord.workers.schedules.schedule import Backfill as Backfill
 from coord.workers.schedules.schedule import CatchUp as CatchUp

@@ -1,7 +1,7 @@
 """Made by `make api` from the classes behind the faces; not to be edited."""
 
 import builtins
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -9,6 +9,7 @@ from coord.aliases import Duration
 from coord.client.blocking import Client
 from coord.recipes.face import Face as Face
 from coord.recipes.parts.timer import Timer
+from coord.workers.app.catalog import Application
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.store import FlowView
 from coord.workers.gates.evaluation import GateExplanation
@@ -30,6 +31,7 @@ from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
+from coord.workers.reconcile.plan import Drift
 from coord.workers.schedules.edits import Version
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.manual_runs import Day
@@ -71,8 +73,8 @@ class GateStore:
     ) -> None: ...
     @property
     def activity(self) -> ActivityLog: ...
-    def set(self, gate: Gate, by: str = ..., *, keep: bool = ...) -> None:
-        """Define or redefine a gate: it is then closed, and all its signals are deleted."""
+    def set(self, gate: Gate, by: str = ..., *, keep: bool | None = ...) -> None:
+        """Define or redefine a gate. Programs can call this at every start."""
     def list(self) -> builtins.list[tuple[Gate, GateState]]:
         """Return all gates and their states, by name."""
     def explain(self, name: str) -> GateExplanation:
@@ -247,7 +249,12 @@ class PipelineStore:
 class ScheduleStore:
     """The schedules of one space, accessed through one client."""
     def __init__(
-        self, client: Client | Face, /, places: Places | None = ..., timer: Timer | None = ...
+        self,
+        client: Client | Face,
+        /,
+        places: Places | None = ...,
+        timer: Timer | None = ...,
+        app: Application | None = ...,
     ) -> None: ...
     @property
     def activity(self) -> ActivityLog: ...
@@ -264,6 +271,29 @@ class ScheduleStore:
         self, schedule: Schedule, *, by: str = ..., why: str = ..., revision: int | None = ...
     ) -> int:
         """Create a schedule, or replace the one with the same name."""
+    def edit(
+        self,
+        name: str,
+        *,
+        unset: Collection[str] = ...,
+        by: str = ...,
+        why: str = ...,
+        revision: int | None = ...,
+        **settings: Any,
+    ) -> int:
+        """Change some settings of a schedule, and keep all others: `edit("a", cron="0 9 * * *")`."""
+    def update(
+        self,
+        name: str,
+        change: Callable[[Schedule | None], Schedule],
+        *,
+        by: str = ...,
+        why: str = ...,
+        revision: int | None = ...,
+    ) -> int:
+        """Store what `change` makes of the current schedule, or of None; otherwise like `set`."""
+    def drift(self, name: str = ...) -> dict[str, Drift]:
+        """Return how the schedules that code or files declare differ from these, by name."""
     def pause(self, name: str, *, by: str = ..., why: str = ...) -> int:
         """Stop a schedule until it is resumed; jobs already enqueued continue."""
     def resume(self, name: str, *, by: str = ..., why: str = ...) -> int:

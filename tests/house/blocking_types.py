@@ -186,7 +186,8 @@ class _ClassStub:
         for each, default in zip(given.kwonlyargs, given.kw_defaults, strict=True):
             end = "" if default is None else " = ..."
             parts.append(f"{each.arg}: {self._taken(source, each.annotation)}{end}")
-        assert given.kwarg is None, f"{self._kind}.{node.name} takes anything by name"
+        if given.kwarg:
+            parts.append(f"**{given.kwarg.arg}: {self._taken(source, given.kwarg.annotation)}")
         return f"    def {node.name}({', '.join(parts)}) -> {returns}:\n        {body}"
 
     def _taken(self, source: "_Source", annotation: ast.expr | None) -> str:

@@ -5,6 +5,7 @@ no harm, except that `open` and `shut` are then recorded twice.
 """
 
 from datetime import timedelta
+from functools import partial
 
 from attrs import frozen
 
@@ -67,6 +68,7 @@ class GateStore:
         self._places = GatePlaces(places or Places())
         self._timer = timer or WallTimer()
         self.activity: ActivityLog = ActivityLog(client, places or Places(), self._timer)
+        self._kind = partial(GateKind, client, self._places.space, self._timer)
         self._reconciler = Reconciler(client, self._places.space, self.activity)
 
     async def set(self, gate: Gate, by: str = "", *, keep: bool | None = None) -> None:
@@ -216,9 +218,6 @@ class GateStore:
         timeout_s = to_seconds("timeout", timeout, timeout_s)
         async with time_limit(timeout_s, f"gate {name} has not opened"):
             return await self._wait(name)
-
-    def _kind(self, keep: bool | None) -> GateKind:
-        return GateKind(self._client, self._places.space, self._timer, keep)
 
     async def _replace(self, name: str, gate: Gate | None, by: str, *, keep: bool) -> None:
         for _ in range(TRIES_MAX):
