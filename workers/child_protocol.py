@@ -203,6 +203,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
             parameters.
         is_lost: whether it ended with its process, so that no hook has seen its end.
         had_company: for a call, whether its process crashed with more than one job in it.
+        has_crashed: whether its process died of itself, and no other job can be the cause.
     """
 
     run: int
@@ -216,6 +217,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     is_misfit: bool = False
     is_lost: bool = False
     had_company: bool = False
+    has_crashed: bool = False
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):

@@ -402,10 +402,17 @@ class Hints:
             if self._missed.get(name) == len(self._globals):
                 return Any
             try:
-                found = self.found[name] = _checkable(self._resolve(name))
+                found = self.found[name] = checkable(self._resolve(name))
             except Exception as error:  # noqa: BLE001 - a hint is user code
                 self._miss(name, error)
                 return Any
+        return found
+
+    def declared(self, name: str) -> Any:
+        """Like `find`, but also return a hint that cannot be checked, such as a TypeVar."""
+        found = self.find(name)
+        if found is Any and name in self.found and self.is_written(name):
+            return self._resolve(name)
         return found
 
     def means(self, name: str, kind: type) -> bool:
@@ -465,7 +472,7 @@ def _innermost(function: Callable[..., object]) -> object:
     return found if hasattr(found, "__globals__") else type(found).__call__
 
 
-def _checkable(hint: Any) -> Any:
+def checkable(hint: Any) -> Any:
     """Return a hint that Pydantic or msgspec can check, or Any."""
     if validator_of(hint):
         return hint

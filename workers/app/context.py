@@ -18,6 +18,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.call import Call, EnqueueHook, Sending
 from coord.workers.app.plumbing import HidesPlumbing
+from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import Cancelled, WorkerStopping
 from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.job import Job, JobId
@@ -395,6 +396,9 @@ class Declaration:
     app: object
     version: int
     no_retry_for: tuple[type[BaseException], ...]
+    codecs: Codecs | None = None
+    suspend_for: tuple[type[BaseException], ...] = ()
+    module: str = ""
 
 
 class DurableContext(Context):

@@ -35,7 +35,7 @@ from coord.workers.app.pydantic_types import validator_of
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.codec import StorageUnavailable, Undecodable
 from coord.workers.jobs.functions import Parameters
-from coord.workers.jobs.job import Job, JobId, own_args
+from coord.workers.jobs.job import JOURNAL_FORMAT, Job, JobId, own_args
 from coord.workers.jobs.options import JobOptions, options_like
 
 STORAGE_AGAIN_MS = 5_000
@@ -79,7 +79,11 @@ class Runnable:
         """Its parameters, as workers publish them."""
         found, codecs = told(self._signature.parameters), self.codecs.names if self.codecs else ()
         found = msgspec.structs.replace(
-            found, limits=self.limits, version=self.version, codecs=codecs
+            found,
+            limits=self.limits,
+            version=self.version,
+            journal_format=JOURNAL_FORMAT,
+            codecs=codecs,
         )
         return with_declaration(found, self.options, self._signature) if self.options else found
 

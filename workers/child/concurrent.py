@@ -14,6 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Any, NoReturn
 
+import msgspec
+
 from coord.client.loop_caller import LoopCaller
 from coord.old_names.renamed import add_old_names
 from coord.workers.child.attempt import (
@@ -248,7 +250,8 @@ class ConcurrentRunner:
         if found is not None:
             guilty, _ = found
             cause = f"it ended its process: os._exit({code})"
-            self._channel.answer(guilty.failed(cause, replace=True, is_lost=True))
+            lost = guilty.failed(cause, replace=True, is_lost=True)
+            self._channel.answer(msgspec.structs.replace(lost, has_crashed=True))
             others = tuple(run for run in self._running if run != guilty.run.run)
             self._channel.send(Recalled(others))
 

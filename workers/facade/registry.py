@@ -114,6 +114,7 @@ class Registry(Producer):
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
+        suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
         plain_result: bool = False,
         **options: Unpack[OptionChanges],
@@ -127,6 +128,7 @@ class Registry(Producer):
         name: str | None = None,
         run_in: RunIn | None = None,
         no_retry_for: Iterable[type[BaseException]] = (),
+        suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
         plain_result: bool = False,
         **options: Any,
@@ -142,6 +144,8 @@ class Registry(Producer):
                 default and the only choice for `async def`.
             no_retry_for: exception types, including their subclasses, after which the job is not
                 retried, like after `NoRetry`.
+            suspend_for: exception types that, like NameError, mean a bug in the body of a durable
+                function: it keeps its work and waits for a fixed release.
             version: the version of a durable function, from 1; see `Flow.version`.
             plain_result: keep codecs from its result, so that pipelines can pass it on.
             options: see JobOptions.
@@ -153,7 +157,7 @@ class Registry(Producer):
                 notebook, the new function replaces the old one.
         """
         given = JobOptions().changed(options)
-        hopeless = _error_types(no_retry_for)
+        hopeless, bugs = _error_types(no_retry_for), _error_types(suspend_for, "suspend_for")
 
         def declare(function: Callable[..., Any]) -> JobType[..., Any]:
             if isinstance(function, JobType):  # already a job function, under another name
@@ -163,7 +167,12 @@ class Registry(Producer):
             place = place_of(job_name, function, run_in)
             is_async = inspect.iscoroutinefunction(function)
             number = version_of(job_name, function, signature, version)
-            run = conducted(function, Declaration(self, number, hopeless)) if number else function
+            if bugs and not number:
+                detail = f"job {job_name}: only a durable function takes suspend_for"
+                raise Misuse(detail, ErrorCode.INVALID_OPTION)
+            module = getattr(function, "__module__", "")
+            declared = Declaration(self, number, hopeless, self.codecs, bugs, module)
+            run = conducted(function, declared) if number else function
             runnable = Runnable(
                 place, is_async, run, signature, self.hooks, self.timer, hopeless, given.limits,
                 number, self.codecs, plain_result, self.wait,
@@ -317,8 +326,8 @@ def _flow_class(name: str) -> type[DurableContext]:
     return AsyncFlow if name == "AsyncFlow" else Flow
 
 
-def _error_types(given: object) -> tuple[type[BaseException], ...]:
+def _error_types(given: object, option: str = "no_retry_for") -> tuple[type[BaseException], ...]:
     found = tuple(given) if isinstance(given, Iterable) else (given,)
     if not all(isinstance(each, type) and issubclass(each, BaseException) for each in found):
-        raise Misuse(f"no_retry_for {given!r:.100}: exception types", ErrorCode.INVALID_OPTION)
+        raise Misuse(f"{option} {given!r:.100}: exception types", ErrorCode.INVALID_OPTION)
     return found

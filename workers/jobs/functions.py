@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.encoded import MARK, in_words
-from coord.workers.jobs.job import FLOW, Job
+from coord.workers.jobs.job import FLOW, FLOW_FORMAT, Job
 from coord.workers.jobs.keys import Places
 
 VERSION = 1
@@ -34,6 +34,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         codecs: the names of the codecs that its application can decode.
         options: its declared options that are not the defaults, as JSON; "" if unknown.
         shapes: the types of its arguments by name, as JSON; see `coord.workers.app.shapes`.
+        journal_format: the latest format of journals that its worker reads.
     """
 
     required: tuple[str, ...] = ()
@@ -45,6 +46,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     codecs: tuple[str, ...] = ()
     options: str = ""
     shapes: str = ""
+    journal_format: int = 1
 
     def fault(self, args: Collection[str]) -> str:
         """Return why it cannot be called with arguments of these names; "" if it can."""
@@ -52,7 +54,11 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
             if name not in args:
                 return f"missing a required argument: {name!r}"
         for name in args:
-            if name.startswith(FLOW):
+            if name.startswith(FLOW_FORMAT):
+                needed = name.removeprefix(FLOW_FORMAT)
+                if not needed.isdecimal() or int(needed) > self.journal_format:
+                    return "its journal was written by a later version of coord"
+            elif name.startswith(FLOW):
                 needed = name.partition(".")[2] or "1"
                 if not needed.isdecimal() or int(needed) > self.version:
                     return f"it was started by version {needed} of a durable function"

@@ -579,7 +579,15 @@ class ChildPool:
         for held in guilty:
             held.stop_clocks()
             had_company = is_shared and isinstance(held, HeldCall)
-            lost = Failed(held.run, 0, cause, log=log_text, is_lost=True, had_company=had_company)
+            lost = Failed(
+                held.run,
+                0,
+                cause,
+                log=log_text,
+                is_lost=True,
+                had_company=had_company,
+                has_crashed=not (child.killed_for or is_shared),
+            )
             self._notify_ended(held, lost)
         if not child.concurrent:
             self._return(jobs[1:])
