@@ -40,6 +40,13 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     flow/ID/note/NAME/N/CHILD  a job that such a call has enqueued, until the call is recorded
     flow/ID/act/SEQ            what a user has done to the job            value: Act
     flow/ID/dead               the job has died since its last run
+    flow/ID/state/NAME         a value that it has published
+    flow/ID/stream/NAME        the number and the size of the items of a stream
+    stream/ID/NAME/OFFSET      an item of a stream                        value: StreamItem
+    log/history/ID             keeps these after its end, under the lease of that   value: Job
+    holder/HASH/SEQ            one that had this unique key, while its ending is kept   value: ID
+    forward/HASH/ID            one that has left signals, which may be for its successor
+    receipt/SCOPE/HASH         the idempotency key of a signal, under a lease   value: ID
     signal/ID/NAME/SEQ         a signal that no wait has taken            value: SentSignal
     awaited/ID                 the jobs that a durable function has last waited for
     cancel/undo/ID             a request to cancel one, and to undo its work   value: Act
@@ -52,6 +59,8 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     feature/FEATURE/NAME       a worker knows this feature, under its lease; see `features`
     order/NAME                 an order to a living worker
     stacks/NAME                the stacks of its jobs, written on request under its lease
+    application/MODULE         the job functions of its last worker; see `functions`
+    declared/KIND/NAME         a schedule, gate or limit as last declared; see `reconcile`
     steward/                   the election of the steward
     waker/                     the election of the worker that wakes durable functions
     schedule/, pipeline/, gate/  see `schedules`, `pipelines`, `gates` in `coord.workers`
@@ -319,6 +328,34 @@ class Places:
     def signals(self) -> bytes:
         """The prefix of the signals to durable functions."""
         return self.space + b"signal/"
+
+    @property
+    def receipts(self) -> bytes:
+        """The prefix of the idempotency keys of signals."""
+        return self.space + b"receipt/"
+
+    @property
+    def streams(self) -> bytes:
+        """The prefix of the streams of durable functions."""
+        return self.space + b"stream/"
+
+    @property
+    def histories(self) -> bytes:
+        """The prefix of finished durable functions; a log, as all who delete jobs write those."""
+        return self.logs + b"history/"
+
+    def holders(self, unique: str) -> bytes:
+        """Return the prefix of the durable functions that had a unique key, oldest first."""
+        return self.space + b"holder/" + unique.encode() + b"/"
+
+    @property
+    def forwards(self) -> bytes:
+        """The prefix of finished durable functions whose signals are yet to be forwarded."""
+        return self.space + b"forward/"
+
+    def forwards_of(self, unique: str) -> bytes:
+        """Return the prefix of these for one unique key."""
+        return self.forwards + unique.encode() + b"/"
 
     @property
     def awaited(self) -> bytes:
