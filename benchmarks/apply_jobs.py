@@ -19,7 +19,7 @@ from coord.store.machine import Store
 from coord.store.restore import SnapshotLoader
 from coord.wal.disk import ReadOnlyDisk
 from coord.wal.identity import read_identity
-from coord.wal.reading import read_log
+from coord.wal.reader import read_log
 from coord.wal.segment import segment_numbers
 
 

@@ -31,13 +31,13 @@ from coord import aio
 from coord.config import NodeConfig
 from coord.errors import CoordError
 from coord.node.data_folder.offline import read_offline
-from coord.node.data_folder.restoring import restore_member
+from coord.node.data_folder.restore import restore_member
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compact, Put, Range, RangeReply
 from coord.simulation.chaos.node_fleet import NodeFleet
 from coord.simulation.cluster.harness.feed import Feed
 from coord.store.machine import Store
-from coord.store.packing import Packing
+from coord.store.packer import PackingSettings
 from coord.store.spans import prefix_end
 from coord.testing.local_cluster import wait_for
 from coord.workers.console.job_times import read_job_times
@@ -76,9 +76,11 @@ def store_alone(store: Store) -> None:
     click.echo("processor time of the store alone")
     chunks, feed = store.snapshot(MIB, is_packed=True), Feed(store)
     steps("a snapshot", lambda: next(chunks, None))
-    more = Packing(unpacked_keys=150_000)
+    more = PackingSettings(unpacked_keys=150_000)
     steps("packing 50,000 keys", lambda: store.pack(more, store.revision, 0))
-    steps("unpacking a lease before its end", lambda: store.pack(Packing(), 0, FIRST_END_MS))
+    steps(
+        "unpacking a lease before its end", lambda: store.pack(PackingSettings(), 0, FIRST_END_MS)
+    )
     steps(
         "its end, with the events",
         lambda: not store.events(feed.at(FIRST_END_MS).last_revision, 2**60),
@@ -227,7 +229,7 @@ def burst(folder: Path, jobs: int) -> None:
 def random_keys(count: int) -> None:
     """Tell what keys with values of 256 random bytes take, which cannot be compressed."""
     feed, luck, before = Feed(), Random(0), resident_bytes(os.getpid())
-    store, packing = feed.store, Packing(unpacked_keys=1)
+    store, packing = feed.store, PackingSettings(unpacked_keys=1)
     for first in range(0, count, 10_000):
         feed.many(*[Put(b"k/%016d" % n, luck.randbytes(256)) for n in range(first, first + 10_000)])
         feed.do(Compact(store.revision))

@@ -23,7 +23,7 @@ from coord.store.blocks import Block, Head, KeyRows, LeaseRows, PackedLeases, Pa
 from coord.store.blockstream import BlockWriter
 from coord.store.leases import LeaseState
 from coord.store.machine import Store
-from coord.store.packed.block import KEYS_MAX, LEASE, PackedBlock, mark_of, pack_block
+from coord.store.packed.block import KEYS_MAX, LEASE, PackedBlock, key_hash, pack_block
 
 WORKERS = 4  # each has its own leases, so a block has keys of so many
 JOB_MS = 10
@@ -97,6 +97,6 @@ def _renamed(model: PackedBlock, start: int) -> PackedBlock:
         last=keys[-1],
         key_bytes=model.key_bytes + len(keys[0]),
         leases=b"".join(map(LEASE.pack, leases)),
-        marks=b"".join(map(mark_of, keys)),
+        marks=b"".join(map(key_hash, keys)),
         names=zlib.compress(msgspec.msgpack.encode((keys, leases * (KEYS_MAX // WORKERS)))),
     )

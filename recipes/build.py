@@ -27,8 +27,8 @@ from attrs import field, frozen
 
 from coord.client import ops
 from coord.client.ops import Text
-from coord.client.outlasting import outlasting
-from coord.client.racing import unless
+from coord.client.shield import outlasting
+from coord.client.tasks import unless
 from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.model import EventKind, KeyValue

@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from coord.aliases import Duration, to_ms
 from coord.client import ops
 from coord.client.ops import Text
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, RangeReply, Txn, TxnOp

@@ -13,6 +13,7 @@ import sys
 from dataclasses import dataclass
 from typing import Any
 
+from coord.old_names.renamed import add_old_names
 from coord.transport.base import TransportError
 
 _PORT_MAX = 65535
@@ -118,7 +119,7 @@ def inode_of(address: Address) -> int:
     return 0
 
 
-def let_go(listening: network.socket, address: Address, inode: int = 0) -> None:
+def close_listener(listening: network.socket, address: Address, inode: int = 0) -> None:
     """Stop listening, and remove a local path, unless it has become another file than `inode`."""
     if (found := inode_of(address)) and inode in (0, found):
         # Before closing: from then on the path may be another's.
@@ -261,3 +262,6 @@ def _listening(made: network.socket, target: Any) -> network.socket:
     made.listen(_LISTEN_BACKLOG)
     made.setblocking(False)
     return made
+
+
+add_old_names(__name__)

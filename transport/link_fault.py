@@ -3,6 +3,7 @@
 import os
 from collections.abc import Callable
 
+from coord.old_names.renamed import add_old_names
 from coord.transport.zmtp_connection import ConnectionEnded
 
 
@@ -15,23 +16,23 @@ class LinkFault:
         Args:
             on_told: called with a new reason given or caused by the other side.
         """
-        self._on_told = on_told
+        self._on_remote_fault = on_told
         self.text = ""
         """The reason, to follow "cannot connect: "; empty while connected."""
         self._mute_count = 0  # consecutive attempts without a reason from the other side
 
-    def note(self, reason: ConnectionEnded | str, addresses: int) -> None:
+    def record(self, reason: ConnectionEnded | str, addresses: int) -> None:
         """Record the reason of a failed attempt.
 
         A reason given by one of the `addresses` is kept until all others have failed too.
         """
-        is_told = isinstance(reason, ConnectionEnded) and reason.is_told
-        self._mute_count = 0 if is_told else self._mute_count + 1
+        is_remote = isinstance(reason, ConnectionEnded) and reason.is_remote
+        self._mute_count = 0 if is_remote else self._mute_count + 1
         before = self.text
-        if is_told or not before or self._mute_count >= addresses:
+        if is_remote or not before or self._mute_count >= addresses:
             self.text = _worded(reason)
-        if is_told and self.text != before:
-            self._on_told(self.text)
+        if is_remote and self.text != before:
+            self._on_remote_fault(self.text)
 
     def clear(self) -> None:
         """Clear the reason after connecting."""
@@ -46,3 +47,6 @@ def _worded(reason: ConnectionEnded | str) -> str:
     if isinstance(cause, OSError) and cause.errno:
         return os.strerror(cause.errno).lower()
     return str(reason) or "the other side closed the connection"
+
+
+add_old_names(__name__)

@@ -8,19 +8,25 @@ and breaks as a whole. All queues have the same limits as in production.
 from collections.abc import Callable
 from random import Random
 
-from coord.transport.memory_clients import ClientField, MemoryChannel, MemoryDialer, MemoryListener
+from coord.old_names.renamed import add_old_names
+from coord.transport.memory_clients import (
+    ClientNetwork,
+    MemoryChannel,
+    MemoryDialer,
+    MemoryListener,
+)
+from coord.transport.memory_faults import FaultRates, Space, Timeline
 from coord.transport.memory_peers import MemoryPeers, PeerMesh
-from coord.transport.memory_weather import Space, Timeline, Weather
 from coord.transport.settings import LinkSettings
 
 __all__ = [
+    "FaultRates",
     "MemoryChannel",
     "MemoryDialer",
     "MemoryListener",
     "MemoryNetwork",
     "MemoryPeers",
     "Timeline",
-    "Weather",
 ]
 
 
@@ -43,14 +49,14 @@ class MemoryNetwork:
         self,
         timeline: Timeline,
         luck: Random,
-        weather: Weather | None = None,
+        weather: FaultRates | None = None,
         *,
         peer_settings: LinkSettings | None = None,
         client_settings: LinkSettings | None = None,
     ) -> None:
-        self._space = Space(timeline, luck, weather or Weather())
+        self._space = Space(timeline, luck, weather or FaultRates())
         self._mesh = PeerMesh(self._space, peer_settings or LinkSettings())
-        self._field = ClientField(self._space, client_settings or LinkSettings())
+        self._field = ClientNetwork(self._space, client_settings or LinkSettings())
 
     def peers(self, host: str, address: str, wake: Callable[[], None] = _ignore) -> MemoryPeers:
         """Open a node's transport to its peers. `wake` is called for each received message.
@@ -78,7 +84,7 @@ class MemoryNetwork:
         """Give clients on `host` no certificate, so that they have no user until they log in."""
         self._field.uncertified.add(host)
 
-    def set_weather(self, weather: Weather) -> None:
+    def set_weather(self, weather: FaultRates) -> None:
         """Change the fault rates for messages sent from now on."""
         self._space.weather = weather
 
@@ -99,3 +105,6 @@ class MemoryNetwork:
     def break_links(self, one: str, other: str) -> None:
         """Break every client connection between two hosts; their channels reconnect."""
         self._field.break_links(one, other)
+
+
+add_old_names(__name__)

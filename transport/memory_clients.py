@@ -8,9 +8,10 @@ lost. The channel then reconnects automatically, with another route.
 from collections import deque
 from collections.abc import Callable
 
+from coord.old_names.renamed import add_old_names
 from coord.transport.base import LinkEvent, SendResult, TransportError
 from coord.transport.framing import FramingError, size_fault
-from coord.transport.memory_weather import Space
+from coord.transport.memory_faults import Space
 from coord.transport.settings import LinkSettings
 
 Arrive = Callable[[bytes], None]
@@ -52,7 +53,7 @@ class _Connection:
 
     def __init__(
         self,
-        field: "ClientField",
+        field: "ClientNetwork",
         channel: "MemoryChannel",
         listener: "MemoryListener",
         route: bytes,
@@ -106,7 +107,7 @@ class _Connection:
             pipe.send(payload)
 
 
-class ClientField:
+class ClientNetwork:
     """The listeners by address, and the open connections."""
 
     def __init__(self, space: Space, settings: LinkSettings) -> None:
@@ -169,7 +170,7 @@ class MemoryListener:
     """ClientListener of one node in memory."""
 
     def __init__(
-        self, field: ClientField, host: str, address: str, wake: Callable[[], None]
+        self, field: ClientNetwork, host: str, address: str, wake: Callable[[], None]
     ) -> None:
         """Listen on `address`.
 
@@ -243,7 +244,7 @@ class MemoryChannel:
     """ClientChannel in memory. Connects and reconnects automatically."""
 
     def __init__(
-        self, field: ClientField, host: str, address: str, wake: Callable[[], None]
+        self, field: ClientNetwork, host: str, address: str, wake: Callable[[], None]
     ) -> None:
         self.host = host
         self.address = address
@@ -320,7 +321,7 @@ class MemoryChannel:
 class MemoryDialer:
     """Dialer of one host in memory."""
 
-    def __init__(self, field: ClientField, host: str, wake: Callable[[], None]) -> None:
+    def __init__(self, field: ClientNetwork, host: str, wake: Callable[[], None]) -> None:
         self._field = field
         self._host = host
         self._wake = wake
@@ -337,3 +338,6 @@ class MemoryDialer:
         """Close all connections."""
         for channel in self._channels:
             channel.close()
+
+
+add_old_names(__name__)

@@ -3,9 +3,10 @@
 from collections import deque
 from collections.abc import Callable
 
+from coord.old_names.renamed import add_old_names
 from coord.transport.base import TransportError
 from coord.transport.framing import FramingError, size_fault
-from coord.transport.memory_weather import Space
+from coord.transport.memory_faults import Space
 from coord.transport.settings import LinkSettings
 
 
@@ -47,12 +48,12 @@ class PeerMesh:
             return True  # lost in transit: the sender does not notice
         copies = 2 if space.happens(space.weather.duplicate) else 1
         for _ in range(copies):
-            sender.note_departure(address)
+            sender.count_sent(address)
             space.after(space.delay_ms(), lambda: self._arrive(sender, address, payload))
         return True
 
     def _arrive(self, sender: "MemoryPeers", address: str, payload: bytes) -> None:
-        sender.note_arrival(address)
+        sender.count_arrived(address)
         receiver = self._bound.get(address)  # may be another process by now, or none
         if receiver is not None and not self.space.is_cut(sender.host, receiver.host):
             receiver.take_in(payload)
@@ -122,10 +123,13 @@ class MemoryPeers:
         """Messages in transit to this address."""
         return self._under_way.get(address, 0)
 
-    def note_departure(self, address: str) -> None:
+    def count_sent(self, address: str) -> None:
         """Count a sent message."""
         self._under_way[address] = self._under_way.get(address, 0) + 1
 
-    def note_arrival(self, address: str) -> None:
+    def count_arrived(self, address: str) -> None:
         """Count a delivered or lost message."""
         self._under_way[address] -= 1
+
+
+add_old_names(__name__)

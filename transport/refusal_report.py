@@ -2,6 +2,7 @@
 
 import time
 
+from coord.old_names.renamed import add_old_names
 from coord.transport.base import OnRefused, Refusal
 
 _REPORTS_PER_SECOND = 1
@@ -16,7 +17,7 @@ class RefusalReport:
         self._next_report_s = 0.0
         self._unreported = 0
 
-    def tell(self, reason: str, remote: str) -> None:
+    def report(self, reason: str, remote: str) -> None:
         """Report, or only count if one was reported within the last second."""
         now_s = time.monotonic()
         if now_s < self._next_report_s:
@@ -27,3 +28,6 @@ class RefusalReport:
         self._on_refused(
             Refusal(port=self._port, reason=reason, remote=remote, unreported=unreported)
         )
+
+
+add_old_names(__name__)

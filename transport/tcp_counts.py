@@ -37,12 +37,12 @@ def tcp_counts(stream: HasOptions) -> TcpCounts:
     if not _COUNTS:
         return TcpCounts()
     try:
-        told = stream.getsockopt(socket.IPPROTO_TCP, _TCP_INFO, _SENT.size)
+        info = stream.getsockopt(socket.IPPROTO_TCP, _TCP_INFO, _SENT.size)
     except OSError:
         return TcpCounts()
-    if len(told) < _SENT.size:
+    if len(info) < _SENT.size:
         return TcpCounts()
-    (rtt_us,) = _RTT.unpack_from(told)
-    (again,) = _AGAIN.unpack_from(told)
-    (sent,) = _SENT.unpack_from(told)
+    (rtt_us,) = _RTT.unpack_from(info)
+    (again,) = _AGAIN.unpack_from(info)
+    (sent,) = _SENT.unpack_from(info)
     return TcpCounts(sent, again, rtt_us / 1000)

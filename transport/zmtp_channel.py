@@ -48,7 +48,7 @@ class ZmtpChannel:
                 address, b"DEALER", b"ROUTER", settings.receive_bytes_max + HEADER_BYTES,
                 _PATIENCE * settings.heartbeat_timeout_ms, settings, self._poller,
                 self._tls,
-                self._take, self._note,
+                self._take, self._on_link_change,
             )  # fmt: skip
         except Exception:
             self._poller.close()
@@ -88,17 +88,17 @@ class ZmtpChannel:
         """Return received messages; never blocks. Invalid messages are dropped."""
         inbox = self._inbox
         if not inbox:
-            self._look()
+            self._poll()
         return [inbox.popleft() for _ in range(min(max_messages, len(inbox)))]
 
     def pending(self) -> bool:
         """Whether something can be received now."""
-        self._look()
+        self._poll()
         return bool(self._inbox)
 
     def link_events(self) -> list[LinkEvent]:
         """Return the connection's events since the last call, in order."""
-        self._look()
+        self._poll()
         changes, self._changes = self._changes, []
         return changes
 
@@ -109,12 +109,12 @@ class ZmtpChannel:
             self._outgoing.close()
             self._poller.close()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         if self.closed:
             return
         outgoing = self._outgoing
         outgoing.reads = len(self._inbox) < self._unread_max
-        outgoing.look()
+        outgoing.poll()
         if not outgoing.is_up or outgoing.unsent:
             self._poller.wait(0)
 
@@ -125,7 +125,7 @@ class ZmtpChannel:
             elif not isinstance(event, Ready | Ping):
                 self.refused_count += 1
 
-    def _note(self, is_up: bool) -> None:
+    def _on_link_change(self, is_up: bool) -> None:
         self._changes.append(LinkEvent.UP if is_up else LinkEvent.DOWN)
         if not is_up:
             # The caller handles events first, and could take these for the next connection's.

@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable
 from itertools import islice
 
+from coord.old_names.renamed import add_old_names
 from coord.transport.settings import LinkSettings
 from coord.transport.tcp_counts import TcpCounts, tcp_counts
 from coord.transport.tls import Incomplete, TlsStream
@@ -43,7 +44,7 @@ class ConnectionEnded(Exception):
     """The connection has ended; the text is the reason, empty after a normal close."""
 
     @property
-    def is_told(self) -> bool:
+    def is_remote(self) -> bool:
         """Whether the reason was given or caused by the other side."""
         return isinstance(self.__cause__, StreamFault | ZmtpError)
 
@@ -270,3 +271,6 @@ def _on_its_way(stream: network.socket | TlsStream) -> int:
     except (ImportError, OSError):
         return 0
     return int(_INT.unpack(kept)[0])
+
+
+add_old_names(__name__)

@@ -18,8 +18,8 @@ from collections.abc import Callable
 from coord.transport import tls_identity
 from coord.transport.addresses import (
     bound_address,
+    close_listener,
     inode_of,
-    let_go,
     listen,
     parse,
     prepare,
@@ -35,7 +35,7 @@ from coord.transport.tls_handshakes import PATIENCE, Handshakes
 from coord.transport.traffic import Traffic
 from coord.transport.zmtp_connection import READ_BYTES, Connection, ConnectionEnded, Interest
 from coord.transport.zmtp_poller import WRITABLE, Poller, monotonic_ms
-from coord.transport.zmtp_wire import Decoder, Unfit
+from coord.transport.zmtp_wire import Decoder, SkippedMessage
 
 _ACCEPTS_PER_TURN = 64
 _READS_PER_TURN = 16
@@ -93,7 +93,7 @@ class Listener:
         self.address = bound_address(self._listening, self._written)
         self._poller = poller
         self._strangers = RefusalReport(channel.name.lower(), on_refused)
-        self.on_unfit: OnUnfit = lambda connection, fault: self._strangers.tell(
+        self.on_unfit: OnUnfit = lambda connection, fault: self._strangers.report(
             fault, connection.remote
         )
         self._scratch = memoryview(bytearray(SCRATCH_BYTES if self._tls else READ_BYTES))
@@ -121,7 +121,7 @@ class Listener:
         self._next_sweep_ms = 0.0
         # Accept no connections before this time; set after a lack of resources.
         self._accepts_from_ms = 0.0
-        poller.add(self._listening.fileno(), self._on_knock)
+        poller.add(self._listening.fileno(), self._on_acceptable)
         poller.tend(self)
         if self._tls is not None:
             poller.tend(self._handshakes)
@@ -168,7 +168,7 @@ class Listener:
         self._is_closed = True
         self._accepts_from_ms = 0.0
         self._poller.remove(self._listening.fileno())
-        let_go(self._listening, self._written, self._inode)
+        close_listener(self._listening, self._written, self._inode)
         until_ms = monotonic_ms() + linger_ms
         self.flush()
         while linger_ms and monotonic_ms() < until_ms:
@@ -184,7 +184,7 @@ class Listener:
 
     # --- letting in -------------------------------------------------------------------------
 
-    def _on_knock(self, _state: int) -> None:
+    def _on_acceptable(self, _state: int) -> None:
         now_ms = monotonic_ms()
         for _ in range(_ACCEPTS_PER_TURN):
             if len(self._connections) >= self.connections_max:
@@ -203,7 +203,7 @@ class Listener:
 
     def _pause_accepting(self, lacking: str, now_ms: float) -> None:
         """Leave connections in the system's queue; trying again at once would be a busy loop."""
-        self._strangers.tell(f"not accepted: {lacking} exhausted", "unknown")
+        self._strangers.report(f"not accepted: {lacking} exhausted", "unknown")
         self._accepts_from_ms = now_ms + _ACCEPT_PAUSE_MS
         self._poller.remove(self._listening.fileno())
 
@@ -228,7 +228,7 @@ class Listener:
             self._poller.add(connection.fileno, lambda state: on_ready(connection, state))
         except OSError as error:
             connection.close()  # the system also limits the number of watched descriptors
-            self._strangers.tell(f"not accepted: {reason_of(error)}", connection.remote)
+            self._strangers.report(f"not accepted: {reason_of(error)}", connection.remote)
             return
         self._connections[connection.fileno] = connection
         self._flush_one(connection)
@@ -321,7 +321,7 @@ class Listener:
                 else:
                     fault = find_fault(event, self._channel, self._settings.receive_bytes_max)
                     self.on_unfit(connection, fault)
-            elif type(event) is Unfit:
+            elif type(event) is SkippedMessage:
                 self.on_unfit(connection, self._fault_of(event))
         if connection.is_ready and connection.route not in self.routes:
             self.routes[connection.route] = connection
@@ -329,7 +329,7 @@ class Listener:
             self._end(max(self._connections.values(), key=lambda one: one.held_bytes), _HALVES)
         return is_more and connection.fileno in self._connections
 
-    def _fault_of(self, unfit: Unfit) -> str:
+    def _fault_of(self, unfit: SkippedMessage) -> str:
         if unfit.parts > 1:
             return f"message of {unfit.parts} parts; expected 1"
         return size_fault(unfit.size_bytes - HEADER_BYTES, self._settings.receive_bytes_max)
@@ -343,7 +343,7 @@ class Listener:
         self._next_sweep_ms = now_ms + _SWEEP_MS
         if self._accepts_from_ms and now_ms >= self._accepts_from_ms:
             try:
-                self._poller.add(self._listening.fileno(), self._on_knock)
+                self._poller.add(self._listening.fileno(), self._on_acceptable)
                 self._accepts_from_ms = 0.0
             except OSError:
                 self._accepts_from_ms = now_ms + _ACCEPT_PAUSE_MS
@@ -382,7 +382,7 @@ class Listener:
         self._poller.remove(connection.fileno)
         connection.close()
         if reason:
-            self._strangers.tell(reason, connection.remote)
+            self._strangers.report(reason, connection.remote)
 
 
 def _shortage_of(error: OSError) -> str:

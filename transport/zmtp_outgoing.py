@@ -8,6 +8,7 @@ heartbeat has arrived, because a long message before it may take many seconds on
 import socket as network
 from collections.abc import Callable
 
+from coord.old_names.renamed import add_old_names
 from coord.transport.addresses import begin_to_connect, parse, reason_of
 from coord.transport.link_fault import LinkFault
 from coord.transport.lookup import Lookup
@@ -140,7 +141,7 @@ class Outgoing:
         now = connection.tcp_counts
         return TcpCounts(past.sent + now.sent, past.again + now.again, now.round_trip_ms)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Process all available data without waiting for the poller."""
         now_ms = monotonic_ms()
         if now_ms >= self.due_ms:
@@ -291,7 +292,7 @@ class Outgoing:
                 try:
                     connection.read(now_ms)
                 except ConnectionEnded as said:
-                    ended = said if said.is_told else ended
+                    ended = said if said.is_remote else ended
             self._end(now_ms, ended)
 
     def _end(self, now_ms: float, reason: ConnectionEnded | str) -> None:
@@ -303,7 +304,7 @@ class Outgoing:
 
     def _pause(self, now_ms: float, reason: ConnectionEnded | str) -> None:
         addresses = len(self._lookup.found) if self._lookup is not None else 0
-        self.fault.note(reason, addresses)
+        self.fault.record(reason, addresses)
         self.due_ms = now_ms + self._pause_ms
         self._pause_ms = min(2 * self._pause_ms, self._settings.reconnect_ms_max)
 
@@ -312,3 +313,6 @@ def _unanswered(connection: Connection, waited_ms: float) -> str:
     # The other system accepts connections also for a process that is frozen or has too many.
     what = "connected, but no answer" if connection.has_sent else "no answer"
     return f"{what} within {waited_ms:.0f} ms"
+
+
+add_old_names(__name__)

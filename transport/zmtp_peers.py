@@ -56,7 +56,7 @@ class ZmtpPeers:
         self._links: dict[int, Outgoing] = {}
         self._faults = RefusalReport("peer", on_refused)
         self._tls = TlsContext(
-            settings.tls, on_fault=lambda reason: self._faults.tell(reason, "this node")
+            settings.tls, on_fault=lambda reason: self._faults.report(reason, "this node")
         )
         self._on_round_trip = on_round_trip
         self._sent = Traffic()
@@ -136,7 +136,7 @@ class ZmtpPeers:
         return Outgoing(
             address, b"PUSH", b"PULL", HEADER_BYTES, ttl_ms, settings, self._poller, self._tls,
             on_round_trip=lambda took_ms: self._on_round_trip(peer, took_ms),
-            on_fault=lambda reason: self._faults.tell(f"cannot connect to it: {reason}", address),
+            on_fault=lambda reason: self._faults.report(f"cannot connect to it: {reason}", address),
             traffic=self._sent,
         )  # fmt: skip
 

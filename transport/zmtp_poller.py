@@ -13,6 +13,7 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Any, Protocol
 
+from coord.old_names.renamed import add_old_names
 from coord.transport import kqueue
 from coord.transport.kqueue import READABLE as READABLE
 from coord.transport.kqueue import WRITABLE as WRITABLE
@@ -31,7 +32,7 @@ def monotonic_ms() -> float:
     return time.monotonic() * 1000
 
 
-class Tended(Protocol):
+class Pollable(Protocol):
     """A part of the transport that wait() calls."""
 
     @property
@@ -80,7 +81,7 @@ class Poller:
     def __init__(self) -> None:
         self._inner = _system_poller()
         self._on_ready: dict[int, OnReady] = {}
-        self._parts: list[Tended] = []
+        self._parts: list[Pollable] = []
         self._next_tend_ms = 0.0
         self._is_closed = False
         self.round = 0
@@ -112,11 +113,11 @@ class Poller:
         if self._on_ready.pop(descriptor, None) is not None:
             self._inner.unregister(descriptor)
 
-    def tend(self, part: Tended) -> None:
+    def tend(self, part: Pollable) -> None:
         """Add a part of the transport."""
         self._parts.append(part)
 
-    def forget(self, part: Tended) -> None:
+    def forget(self, part: Pollable) -> None:
         """Remove a part of the transport; may be called again."""
         if part in self._parts:
             self._parts.remove(part)
@@ -143,15 +144,15 @@ class Poller:
         if timeout_ms <= 0 or any(map(_has_arrived, self._parts)):
             ready = poll(0)
         else:
-            ready = self._look(min(look_ms, timeout_ms)) if look_ms > 0 else []
+            ready = self._spin(min(look_ms, timeout_ms)) if look_ms > 0 else []
             ready = ready or poll(math.ceil(timeout_ms) / 1000)
         on_ready = self._on_ready
         for descriptor, state in ready:
-            told = on_ready.get(descriptor)
-            if told is not None:  # an earlier callback may have removed it
-                told(state)
+            callback = on_ready.get(descriptor)
+            if callback is not None:  # an earlier callback may have removed it
+                callback(state)
 
-    def _look(self, duration_ms: float) -> list[tuple[int, int]]:
+    def _spin(self, duration_ms: float) -> list[tuple[int, int]]:
         poll, until_s = self._inner.poll, time.perf_counter() + duration_ms / 1000
         while True:
             ready: list[tuple[int, int]] = poll(0)
@@ -177,3 +178,6 @@ class Poller:
             self._is_closed = True
             self._inner.close()
             self._waker.close()
+
+
+add_old_names(__name__)

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from coord.old_names.renamed import add_old_names
 from coord.transport.base import TransportError
 
 _SIGNATURE = b"\xff" + bytes(8) + b"\x7f"
@@ -52,14 +53,14 @@ class Ping:
 
 
 @dataclass(frozen=True, slots=True)
-class Unfit:
+class SkippedMessage:
     """A skipped message: too large, or with several parts."""
 
     size_bytes: int
     parts: int
 
 
-Event: TypeAlias = bytes | Ready | Ping | Unfit
+Event: TypeAlias = bytes | Ready | Ping | SkippedMessage
 """The results of feed(); bytes are a single-part message."""
 
 
@@ -244,7 +245,7 @@ class Decoder:
                 f"at most {self._message_bytes_max}"
             )
         if not flags & _MORE:
-            found.append(Unfit(self._total_bytes, self._parts))
+            found.append(SkippedMessage(self._total_bytes, self._parts))
             self._parts = self._total_bytes = 0
 
 
@@ -282,3 +283,6 @@ def _ping(body: bytes) -> Ping:
     if len(body) < 7 or len(context) > _PING_CONTEXT_BYTES_MAX:
         raise ZmtpError(f"sent a PING of {len(body)} bytes")
     return Ping(int.from_bytes(body[5:7], "big") * _TTL_UNIT_MS, context)
+
+
+add_old_names(__name__)

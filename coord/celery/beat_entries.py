@@ -194,7 +194,7 @@ class EntryStore:
             value = _encode(entry.schedule)
             if entry.is_timed_by_celery:
                 last_run = self._last_runs + quoted(entry.name)
-                await self._client.txn([ops.missing(last_run)], [self.note_run(entry.name)])
+                await self._client.txn([ops.missing(last_run)], [self.record_run(entry.name)])
             if known.get(quoted(entry.name)) != value:
                 try:
                     await self._schedules.set(entry.schedule, by=BY, why="beat_schedule")
@@ -221,7 +221,7 @@ class EntryStore:
         found = await self._client.get(self._last_runs + quoted(name))
         return int(found.kvs[0].value) if found.kvs else unix_ms()
 
-    def note_run(self, name: str) -> TxnOp:
+    def record_run(self, name: str) -> TxnOp:
         """Return the operation that stores the present time as that of an entry's last run."""
         return ops.put(self._last_runs + quoted(name), str(unix_ms()))
 

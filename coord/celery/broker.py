@@ -9,8 +9,8 @@ from coord.celery.consumer import Consumer, Delivery, Subscription
 from coord.celery.exchanges import Exchanges, RoutingTable
 from coord.celery.keys import Keys, unquoted
 from coord.celery.large_values import LargeValues
+from coord.celery.prefix_reads import list_keys
 from coord.celery.publisher import QUEUES_MAX, OutgoingMessage, Publisher, QueueInfo
-from coord.celery.reading import list_keys
 from coord.celery.stored_message import decode_message
 from coord.celery.unsupported import check_exchange
 from coord.client import ops

@@ -25,7 +25,7 @@ from celery.utils.functional import _regen
 
 from coord.celery.batch import send_once
 from coord.celery.keys import quoted
-from coord.celery.reading import list_keys, read_prefix
+from coord.celery.prefix_reads import list_keys, read_prefix
 from coord.client import ops
 from coord.protocol.requests import RangeReply, TxnOp
 

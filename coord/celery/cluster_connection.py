@@ -49,7 +49,7 @@ class ClusterConnection:
             raise
         # The collector may run on any thread, also the client's own, which cannot wait for its end.
         closer = threading.Thread(target=self._blocking.close, name="coord-close", daemon=True)
-        weakref.finalize(self, self._portal.tell, closer.start).atexit = False
+        weakref.finalize(self, self._portal.call_soon, closer.start).atexit = False
 
     @property
     def is_usable(self) -> bool:
@@ -95,7 +95,7 @@ class ClusterConnection:
 
     def call_soon(self, callback: Callable[..., object], *args: object) -> None:
         """Call a function on the client's thread without waiting; ignored if it is not usable."""
-        self._portal.tell(callback, *args)
+        self._portal.call_soon(callback, *args)
 
     def close(self) -> None:
         """Close the client; does nothing in a forked child."""

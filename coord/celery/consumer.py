@@ -26,8 +26,8 @@ from coord.celery.publisher import NO_ACK, ONE_SLOT
 from coord.celery.stored_message import StoredMessage, decode_message
 from coord.client import ops
 from coord.client.client import Client
-from coord.client.racing import first_of
 from coord.client.session import Session
+from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
 from coord.protocol.limits import CLAIM_KEYS_MAX
 from coord.protocol.model import EventKind, KeyValue
@@ -93,24 +93,24 @@ class PrefetchWindow:
     def resize(self, limit: int) -> None:
         """Change the limit."""
         self.limit = limit
-        self._note_change()
+        self._on_change()
 
     def mark_read(self, key: bytes) -> None:
         """Note that the application has read a message."""
         self.unread.discard(key)
-        self._note_change()
+        self._on_change()
 
     def add(self, key: bytes) -> None:
         """Add a message."""
         self.unacked.add(key)
         self.unread.add(key)
-        self._note_change()
+        self._on_change()
 
     def remove(self, key: bytes) -> None:
         """Remove a message that was acknowledged or returned."""
         self.unacked.discard(key)
         self.unread.discard(key)
-        self._note_change()
+        self._on_change()
 
     async def until(self, condition: Callable[[], bool]) -> None:
         """Return when a condition on this window holds."""
@@ -124,7 +124,7 @@ class PrefetchWindow:
             self._full.clear()
             await self._full.wait()
 
-    def _note_change(self) -> None:
+    def _on_change(self) -> None:
         self.changed.set()
         if self.room() <= 0:
             self._full.set()
@@ -278,15 +278,15 @@ class Consumer:
                     async with self._client.watch(
                         self._unacked, prefix=True, start_revision=start
                     ) as watch:
-                        self._note_progress(max(self._seen, watch.revision))
+                        self._on_progress(max(self._seen, watch.revision))
                         while True:
                             batch = await next_batch(watch)
                             for event in batch.events:
                                 if event.kind is EventKind.PUT:
                                     await self._receive(event.kv)
                                 else:
-                                    self._note_deleted(event.kv.key)
-                            self._note_progress(batch.revision)
+                                    self._on_deleted(event.kv.key)
+                            self._on_progress(batch.revision)
                             start = batch.revision + 1
                 found = await self._client.get(self._unacked, prefix=True)
                 for kv in found.kvs:
@@ -296,7 +296,7 @@ class Consumer:
         except CoordError as error:
             self._fail(error)
 
-    def _note_progress(self, revision: int) -> None:
+    def _on_progress(self, revision: int) -> None:
         self._seen = revision
         self._progress.set()
         self._progress = asyncio.Event()
@@ -337,7 +337,7 @@ class Consumer:
         self._acks.add(kv.key, self._large.delete_with(kv.key, large_body))
         return None
 
-    def _note_deleted(self, key: bytes) -> None:
+    def _on_deleted(self, key: bytes) -> None:
         """Note that a message no longer exists, so that its acknowledgement is not written."""
         if key in self._windows:
             self._ended.add(key)

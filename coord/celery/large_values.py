@@ -8,7 +8,7 @@ nothing behind, and a reference is only stored if all its parts are there.
 import asyncio
 from uuid import uuid4
 
-from coord.celery.reading import list_keys, read_prefix
+from coord.celery.prefix_reads import list_keys, read_prefix
 from coord.client import ops
 from coord.client.client import Client
 from coord.errors import ErrorCode, error_from

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from coord.celery.keys import TIME_DIGITS, Keys, priority_of, space_prefix, unquoted
-from coord.celery.reading import list_keys, read_prefix
+from coord.celery.prefix_reads import list_keys, read_prefix
 from coord.celery.stored_message import decode_message
 from coord.client import ops
 from coord.protocol.model import KeyValue

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from coord.celery.address import address_of, is_coord_url
-from coord.celery.wrapping import wrap_once
+from coord.celery.patches import wrap_once
 from coord.errors import Misuse
 
 MASK = "********"

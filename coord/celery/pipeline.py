@@ -15,7 +15,7 @@ from coord.celery.address import Address
 from coord.celery.batch import collecting, current_batch
 from coord.celery.broker import Broker, Publication
 from coord.celery.cluster_connection import ClusterConnection
-from coord.celery.wrapping import wrap_once
+from coord.celery.patches import wrap_once
 from coord.errors import CoordError, MaybeDone, Misuse
 
 MESSAGES_MAX = 256

@@ -120,7 +120,7 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
                 return
             if not awaited:
                 del self._awaited[result.id]
-        self._tell_watches(result.id, is_new=False)
+        self._notify_watches(result.id, is_new=False)
         for wait in tuple(self._waits):
             if id(result) in wait.left:
                 wait.ended.append(result)
@@ -139,7 +139,7 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
         """Receive no more states of a task, unless a thread is waiting for it."""
         self._weak_unwatched.pop(task_id, None)
         if self._weak.pop(task_id, None) is not None:
-            self._tell_watches(task_id, is_new=False)
+            self._notify_watches(task_id, is_new=False)
         for result in tuple(self._awaited.get(task_id, {}).values()):
             if not self._is_waited_for(result):
                 self.remove(result)
@@ -163,15 +163,15 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
                 self._watch_weakly(*self._weak_unwatched.popitem())
         with suppress(IndexError):
             while True:
-                self._tell_watches(self._unwatched.popleft(), is_new=True)
+                self._notify_watches(self._unwatched.popleft(), is_new=True)
 
     def _watch_weakly(self, task_id: str, result: Any) -> None:
         if not result.on_ready.ready and not self._is_waited_for(result):
             self._weak[task_id] = result
             self._unwatched.append(task_id)
-            finalize(result, _weakly(self._tell_watches), task_id, is_new=False).atexit = False
+            finalize(result, _weakly(self._notify_watches), task_id, is_new=False).atexit = False
 
-    def _tell_watches(self, task_id: str, *, is_new: bool) -> None:
+    def _notify_watches(self, task_id: str, *, is_new: bool) -> None:
         if self._cluster is not None:
             self._cluster.call_soon(self._update_watch, self._watches, task_id, is_new)
 
@@ -279,7 +279,7 @@ class ResultConsumer(BaseResultConsumer):  # type: ignore[misc]
         if meta["status"] in states.READY_STATES:
             task_id = meta["task_id"]
             if (weak := self._weak.pop(task_id, None)) is not None:
-                self._tell_watches(task_id, is_new=False)
+                self._notify_watches(task_id, is_new=False)
                 weak._maybe_set_cache(meta)
             for result in tuple(self._awaited.get(task_id, {}).values()):
                 result._maybe_set_cache(meta)  # calls `remove`

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 
 from coord.celery.result_store import ResultStore
 from coord.client.client import Client
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch

@@ -157,7 +157,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
 
             async def record() -> list[TxnOp]:
                 lease = await self._leases.lease_for(SENT_KEPT_MS)
-                noted = [self._entries.note_run(name)] if is_timed else []
+                noted = [self._entries.record_run(name)] if is_timed else []
                 return [ops.put(sent, lease=lease), *noted]
 
             log.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)

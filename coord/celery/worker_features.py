@@ -16,7 +16,7 @@ import msgspec
 
 from coord.celery.channel import decoded
 from coord.celery.keys import Keys
-from coord.celery.reading import read_prefix
+from coord.celery.prefix_reads import read_prefix
 from coord.celery.stored_message import decode_message
 from coord.protocol.model import KeyValue
 

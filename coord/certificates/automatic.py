@@ -4,10 +4,10 @@ from collections.abc import Iterable
 from datetime import datetime
 from pathlib import Path
 
+from coord.certificates.certificate import read_certificate
 from coord.certificates.folder import CertificateFolder
 from coord.certificates.hosts import plain_host
-from coord.certificates.making import self_signed
-from coord.certificates.reading import read_certificate
+from coord.certificates.issuer import self_signed
 from coord.errors import Misuse
 
 _DAYS = 3650

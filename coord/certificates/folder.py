@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from coord.certificates.making import Pair
+from coord.certificates.issuer import Pair
 from coord.errors import ErrorCode, Misuse
 from coord.process.file_sync import sync_file
 

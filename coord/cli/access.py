@@ -124,11 +124,11 @@ def hand_on(environment: dict[str, str] | os._Environ[str], told: Access | None 
 def _log_in(endpoints: str | None, as_user: str | None, password_file: str | None) -> Access:
     password = read_password(password_file) if password_file else None
     user = as_user or os.environ.get(USER)
-    is_told = password or os.environ.get(PASSWORD) or os.environ.get(PASSWORD_FILE)
-    if as_user and ":" in as_user and not is_told and _is_typed("as_user"):
+    is_given = password or os.environ.get(PASSWORD) or os.environ.get(PASSWORD_FILE)
+    if as_user and ":" in as_user and not is_given and _is_typed("as_user"):
         # It is probably etcdctl's NAME:PASSWORD, which a prompt or an error would print.
         _refuse_secret(f"--user takes only the name (one with a colon needs {_WITH_COLON})")
-    if user and not is_told and _is_at_terminal() and endpoints_from(endpoints, os.environ):
+    if user and not is_given and _is_at_terminal() and endpoints_from(endpoints, os.environ):
         password = click.prompt(f"Password of {user}", hide_input=True, err=True)
     return Access(user=as_user, password=password)
 

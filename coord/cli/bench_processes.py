@@ -43,18 +43,18 @@ def run_plans(plans: list[LoadPlan]) -> list[Share]:
     ]
     try:
         for worker, plan in zip(workers, plans, strict=True):
-            _tell(worker, plan.to_line())
+            _send_line(worker, plan.to_line())
         for worker in workers:
             _read_line(worker)  # "ready"
         for worker in workers:
-            _tell(worker, b"go\n")
+            _send_line(worker, b"go\n")
         return [_read_share(worker) for worker in workers]
     finally:
         for worker in workers:
             _end(worker)
 
 
-def _tell(worker: "subprocess.Popen[bytes]", line: bytes) -> None:
+def _send_line(worker: "subprocess.Popen[bytes]", line: bytes) -> None:
     assert worker.stdin is not None
     worker.stdin.write(line)
     worker.stdin.flush()

@@ -94,7 +94,7 @@ async def work(plan: LoadPlan) -> None:
             numbers = iter(range(plan.first, plan.first + plan.total))
             waiting = [one_client(operation, numbers, place, run) for place in range(plan.clients)]
             await client.get("bench")  # connect before measuring
-        _say(b"ready\n")
+        _write(b"ready\n")
         gc.collect()
         gc.freeze()
         gc.set_threshold(_COLLECT_AFTER)
@@ -105,10 +105,10 @@ async def work(plan: LoadPlan) -> None:
         if plan.watch_total:
             for watch in watches:
                 await watch.cancel()
-    _say(run.head() + run.took_ns.tobytes())
+    _write(run.head() + run.took_ns.tobytes())
 
 
-def _say(text: bytes) -> None:
+def _write(text: bytes) -> None:
     sys.stdout.buffer.write(text)
     sys.stdout.buffer.flush()
 

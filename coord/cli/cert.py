@@ -11,8 +11,8 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import ErrorCode, Misuse
 
 if TYPE_CHECKING:
+    from coord.certificates.certificate import Certificate
     from coord.certificates.folder import CertificateFolder
-    from coord.certificates.reading import Certificate
 
 # Loading the certificate library takes time, so only the functions that need it import it.
 
@@ -70,11 +70,11 @@ def init(path: Path, days: int, force: bool) -> None:
         coord cert init --dir /etc/coord/certs
     """
     from coord.certificates.folder import AUTHORITY, CertificateFolder
-    from coord.certificates.making import make_authority
+    from coord.certificates.issuer import make_authority
 
     folder = CertificateFolder(path)
     folder.add(AUTHORITY, make_authority(_now(), days), replace=force)
-    _tell_made(folder, AUTHORITY)
+    _print_created(folder, AUTHORITY)
 
 
 @cert.command(name="issue")
@@ -105,7 +105,7 @@ def issue(
         coord cert issue ann --client --days 30
     """
     from coord.certificates.folder import AUTHORITY, CertificateFolder, check_name
-    from coord.certificates.making import issue_client, issue_member
+    from coord.certificates.issuer import issue_client, issue_member
 
     check_name(name)
     if name == AUTHORITY:
@@ -121,7 +121,7 @@ def issue(
     else:
         made = issue_member(authority, name, _plain(hosts or (name,)), _now(), days)
     folder.add(name, made, replace=force)
-    _tell_made(folder, name)
+    _print_created(folder, name)
 
 
 @cert.command(name="renew")
@@ -142,9 +142,9 @@ def renew(names: tuple[str, ...], path: Path, days: int | None) -> None:
     Example, for every night:
         coord cert renew
     """
+    from coord.certificates.certificate import read_certificate
     from coord.certificates.folder import AUTHORITY, CertificateFolder
-    from coord.certificates.making import renew as renewed
-    from coord.certificates.reading import read_certificate
+    from coord.certificates.issuer import renew as renewed
 
     folder = CertificateFolder(path)
     now = _now()
@@ -155,7 +155,7 @@ def renew(names: tuple[str, ...], path: Path, days: int | None) -> None:
         found = read_certificate(old.certificate)
         span = days or max(1, (found.ends - found.begins).days)
         folder.replace_certificate(name, renewed(_authority(folder), old, now, span))
-        _tell_made(folder, name)
+        _print_created(folder, name)
 
 
 @cert.command(name="show")
@@ -172,8 +172,8 @@ def show(names: tuple[str, ...], path: Path, form: Format) -> None:
         coord cert show
         coord cert show /etc/coord/tls/n1.crt -w json
     """
+    from coord.certificates.certificate import read_certificate
     from coord.certificates.folder import CertificateFolder, read_pem
-    from coord.certificates.reading import read_certificate
 
     folder = CertificateFolder(path)
     if not names and not path.is_dir():
@@ -225,8 +225,8 @@ def _print(found: "Iterable[tuple[Path, Certificate]]", form: Format) -> None:
 
 def _ending(folder: "CertificateFolder", now: datetime) -> list[str]:
     """Return the names of certificates that are due for renewal."""
+    from coord.certificates.certificate import read_certificate
     from coord.certificates.folder import read_pem
-    from coord.certificates.reading import read_certificate
 
     found = {
         name: read_certificate(read_pem(folder.certificate_file(name))) for name in folder.names()
@@ -268,8 +268,8 @@ def _file_of(name: str, folder: "CertificateFolder") -> Path:
     return inside if inside.exists() or not Path(name).exists() else Path(name)
 
 
-def _tell_made(folder: "CertificateFolder", name: str) -> None:
-    from coord.certificates.reading import read_certificate
+def _print_created(folder: "CertificateFolder", name: str) -> None:
+    from coord.certificates.certificate import read_certificate
 
     file = folder.certificate_file(name)
     found = read_certificate(file.read_bytes())

@@ -20,14 +20,14 @@ import coord
 from coord.cli.access import access, access_options
 from coord.cli.arguments import SECONDS
 from coord.cli.exits import ExitCode
-from coord.cli.own_store import tell_own_store
+from coord.cli.own_store import warn_own_store
 
 R = TypeVar("R")
 Command = Callable[..., int | None]
 
 
 def _connect(endpoints: str | None, timeout_ms: int) -> coord.Client:
-    tell_own_store(endpoints)
+    warn_own_store(endpoints)
     return coord.connect(endpoints, timeout_ms=timeout_ms, **access())
 
 

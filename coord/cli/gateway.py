@@ -9,7 +9,7 @@ import click
 from coord.certificates.port import PortTls
 from coord.cli.gateway_address import host_and_port, named_url
 from coord.cli.gateway_process import EXTRA, MODULES, kept_running
-from coord.cli.own_store import tell_own_store
+from coord.cli.own_store import warn_own_store
 from coord.client.credentials import read_password
 from coord.errors import Misuse
 from coord.process.parent_death import die_with_parent
@@ -109,7 +109,7 @@ def gateway(
     from coord.transport.zmtp import raise_file_limit
 
     if not sibling:
-        tell_own_store(endpoints)
+        warn_own_store(endpoints)
     tls = PortTls(
         cert_file=cert_file or "", key_file=key_file or "", trusted_ca_file=trusted_ca_file or ""
     )

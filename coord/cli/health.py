@@ -94,12 +94,14 @@ def _causes(client: coord.Client, endpoint: str | None) -> str:
         status = client.status(endpoint, timeout_ms=_EXPLAIN_MS)
     except CoordError:
         return ""
-    told = "".join(f"; {status.name} {warning}" for warning in member_warnings(status))
+    warnings = "".join(f"; {status.name} {warning}" for warning in member_warnings(status))
     if status.leader or status.standing_ms < 0:
-        return told
+        return warnings
     others = [peer for peer in status.peers if 0 <= peer.silent_ms < SILENT_MS]
     hears = "" if others or not status.peers else " and hears no other member"
-    return f"{told}; {status.name} has known no leader for {span_text(status.standing_ms)}{hears}"
+    return (
+        f"{warnings}; {status.name} has known no leader for {span_text(status.standing_ms)}{hears}"
+    )
 
 
 def _read(client: coord.Client, endpoint: str | None) -> None:
@@ -121,10 +123,14 @@ def _as_line(one: Health) -> str:
 
 
 def _as_json(one: Health) -> dict[str, Any]:
-    told: dict[str, Any] = {"endpoint": one.endpoint, "health": not one.error, "took": _took(one)}
+    warnings: dict[str, Any] = {
+        "endpoint": one.endpoint,
+        "health": not one.error,
+        "took": _took(one),
+    }
     if one.error:
-        told["error"] = one.error
-    return {**told, "warnings": list(one.warnings)} if one.warnings else told
+        warnings["error"] = one.error
+    return {**warnings, "warnings": list(one.warnings)} if one.warnings else warnings
 
 
 def _took(one: Health) -> str:

@@ -6,7 +6,7 @@ import coord
 from coord.cli.connection import with_client
 from coord.cli.exits import ExitCode
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.client.clusters import members_told
+from coord.client.clusters import reported_members
 from coord.errors import Unavailable
 from coord.protocol.requests import MembersReply, MemberState, StatusReply
 
@@ -52,11 +52,11 @@ def list_members(client: coord.Client, form: Format) -> int:
         _show(client.members(timeout_ms=_patience_ms()), form)
     except Unavailable as error:
         answers = client.statuses()
-        told = {at: answer for at, answer in answers.items() if isinstance(answer, StatusReply)}
-        if not told:
+        statuses = {at: answer for at, answer in answers.items() if isinstance(answer, StatusReply)}
+        if not statuses:
             raise
-        _show(members_told(told), form)
-        names = " and ".join(sorted(answer.name for answer in told.values()))
+        _show(reported_members(statuses), form)
+        names = " and ".join(sorted(answer.name for answer in statuses.values()))
         click.echo(f"{error}; this is what {names} can tell", err=True)
         return ExitCode.UNAVAILABLE
     return ExitCode.OK
@@ -111,7 +111,7 @@ def remove(client: coord.Client, form: Format, name: str) -> None:
     Example:
         coord member remove n3
     """
-    _tell(client.remove_member(name), form, f"{name} is no longer a member")
+    _print_result(client.remove_member(name), form, f"{name} is no longer a member")
 
 
 @member.command(name="promote")
@@ -125,7 +125,7 @@ def promote(client: coord.Client, form: Format, name: str) -> None:
     Example:
         coord member promote n4
     """
-    _tell(client.promote_member(name), form, f"{name} votes")
+    _print_result(client.promote_member(name), form, f"{name} votes")
 
 
 @member.command(name="move")
@@ -142,7 +142,7 @@ def move(client: coord.Client, form: Format, name: str, address: str) -> None:
     Example:
         coord member move n2 tcp://127.0.0.1:7521
     """
-    _tell(client.move_member(name, address), form, f"{name} now has the address {address}")
+    _print_result(client.move_member(name, address), form, f"{name} now has the address {address}")
 
 
 @member.command(name="replace")
@@ -161,10 +161,10 @@ def replace(client: coord.Client, form: Format, name: str, address: str) -> None
         coord member replace n2
     """
     words = f"{name} can rejoin: start it with an empty data folder"
-    _tell(client.replace_member(name, address), form, words)
+    _print_result(client.replace_member(name, address), form, words)
 
 
-def _tell(reply: MembersReply, form: Format, words: str) -> None:
+def _print_result(reply: MembersReply, form: Format, words: str) -> None:
     if form is Format.SIMPLE:
         click.echo(words)
     else:

@@ -18,15 +18,15 @@ def near_names(client: coord.Client, user: str = "", role: str = "") -> Iterator
         yield
     except Refused as error:
         if error.code is ErrorCode.USER_NOT_FOUND:
-            _tell(user, lambda: [each.name for each in client.auth.users()])
+            _suggest(user, lambda: [each.name for each in client.auth.users()])
         elif error.code is ErrorCode.ROLE_NOT_FOUND:
             if role in kinds():
                 click.echo(f"coord: create it first: coord role add {role} --like {role}", err=True)
-            _tell(role, lambda: [each.name for each in client.auth.roles()])
+            _suggest(role, lambda: [each.name for each in client.auth.roles()])
         raise
 
 
-def _tell(name: str, list_known: Callable[[], list[str]]) -> None:
+def _suggest(name: str, list_known: Callable[[], list[str]]) -> None:
     try:
         near = difflib.get_close_matches(name, list_known())
     except CoordError:

@@ -118,11 +118,11 @@ def tls_options(command: Callable[..., Any]) -> Callable[..., Any]:
     options = []
     for prefix, who, note in _PORTS:
         for name, words in _TLS_FILES:
-            told = words.format(who=who, note=note)
-            options.append(click.option(f"--{prefix}{name}", metavar="FILE", default="", help=told))
+            text = words.format(who=who, note=note)
+            options.append(click.option(f"--{prefix}{name}", metavar="FILE", default="", help=text))
         for name, words in _TLS_FLAGS:
-            told = words.format(who=who, prefix=f"--{prefix}")
-            options.append(click.option(f"--{prefix}{name}", is_flag=True, help=told))
+            text = words.format(who=who, prefix=f"--{prefix}")
+            options.append(click.option(f"--{prefix}{name}", is_flag=True, help=text))
     for option in reversed(options):
         command = option(command)
     return command

@@ -9,8 +9,9 @@ import os
 import click
 
 from coord.client.settings import ENDPOINTS_VARIABLE, embedded_home, endpoints_from
+from coord.old_names.renamed import add_old_names
 
-_ONLY_LOOK = frozenset(
+_READ_ONLY = frozenset(
     {
         *("dead", "doctor", "explain", "follow", "get", "health", "history", "inspect", "items"),
         *("list", "logs", "next", "progress", "save", "show", "status", "top", "ttl", "wait"),
@@ -20,7 +21,7 @@ _ONLY_LOOK = frozenset(
 """Read-only commands, by the last word of their names."""
 
 
-def tell_own_store(endpoints: str | None) -> None:
+def warn_own_store(endpoints: str | None) -> None:
     """Print a warning if no endpoint is named, unless the command is read-only.
 
     Raises:
@@ -28,11 +29,16 @@ def tell_own_store(endpoints: str | None) -> None:
     """
     context = click.get_current_context(silent=True)
     name = context.info_name if context is not None else None
-    if not endpoints_from(endpoints, os.environ) and name not in _ONLY_LOOK:
-        said = f"neither --endpoints nor {ENDPOINTS_VARIABLE} names a cluster; using {own_store()}"
-        click.echo(f"coord: {said}", err=True)
+    if not endpoints_from(endpoints, os.environ) and name not in _READ_ONLY:
+        warning = (
+            f"neither --endpoints nor {ENDPOINTS_VARIABLE} names a cluster; using {own_store()}"
+        )
+        click.echo(f"coord: {warning}", err=True)
 
 
 def own_store() -> str:
     """Describe the store that is used without an endpoint."""
     return f"the embedded store in {embedded_home(os.environ)}"
+
+
+add_old_names(__name__)

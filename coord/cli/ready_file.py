@@ -19,8 +19,8 @@ def ready_text(nodes: Iterable[tuple[NodePlan, int | None]], leader: str, consol
         | ({"etcd": plan.etcd} if plan.etcd else {})
         for plan, pid in nodes
     ]
-    told = {"nodes": listed, "leader": leader} | ({"console": console} if console else {})
-    return json.dumps(told, indent=1) + "\n"
+    content = {"nodes": listed, "leader": leader} | ({"console": console} if console else {})
+    return json.dumps(content, indent=1) + "\n"
 
 
 def write_ready_file(path: Path, text: str) -> None:

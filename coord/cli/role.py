@@ -78,8 +78,8 @@ def add(
     client.auth.add_role(name, given)
     click.echo(f"Role {name} created")
     if like is not None and not space.endswith(b"/"):
-        said = f"the keys of this job space begin with {readable(space + b'queue/')!r}"
-        click.echo(f"coord: {said}; is this the application's space?", err=True)
+        hint = f"the keys of this job space begin with {readable(space + b'queue/')!r}"
+        click.echo(f"coord: {hint}; is this the application's space?", err=True)
 
 
 @role.command(name="list")
@@ -196,8 +196,8 @@ def revoke(client: coord.Client, name: str, key: bytes, **keys: Any) -> None:
 def _ready_made(like: str, space: bytes, queues: Sequence[str]) -> tuple[Permission, ...]:
     if like not in (known := kinds()):
         near = difflib.get_close_matches(like, known)
-        said = f"similar names: {', '.join(near)}" if near else f"available are {', '.join(known)}"
-        raise click.UsageError(f"no ready-made role {like!r}; {said}", click.get_current_context())
+        hint = f"similar names: {', '.join(near)}" if near else f"available are {', '.join(known)}"
+        raise click.UsageError(f"no ready-made role {like!r}; {hint}", click.get_current_context())
     return permissions_of(like, space, queues)
 
 

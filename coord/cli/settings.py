@@ -150,7 +150,7 @@ class ConfigurableCommand(click.Command):
     def _find(self, typed: Mapping[str, Any]) -> Sources:
         """Find the other options: first in the environment, then in the file."""
         options = [p for p in self.params if isinstance(p, click.Option) and not p.hidden]
-        self._tell_unknown_variables(options)
+        self._warn_unknown_variables(options)
         variables = {}
         settings = {}
         for option in options:
@@ -179,7 +179,7 @@ class ConfigurableCommand(click.Command):
         for name, value in found.items():
             yield Setting(known[name], value, f"{name!r} in {file}")
 
-    def _tell_unknown_variables(self, options: Iterable[click.Option]) -> None:
+    def _warn_unknown_variables(self, options: Iterable[click.Option]) -> None:
         """Warn about unknown variables; they are not refused, because platforms set their own."""
         known = {variable for option in options for variable in self.variables(option)}
         unknown = [

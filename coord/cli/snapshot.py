@@ -23,7 +23,7 @@ from coord.client.auth import kept_password
 from coord.client.credentials import read_password
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import Corruption, ProtocolError, Refused
-from coord.store.restart import REVISION_BUMP, Survey, restarted, survey
+from coord.store.restart import REVISION_BUMP, SnapshotSummary, restarted, survey
 
 
 @click.group(name="snapshot")
@@ -163,7 +163,7 @@ def restore(
             --data-dir /var/lib/coord-2/n3 --initial-cluster n3=tcp://127.0.0.1:7431
     """
     # Imported here, so that other snapshot commands need not load a node.
-    from coord.node.data_folder.restoring import restore_member
+    from coord.node.data_folder.restore import restore_member
 
     members = parse_initial_cluster(initial_cluster)
     config = _config(name, data_dir, members, cluster_token)
@@ -225,14 +225,14 @@ def _fetch(client: coord.Client) -> Iterator[bytes]:
         number = part.snapshot
 
 
-def _survey(file: Path, token: str = "") -> Survey:
+def _survey(file: Path, token: str = "") -> SnapshotSummary:
     try:
         return survey(read_pieces(file), token)
     except ProtocolError as error:
         raise Corruption(f"{file}: {error}") from error
 
 
-def _print_survey(found: Survey, form: Format) -> None:
+def _print_survey(found: SnapshotSummary, form: Format) -> None:
     digest = found.digest.hex()
     if form is Format.JSON:
         print_json(

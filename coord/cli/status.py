@@ -52,8 +52,8 @@ def status(client: coord.Client, form: Format) -> int:
     nodes = {member.client: member.node for member in links.members.values() if member.client}
     for endpoint, answer in _sorted(answers):
         if isinstance(answer, CoordError) and endpoint in nodes:
-            told = links.describe(nodes[endpoint])
-            click.echo(f"{endpoint} cannot be reached from here: {told}", err=True)
+            description = links.describe(nodes[endpoint])
+            click.echo(f"{endpoint} cannot be reached from here: {description}", err=True)
     for reply in replies.values():
         for warning in member_warnings(reply):
             click.echo(f"warning: {reply.name} {warning}", err=True)
@@ -61,8 +61,8 @@ def status(client: coord.Client, form: Format) -> int:
     asked = {reply.name for reply in replies.values()}
     for name, member in sorted(members.items()):
         if name not in asked and member.client not in answers:
-            told = f"{name} is a member, but its client address is unknown"
-            click.echo(f"{told}; see coord member list", err=True)
+            description = f"{name} is a member, but its client address is unknown"
+            click.echo(f"{description}; see coord member list", err=True)
     silent = any(isinstance(answer, CoordError) for answer in answers.values())
     return ExitCode.UNAVAILABLE if silent else ExitCode.OK
 

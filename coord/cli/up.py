@@ -19,7 +19,7 @@ from coord.cli.processes import NodePlan, NodeProcesses, node_config, plan_nodes
 from coord.cli.ready_file import ready_text, write_ready_file
 from coord.cli.settings import ConfigurableCommand, sources
 from coord.client.credentials import Access
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import CoordError, Misuse, Refused
 from coord.process.echo import Echo, end_if_unread
 
@@ -151,9 +151,9 @@ class _Cluster:
             self._echo.finish()
         return ExitCode.NOT_DONE if self._failed else ExitCode.OK
 
-    def _say(self, text: str) -> None:
+    def _print(self, text: str) -> None:
         """Write a line, without waiting for a reader."""
-        self._echo.say(f"coord: {text}\n".encode(errors="backslashreplace"))
+        self._echo.write(f"coord: {text}\n".encode(errors="backslashreplace"))
 
     async def _follow_leader(self) -> None:
         """Keep the ready file up to date by asking for the leader regularly."""
@@ -178,12 +178,12 @@ class _Cluster:
         if self._console is None:
             return
         await self._console.start()
-        self._helping = asyncio.create_task(self._keep_console(self._console))
+        self._helping = asyncio.create_task(self._supervise_console(self._console))
 
-    async def _keep_console(self, console: ConsoleProcess) -> None:
+    async def _supervise_console(self, console: ConsoleProcess) -> None:
         """Report unexpected exits of the console, and restart it if requested."""
         while True:
-            self._say(f"the console ended by itself: {_how(await console.ended())}")
+            self._print(f"the console ended by itself: {_how(await console.ended())}")
             if not self._restart:
                 return
             await asyncio.sleep(RESTART_S)
@@ -212,9 +212,9 @@ class _Cluster:
         self._write_ready_file()
         if first:
             clients = ",".join(plan.client for plan in self._plans)
-            self._say(f"{leader} leads; clients use {clients}")
+            self._print(f"{leader} leads; clients use {clients}")
             if self._console is not None:
-                self._say(f"console at {self._console.address}")
+                self._print(f"console at {self._console.address}")
 
     def _write_ready_file(self) -> None:
         if self._ready_file is None or not self._leader:
@@ -228,12 +228,12 @@ class _Cluster:
             write_ready_file(self._ready_file, text)
         except OSError as error:
             # Otherwise, programs would wait for the file forever.
-            self._say(f"ready file: {error}")
+            self._print(f"ready file: {error}")
             self._fail()
         self._written = text
 
     def _node_died(self, plan: NodePlan, status: int) -> None:
-        self._say(f"{plan.name} ended by itself: {_how(status)}")
+        self._print(f"{plan.name} ended by itself: {_how(status)}")
         restarts = self._restart and status != ExitCode.MISUSE  # that one needs a repair first
         is_last = not self._processes.running_count and not self._restarts
         if not self._leader or (is_last and not restarts):

@@ -79,15 +79,15 @@ def late_error(maybe_done: bool, refusal: tuple[int, str] | None) -> CoordError:
         maybe_done: some attempt may have reached the log.
         refusal: code and detail of the last refusal, if there was any.
     """
-    said = "" if refusal is None else f"the last refusal was: {error_of(*refusal)}"
+    detail = "" if refusal is None else f"the last refusal was: {error_of(*refusal)}"
     if maybe_done:
-        return error_from(ErrorCode.LOST_ANSWER, said)
+        return error_from(ErrorCode.LOST_ANSWER, detail)
     if refusal is None:
         return error_from(ErrorCode.TIMED_OUT, "no node could be reached")
     error = error_of(*refusal)
     if isinstance(error, NotDone) or error.code is ErrorCode.WRONG_CLUSTER:
         return error
-    return error_from(ErrorCode.TIMED_OUT, said)
+    return error_from(ErrorCode.TIMED_OUT, detail)
 
 
 _PASSING: frozenset[int] = frozenset(

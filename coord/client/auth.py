@@ -180,7 +180,9 @@ class Auth:
 
         def changed(seen: _Seen) -> Edits:
             if password is None:
-                _keep_root(seen, name == ROOT, "root needs a password while log-ins are required")
+                _protect_root(
+                    seen, name == ROOT, "root needs a password while log-ins are required"
+                )
             user = replace(_user(name, seen.first(0)), edition=_new_edition())
             return [*edits, Put(user_key(name), users.encode(user))]
 
@@ -195,7 +197,7 @@ class Auth:
         name = normal_name("user", name)
 
         def removed(seen: _Seen) -> Edits:
-            _keep_root(seen, name == ROOT, "root cannot be deleted while log-ins are required")
+            _protect_root(seen, name == ROOT, "root cannot be deleted while log-ins are required")
             _user(name, seen.first(0))
             return [DeleteRange(user_key(name)), DeleteRange(password_key(name))]
 
@@ -228,7 +230,7 @@ class Auth:
         user, role = normal_name("user", user), normal_name("role", role)
 
         def revoked(seen: _Seen) -> Edits:
-            _keep_root(
+            _protect_root(
                 seen, user == role == ROOT, "root needs the role root while log-ins are required"
             )
             found = _user(user, seen.first(0))
@@ -289,7 +291,7 @@ class Auth:
 
         def removed(seen: _Seen) -> Edits:
             nonlocal left
-            _keep_root(
+            _protect_root(
                 seen, name == ROOT, "the role root cannot be deleted while log-ins are required"
             )
             if seen.first(0) is None:
@@ -532,7 +534,7 @@ def _check_root(seen: _Seen) -> None:
         raise error_from(ErrorCode.ROOT_NOT_READY)
 
 
-def _keep_root(seen: _Seen, is_root: bool, why: str) -> None:
+def _protect_root(seen: _Seen, is_root: bool, why: str) -> None:
     if is_root and seen.stamp.enabled:
         raise error_from(ErrorCode.LOCK_OUT, why)
 

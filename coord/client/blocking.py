@@ -15,7 +15,7 @@ from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, TypeVar, Unpack
 
 from coord.aliases import Duration, to_ms
-from coord.client import auth, connecting, session, watch
+from coord.client import auth, factory, session, watch
 from coord.client import client as aio
 from coord.client.credentials import Access
 from coord.client.greenlets import new_caller
@@ -214,9 +214,9 @@ class Session:
             self._portal.run(suspended())
 
     def _lose(self) -> None:
-        self._call_back(self._tell)
+        self._call_back(self._notify_lost)
 
-    def _tell(self) -> None:
+    def _notify_lost(self) -> None:
         self.lost.set()
         if self._on_lost is not None:
             self._on_lost()
@@ -360,7 +360,7 @@ def connect(
     blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max, BLOCKED_MS_MAX)
 
     def make() -> aio.Client:
-        return connecting.connect(
+        return factory.connect(
             endpoints,
             timeout_ms=timeout_ms,
             read_from=read_from,

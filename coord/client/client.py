@@ -499,9 +499,9 @@ class Client(NodeCalls):
             await self._driver.start()
         return await self._driver.write(request, timeout_ms)
 
-    def _keep(self, session: Session, sent_ms: float, lose: Callable[[], None]) -> None:
+    def _start_renewing(self, session: Session, sent_ms: float, lose: Callable[[], None]) -> None:
         self._sessions.add(session)
-        session._explain = self._driver.keep(
+        session._explain = self._driver.start_renewing(
             session.lease, session.ttl_ms, sent_ms, lose, session.blocked_ms_max
         )
 

@@ -9,13 +9,14 @@ from collections.abc import Iterator, Mapping
 
 from attrs import frozen
 
+from coord.old_names.renamed import add_old_names
 from coord.protocol.requests import MembersReply, MemberState, StatusReply
 
 _FRESH_MS = 30_000  # running nodes identify themselves every few seconds
 
 
 @frozen
-class Foreigner:
+class ForeignNode:
     """A node that looks like a member, or considers itself one."""
 
     name: str
@@ -37,7 +38,7 @@ def own_cluster(answers: Mapping[str, StatusReply]) -> int:
     return max(counts, key=counts.__getitem__, default=0)
 
 
-def foreigners(answers: Mapping[str, StatusReply]) -> Iterator[Foreigner]:
+def foreigners(answers: Mapping[str, StatusReply]) -> Iterator[ForeignNode]:
     """Yield the nodes of other clusters: those that answered, and those that contacted members.
 
     Args:
@@ -48,16 +49,16 @@ def foreigners(answers: Mapping[str, StatusReply]) -> Iterator[Foreigner]:
     for address, answer in sorted(answers.items()):
         if answer.cluster != own:
             seen.add((answer.name, answer.cluster))
-            yield Foreigner(answer.name, address, answer.cluster, own)
+            yield ForeignNode(answer.name, address, answer.cluster, own)
     for _, answer in sorted(answers.items()):
         for caller in answer.callers if answer.cluster == own else ():
             is_new = (caller.name, caller.cluster) not in seen
             if caller.cluster and caller.ago_ms < _FRESH_MS and is_new:
                 seen.add((caller.name, caller.cluster))
-                yield Foreigner(caller.name, caller.peer, caller.cluster, own)
+                yield ForeignNode(caller.name, caller.peer, caller.cluster, own)
 
 
-def members_told(answers: Mapping[str, StatusReply]) -> MembersReply:
+def reported_members(answers: Mapping[str, StatusReply]) -> MembersReply:
     """Return the members as those that answer know them, for when the leader cannot be asked.
 
     `behind` is -1 for members that do not answer, and `silent_ms` the time since any other member
@@ -85,3 +86,6 @@ def members_told(answers: Mapping[str, StatusReply]) -> MembersReply:
             )
         )  # fmt: skip
     return MembersReply(own, tuple(states))
+
+
+add_old_names(__name__)

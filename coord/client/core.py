@@ -7,8 +7,8 @@ requests. The caller provides time and random numbers, so equal inputs give equa
 from collections.abc import Callable
 
 from coord.client.answers import Waiter
+from coord.client.authenticator import Authenticator
 from coord.client.leases import KeptLease, LeaseKeeper, Renewal
-from coord.client.log_ins import LogIns
 from coord.client.packets import NEVER_MS
 from coord.client.reads import LEADER, ReadLane
 from coord.client.routes import Routes, Wire
@@ -16,6 +16,7 @@ from coord.client.settings import Settings
 from coord.client.watches import HeldWatch, Receipt, WatchSink, WatchTable
 from coord.client.writes import WriteLane
 from coord.errors import ErrorCode, ProtocolError, error_from
+from coord.old_names.renamed import add_old_names
 from coord.protocol.codec import node_frames
 from coord.protocol.frames import (
     Challenge,
@@ -51,7 +52,7 @@ class ClientCore:
     def __init__(self, settings: Settings, wire: Wire) -> None:
         self._settings = settings
         self.routes = Routes(settings, wire)
-        self.log_ins = LogIns(settings, self.routes, wire)
+        self.log_ins = Authenticator(settings, self.routes, wire)
         self.writes = WriteLane(settings, self.routes, wire)
         self.reads = ReadLane(settings, self.routes, wire)
         self.watches = WatchTable(settings, self.routes, wire)
@@ -95,11 +96,11 @@ class ClientCore:
         """Note that the application has consumed watch events."""
         self.watches.consumed(receipt)
 
-    def keep(
+    def start_renewing(
         self, lease: int, ttl_ms: float, sent_ms: float, lose: Callable[[], None]
     ) -> KeptLease:
-        """Renew a lease regularly; see `LeaseKeeper.keep`."""
-        return self.leases.keep(lease, ttl_ms, sent_ms, lose)
+        """Renew a lease regularly; see `LeaseKeeper.start_renewing`."""
+        return self.leases.start_renewing(lease, ttl_ms, sent_ms, lose)
 
     def release(self, lease: int) -> None:
         """Stop renewing a lease."""
@@ -123,7 +124,7 @@ class ClientCore:
         except ProtocolError:
             self.malformed_count += 1
             return
-        self.routes.heard(address)
+        self.routes.mark_active(address)
         if type(frame) not in _WATCH_FRAMES:
             self.routes.took(address, len(payload))
         if type(frame) is WriteReply:
@@ -244,3 +245,6 @@ class ClientCore:
 
     def _submit_renewal(self, op: LeaseKeepAlive, until_ms: float, renewal: Renewal) -> None:
         self.writes.submit(op, _RENEWAL_BYTES, until_ms, renewal)
+
+
+add_old_names(__name__)

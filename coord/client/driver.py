@@ -24,13 +24,14 @@ from coord.client.event_loop import open_standard_files
 from coord.client.greenlets import compute_aside
 from coord.client.leases import RENEW_FRACTION, KeptLease
 from coord.client.loop_caller import LoopCaller
-from coord.client.outlasting import outlasting
 from coord.client.packets import NEVER_MS
 from coord.client.settings import Settings, check_timeout
+from coord.client.shield import outlasting
 from coord.client.watch import Watch, WatchFeed
 from coord.client.watchdog import Watchdog
 from coord.client.watches import HeldWatch, Receipt
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
+from coord.old_names.renamed import add_old_names
 from coord.process import forks as process
 from coord.protocol.frames import WatchCreate
 from coord.protocol.requests import CloseWriter, Range, ReadOp, WriteOp
@@ -332,7 +333,7 @@ class Driver:
 
     # --- leases ---
 
-    def keep(
+    def start_renewing(
         self,
         lease: int,
         ttl_ms: float,
@@ -346,7 +347,7 @@ class Driver:
             A function that describes the block of the loop that has just cost the lease, if any.
         """
         # Called later, so that the program's code cannot enter the core in the middle of a step.
-        kept = self._core.keep(lease, ttl_ms, sent_ms, lambda: self._call_soon(lose))
+        kept = self._core.start_renewing(lease, ttl_ms, sent_ms, lambda: self._call_soon(lose))
         self._arm(self.now_ms())
         if self._clock_s is boot_s and sent_ms + ttl_ms < self._alarm_at_ms:
             self._set_alarm()
@@ -555,3 +556,6 @@ class Driver:
 
     def _restarted(self, _restarting: asyncio.Task[None]) -> None:
         self._restarting, self._restart_fault = None, ""
+
+
+add_old_names(__name__)

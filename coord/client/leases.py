@@ -11,6 +11,7 @@ import attrs
 
 from coord.client.packets import NEVER_MS
 from coord.errors import CoordError, ErrorCode
+from coord.old_names.renamed import add_old_names
 from coord.protocol.requests import LeaseKeepAlive, LeaseKeepAliveReply
 
 RENEW_FRACTION = 3.0  # three renewals per time to live, like etcd's clients
@@ -76,7 +77,7 @@ class LeaseKeeper:
         self.wake_ms = NEVER_MS
         """When something is due next."""
 
-    def keep(
+    def start_renewing(
         self, lease: int, ttl_ms: float, sent_ms: float, lose: Callable[[], None]
     ) -> KeptLease:
         """Start renewing a lease, and return its record.
@@ -171,3 +172,6 @@ class LeaseKeeper:
             (min(kept.due_ms, kept.held_until_ms) for kept in self._kept.values()),
             default=NEVER_MS,
         )
+
+
+add_old_names(__name__)

@@ -55,8 +55,8 @@ class Links:
             listed: the members as known to the leader, if it answers.
         """
         newest = max(ours, key=lambda status: status.applied_index, default=None)
-        told = newest.members if newest is not None else ()
-        self.members: dict[int, MemberStatus] = {member.node: member for member in told}
+        reported = newest.members if newest is not None else ()
+        self.members: dict[int, MemberStatus] = {member.node: member for member in reported}
         self.rows: dict[int, Mapping[int, PeerStatus]] = {
             status.node: {peer.node: peer for peer in status.peers}
             for status in ours
@@ -65,7 +65,7 @@ class Links:
         self._is_settled = {status.node: status.standing_ms >= SILENT_MS for status in ours}
         self.alive = {status.node for status in ours}
         self.alive |= {
-            node for row in self.rows.values() for node, peer in row.items() if _is_heard(peer)
+            node for row in self.rows.values() for node, peer in row.items() if _is_reachable(peer)
         }
         if not self.rows:
             self.alive |= {
@@ -92,7 +92,7 @@ class Links:
     def hearers(self, node: int) -> list[str]:
         """Return the names of the members that hear a node."""
         rows = self.rows.items()
-        return [self.name(one) for one, row in rows if node in row and _is_heard(row[node])]
+        return [self.name(one) for one, row in rows if node in row and _is_reachable(row[node])]
 
     def describe(self, node: int) -> str:
         """Return what is known of a member that does not answer: "n1 leads, and n2 hears it"."""
@@ -115,9 +115,9 @@ class Links:
 
     def silent_ms(self, node: int) -> int | None:
         """Return how long ago a member was last heard by any other; None: nobody says."""
-        told = [row[node].silent_ms for row in self.rows.values() if node in row]
-        heard = [ms for ms in told if ms >= 0]
-        return min(heard) if heard else -1 if told else None
+        reported = [row[node].silent_ms for row in self.rows.values() if node in row]
+        heard = [ms for ms in reported if ms >= 0]
+        return min(heard) if heard else -1 if reported else None
 
     def can_lead_without(self, lost: int) -> bool:
         """Whether some voter would still hear a majority if a member stopped."""
@@ -136,7 +136,7 @@ class Links:
                 deaf = [
                     (hearer, spoken, peer)
                     for hearer, spoken, peer in ((one, other, here), (other, one, there))
-                    if peer is not None and not _is_heard(peer)
+                    if peer is not None and not _is_reachable(peer)
                 ]
                 if deaf:
                     first, second, peer = deaf[0]
@@ -170,7 +170,7 @@ class Links:
         return sorted(groups, key=lambda group: (self.leader not in group, -len(group)))
 
 
-def _is_heard(peer: PeerStatus) -> bool:
+def _is_reachable(peer: PeerStatus) -> bool:
     # A killed member was heard a moment ago, but not since its connection was closed.
     is_gone = peer.connected is False and 0 <= peer.since_ms <= peer.silent_ms + _CLOSING_MS
     return 0 <= peer.silent_ms < SILENT_MS and not peer.ending and not is_gone

@@ -4,6 +4,7 @@ import math
 
 from coord.client.answers import Waiter, fail, late_error
 from coord.errors import ErrorCode
+from coord.old_names.renamed import add_old_names
 from coord.protocol.frames import work_of
 from coord.protocol.requests import ErrorReply, ReadOp, Reply, WriteOp
 
@@ -145,7 +146,7 @@ class WritePacket(Packet):
         self.work = work_of(ops)
         self.encoded = b""
 
-    def keep(self, places: list[int]) -> "list[WritePacket]":
+    def subset(self, places: list[int]) -> "list[WritePacket]":
         """Return packets with only the requests at these positions, under their old numbers."""
         runs: list[list[int]] = []
         for place in places:
@@ -196,3 +197,6 @@ class ReadPacket(Packet):
 def has_error(replies: tuple[Reply, ...]) -> bool:
     """Whether any reply is an error; fast if there is none."""
     return ErrorReply in map(type, replies)
+
+
+add_old_names(__name__)

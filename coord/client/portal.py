@@ -16,6 +16,7 @@ from coord.client.greenlets import (
 )
 from coord.client.loop_caller import LoopCaller
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
+from coord.old_names.renamed import add_old_names
 from coord.process import forks as process
 
 R = TypeVar("R")
@@ -29,7 +30,7 @@ _LOOP_STOPPED = (
 log = logging.getLogger("coord")
 
 
-class _Errand(Generic[R]):
+class _PortalTask(Generic[R]):
     """A coroutine that runs in the portal.
 
     Like asyncio.run_coroutine_threadsafe at a third of the cost: it uses one lock instead of two
@@ -137,27 +138,27 @@ class Portal:
                 "a callback of the client must not call the client", ErrorCode.INVALID_OPTION
             )
         try:
-            errand = _Errand(work, self._loop)
+            call = _PortalTask(work, self._loop)
         except Misuse:
             work.close()
             raise
-        if not self._caller.call_soon(errand.begin):
+        if not self._caller.call_soon(call.begin):
             work.close()
             raise _closed()
         try:
-            if running is None or not errand.over.acquire(timeout=_LOOP_STOPPED_S):
+            if running is None or not call.over.acquire(timeout=_LOOP_STOPPED_S):
                 if running is not None:
                     log.warning(_LOOP_STOPPED, _LOOP_STOPPED_S, stack_info=True)
-                wait_at(errand.over)
+                wait_at(call.over)
         except BaseException:
-            self._caller.call_soon(errand.cancel)
+            self._caller.call_soon(call.cancel)
             raise
         try:
-            return errand.outcome()
+            return call.outcome()
         except asyncio.CancelledError:
             raise _closed() from None
 
-    def tell(self, callback: Callable[..., object], *args: object) -> None:
+    def call_soon(self, callback: Callable[..., object], *args: object) -> None:
         """Have `callback` called on the loop, without waiting for it; ignored after the end."""
         self._caller.call_soon(callback, *args)
 
@@ -169,3 +170,6 @@ class Portal:
 
 def _closed() -> CoordError:
     return error_from(ErrorCode.STOPPING, "the client was closed")
+
+
+add_old_names(__name__)

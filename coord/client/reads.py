@@ -11,7 +11,7 @@ from coord.client.answers import (
     is_passing,
     late_error,
 )
-from coord.client.pacing import Pacing
+from coord.client.backoff import Pacing
 from coord.client.packets import ReadPacket, has_error
 from coord.client.routes import LEADER as LEADER
 from coord.client.routes import Routes, Wire

@@ -13,6 +13,7 @@ import attrs
 
 from coord.client.settings import Settings
 from coord.errors import ErrorCode
+from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import PROTOCOL_VERSION, AnswerCredit, Hello, HelloReply
@@ -26,7 +27,7 @@ _VAGUE = (
     ErrorCode.TIMED_OUT, ErrorCode.NO_LEADER, ErrorCode.NOT_LEADER, ErrorCode.WRONG_CLUSTER,
     ErrorCode.LOG_IN_NEEDED,
 )  # fmt: skip
-_FAULTS_TOLD = 3
+_FAULTS_LISTED = 3
 _UNREAD_FACTOR_MAX = 32  # longest pause of reads from a node that fails them, in attempts
 
 
@@ -150,9 +151,9 @@ class Routes:
             endpoint.ready = False
             endpoint.refusal = None
             endpoint.foreign = False
-            self._note_reach(now_ms)
+            self._update_reachability(now_ms)
 
-    def heard(self, address: str) -> None:
+    def mark_active(self, address: str) -> None:
         """Note that the node has sent something."""
         endpoint = self._endpoints.get(address)
         if endpoint is not None:
@@ -228,7 +229,7 @@ class Routes:
         if endpoint is not None:
             endpoint.ready = False
 
-    def shut_out(
+    def on_auth_failure(
         self, address: str, refusal: tuple[int, str], patience_ms: float, now_ms: float
     ) -> None:
         """Note a failed log-in at `address`, and try other nodes.
@@ -324,8 +325,8 @@ class Routes:
     def _faults(self, addresses: Iterable[str]) -> tuple[int, str] | None:
         """Return why no connection is established, if known."""
         found = ((address, self._wire.fault(address)) for address in addresses)
-        told = [f"{address}: {fault}" for address, fault in found if fault][:_FAULTS_TOLD]
-        return (ErrorCode.TIMED_OUT, f"no node answers: {'; '.join(told)}") if told else None
+        listed = [f"{address}: {fault}" for address, fault in found if fault][:_FAULTS_LISTED]
+        return (ErrorCode.TIMED_OUT, f"no node answers: {'; '.join(listed)}") if listed else None
 
     def believe(self, leader: int) -> None:
         """Take `leader` for the leading node; 0 changes nothing."""
@@ -528,7 +529,7 @@ class Routes:
         ready = [endpoint for endpoint in self._endpoints.values() if endpoint.ready]
         return bool(ready) and all(_is_past(e.leaderless_since_ms, for_ms, now_ms) for e in ready)
 
-    def _note_reach(self, now_ms: float) -> None:
+    def _update_reachability(self, now_ms: float) -> None:
         reached = any(each.ready or each.refusal for each in self._endpoints.values())
         if not reached and self._unreachable_since_ms is None:
             self._unreachable_since_ms = now_ms
@@ -594,3 +595,6 @@ class Routes:
 def _is_past(since_ms: float | None, for_ms: float, now_ms: float) -> bool:
     """Whether a condition has lasted this long; None: it is not true."""
     return since_ms is not None and now_ms - since_ms >= for_ms
+
+
+add_old_names(__name__)

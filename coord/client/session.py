@@ -33,7 +33,9 @@ class LeaseClient(Protocol):
         """Renew a lease once."""
         ...
 
-    def _keep(self, session: Session, sent_ms: float, lose: Callable[[], None]) -> None: ...
+    def _start_renewing(
+        self, session: Session, sent_ms: float, lose: Callable[[], None]
+    ) -> None: ...
 
     def _release(self, session: Session) -> None: ...
 
@@ -141,7 +143,7 @@ class Session:
         self.lease = granted.lease
         self.ttl_ms = granted.ttl_ms
         self._open = True
-        self._client._keep(self, sent_ms, self._lose)
+        self._client._start_renewing(self, sent_ms, self._lose)
         return self
 
     async def _granted(self) -> LeaseGrantReply | LeaseKeepAliveReply:

@@ -12,7 +12,7 @@ from typing import Protocol
 import attrs
 
 from coord.client.answers import error_of, is_passing
-from coord.client.pacing import Pacing
+from coord.client.backoff import Pacing
 from coord.client.routes import REPLACED, Routes, Wire
 from coord.client.settings import Settings
 from coord.errors import CoordError, ErrorCode, HistoryCompacted
@@ -177,7 +177,7 @@ class WatchTable:
         """Ask for a progress report; if this one is lost or too old, a regular one answers."""
         held.wanted = max(held.wanted, revision, 1)
         if held.number:
-            self._tell(self._meters[held.address], (held.number,))
+            self._send_credit(self._meters[held.address], (held.number,))
 
     def consumed(self, receipt: Receipt) -> None:
         """Accept a returned receipt.
@@ -191,9 +191,9 @@ class WatchTable:
         meter.open_receipts -= 1
         meter.consumed_bytes += receipt.size_bytes
         if meter.has_step:
-            self._tell(meter)
+            self._send_credit(meter)
 
-    def _tell(self, meter: Meter, progress_of: tuple[int, ...] = ()) -> None:
+    def _send_credit(self, meter: Meter, progress_of: tuple[int, ...] = ()) -> None:
         if self._meters.get(meter.address) is not meter:
             return  # that connection was lost, and the new one counts from zero
         credit = client_frames.encode(WatchCredit(meter.consumed_bytes, progress_of))
@@ -331,7 +331,7 @@ class WatchTable:
             # Repeat a report that did not fit into the queue. Otherwise the node, which has reached
             # its limit, would send nothing more.
             if meter.is_worth_telling:
-                self._tell(meter)
+                self._send_credit(meter)
 
     def _end_hopeless(self, now_ms: float) -> None:
         """End the watches that no node accepts."""
@@ -394,15 +394,15 @@ class WatchTable:
             self._unplace(held, now_ms + self._settings.retry_ms)
             return
         self._number += 1
-        wish = held.wish
+        request = held.wish
         frame = WatchCreate(
             self._number,
-            wish.key,
-            wish.range_end,
+            request.key,
+            request.range_end,
             held.next_revision,
-            wish.prev_kv,
-            wish.no_put,
-            wish.no_delete,
+            request.prev_kv,
+            request.no_put,
+            request.no_delete,
             # Always advance: a watch that was idle for long must not request compacted history.
             progress=True,
         )

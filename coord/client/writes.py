@@ -19,7 +19,7 @@ from coord.client.answers import (
     is_unknown,
     late_error,
 )
-from coord.client.pacing import Pacing
+from coord.client.backoff import Pacing
 from coord.client.packets import NEVER_MS, WritePacket, has_error
 from coord.client.routes import Routes, Wire
 from coord.client.settings import Settings
@@ -217,7 +217,7 @@ class WriteLane:
                 deliver((packet.waiters[place],), (reply,))
         if again:
             packet.unsure = True
-            self._insert(packet.keep(again), now_ms)
+            self._insert(packet.subset(again), now_ms)
         if expired:
             self._expired(packet, expired)
 
@@ -341,7 +341,7 @@ class WriteLane:
             return True
         self._remove(packet)
         left = [place for place, until in enumerate(packet.deadlines_ms) if until != NEVER_MS]
-        self._insert(packet.keep(left), now_ms)
+        self._insert(packet.subset(left), now_ms)
         return False
 
     # --- the packets ---

@@ -89,8 +89,8 @@ def tolerance_text(statuses: Sequence[StatusReply], listed: Sequence[MemberState
     down += f"{_and(cut)} {'is' if len(cut) == 1 else 'are'} cut off; " if cut else ""
     if spare < 0:
         missing = f": start {_and(silent)}" if silent else ""
-        is_told = any(status.peers for status in statuses)
-        missing += ", or mend the network if they run" if silent and is_told else ""
+        has_peers = any(status.peers for status in statuses)
+        missing += ", or mend the network if they run" if silent and has_peers else ""
         return f"{there} of {len(voters)} voters answer; {needed} are needed{missing}"
     if spare == 0 and len(voters) > 2:
         return f"{down}if one more member is lost, nothing can be written"
@@ -98,10 +98,10 @@ def tolerance_text(statuses: Sequence[StatusReply], listed: Sequence[MemberState
         counted = "1 voter" if len(voters) == 1 else "2 voters"
         return f"{down}with {counted} the cluster survives the loss of none"
     left = [name for name in voters if name not in silent and name not in cut]
-    told = f"{down}the cluster survives the loss of any {spare} of {_and(left)}"
+    text = f"{down}the cluster survives the loss of any {spare} of {_and(left)}"
     if len(voters) % 2 == 0 and not silent and not cut:
-        told += f": no more than with {len(voters) - 1} voters, so add one or remove one"
-    return told
+        text += f": no more than with {len(voters) - 1} voters, so add one or remove one"
+    return text
 
 
 def _voters(
@@ -161,14 +161,14 @@ def _silent(
         if found is not None:
             told.add(found.name)
             text += f"; this is {found.name}"
-            text += _heard(states.get(found.name)) or _last_heard(links, found.node)
+            text += _contact_text(states.get(found.name)) or _last_contact(links, found.node)
             text += _turned_away(ours, found.name)
             if ACCEPTED_ONLY in member.error:
                 text += ". Its machine answers, but not its process: restart it"
         yield error(f"member {member.endpoint}", text)
     for name, state in states.items():
         if name not in told and not 0 <= state.silent_ms < SILENT_MS:
-            text = f"is not there{_heard(state)}{_turned_away(ours, name)}"
+            text = f"is not there{_contact_text(state)}{_turned_away(ours, name)}"
             yield error(f"member {name}", text)
 
 
@@ -185,7 +185,7 @@ def _out_of_reach(member: Member, found: MemberStatus, links: Links) -> Finding:
     return warning(f"member {found.name}", f"{text}. {links.describe(found.node)}: {helps}")
 
 
-def _last_heard(links: Links, node: int) -> str:
+def _last_contact(links: Links, node: int) -> str:
     silent_ms = links.silent_ms(node)
     if silent_ms is None:
         return ""
@@ -193,7 +193,7 @@ def _last_heard(links: Links, node: int) -> str:
     return f", last heard {since}"
 
 
-def _heard(state: MemberState | None) -> str:
+def _contact_text(state: MemberState | None) -> str:
     if state is None:
         return ""
     if 0 <= state.silent_ms < SILENT_MS:
@@ -221,8 +221,8 @@ def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> It
             continue
         if state.role == "expected":
             helps = f"start it, or remove it: coord member remove {state.name}"
-            said = _turned_away(ours, state.name)
-            yield warning(about, f"has not started in {since}: {helps}{said}")
+            refusal = _turned_away(ours, state.name)
+            yield warning(about, f"has not started in {since}: {helps}{refusal}")
         elif state.observer or not 0 <= state.silent_ms < SILENT_MS:
             continue  # it needs no vote, or is reported as silent
         elif state.behind or state.receives_snapshot:

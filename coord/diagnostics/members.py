@@ -70,7 +70,7 @@ async def read_member_list(client: object) -> tuple[MemberState, ...]:
 
 def leader_text(members: Iterable[Member]) -> str:
     """Return who leads the cluster, according to the members that answer."""
-    said = sorted(
+    views = sorted(
         {
             (status.term, names.get(status.leader, f"{status.leader:x}") if status.leader else "")
             for status in (member.status for member in members)
@@ -78,7 +78,7 @@ def leader_text(members: Iterable[Member]) -> str:
             for names in [{each.node: each.name for each in status.members}]
         }
     )
-    if not said:
+    if not views:
         return "nobody leads"
-    told = [f"{leader or 'nobody'} leads term {term}" for term, leader in said]
-    return " or ".join(told)
+    texts = [f"{leader or 'nobody'} leads term {term}" for term, leader in views]
+    return " or ".join(texts)

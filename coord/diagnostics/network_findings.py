@@ -84,9 +84,9 @@ def _lossy(links: Links) -> Iterator[Finding]:
                 first, second = sorted((links.name(node), links.name(peer.node)))
                 shares[first, second] = max(peer.resent_share, shares.get((first, second), 0.0))
     if shares:
-        told = ", ".join(
+        listed = ", ".join(
             f"{first} and {second} ({share:.0%})"
             for (first, second), share in sorted(shares.items())
         )
-        text = f"packets are lost between {told}: writes wait until they are sent again"
+        text = f"packets are lost between {listed}: writes wait until they are sent again"
         yield warning("network", f"{text}. Look at cables, switches and their load")

@@ -64,8 +64,8 @@ class Election:
                 await self._somebody(request.name, revision, caller)
                 continue
             yield _Leader(header=caller.member.header(revision), kv=key_value(kv))
-            async for told in self._told_by(kv, revision, caller):
-                yield told
+            async for proclaimed in self._proclamations(kv, revision, caller):
+                yield proclaimed
 
     async def _somebody(self, name: bytes, revision: int, caller: Caller) -> None:
         """Wait until a line is no longer empty."""
@@ -75,7 +75,7 @@ class Election:
         async with watch:
             await watch.take()
 
-    async def _told_by(
+    async def _proclamations(
         self, leader: KeyValue, revision: int, caller: Caller
     ) -> AsyncIterator[Message]:
         """Yield the values of a leader until its leadership ends."""

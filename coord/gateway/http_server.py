@@ -11,7 +11,7 @@ import attrs
 import h11
 from wsproto.utilities import RemoteProtocolError
 
-from coord.client.racing import unless
+from coord.client.tasks import unless
 from coord.errors import CoordError
 from coord.gateway.caller import CALL_BYTES, Caller
 from coord.gateway.callers import fault_for
@@ -212,10 +212,14 @@ class _Request:
         except (Fault, CoordError) as error:
             fault = fault_for(error, self.token)
             status = _STATUSES.get(fault.code, 500)
-            said = {"code": int(fault.code), "message": fault.text, "details": []}
+            payload = {"code": int(fault.code), "message": fault.text, "details": []}
             # Older versions of etcd have other names for the same.
-            older = {"grpc_code": said["code"], "http_code": status, "http_status": phrase(status)}
-            await lines.send_line({"error": said | older, **said}, status)
+            older = {
+                "grpc_code": payload["code"],
+                "http_code": status,
+                "http_status": phrase(status),
+            }
+            await lines.send_line({"error": payload | older, **payload}, status)
         await lines.end()
 
     async def _asked(self, lines: Exchange | WebSocket) -> AsyncIterator[list[Message]]:
@@ -237,5 +241,5 @@ def _token(headers: Mapping[bytes, bytes]) -> str:
 
 def _refusal(fault: Fault) -> Page:
     """Return an error under the names that old and new versions of etcd give it."""
-    said = {"error": fault.text, "message": fault.text, "code": int(fault.code), "details": []}
-    return Page(compact(said), _STATUSES.get(fault.code, 500))
+    payload = {"error": fault.text, "message": fault.text, "code": int(fault.code), "details": []}
+    return Page(compact(payload), _STATUSES.get(fault.code, 500))

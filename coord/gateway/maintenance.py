@@ -16,7 +16,7 @@ API_VERSION = "3.6.0"
 """The etcd version of this API; clients parse it as three numbers."""
 
 _BLOB_BYTES = 32 * 1024
-_LOOK_AGAIN_S = 0.05
+_POLL_S = 0.05
 _TRANSFER_S = 5.0
 _GET, _ACTIVATE = 0, 1  # actions on alarms
 _NO_SPACE = 1
@@ -60,8 +60,8 @@ class Maintenance:
         if request.action == _ACTIVATE:
             raise fault(Code.UNIMPLEMENTED, "a member raises its alarm by itself")
         wanted = request.action == _GET and request.alarm in {0, _NO_SPACE}
-        standing = status.short_of_space if wanted else ()
-        alarms = [_AlarmMember(memberID=node, alarm=_NO_SPACE) for node in standing]
+        active = status.short_of_space if wanted else ()
+        alarms = [_AlarmMember(memberID=node, alarm=_NO_SPACE) for node in active]
         return _Alarm(header=caller.member.header(status.revision), alarms=alarms)
 
     async def defragment(self, request: Message, caller: Caller) -> Message:
@@ -133,6 +133,6 @@ async def _led_by(target: int, caller: Caller) -> None:
         async with asyncio.timeout(_TRANSFER_S):
             # Members do not report leadership changes, so ask regularly.
             while (await caller.member.status(caller.client)).leader != target:  # noqa: ASYNC110
-                await asyncio.sleep(_LOOK_AGAIN_S)
+                await asyncio.sleep(_POLL_S)
     except TimeoutError:
         raise fault(Code.UNAVAILABLE, "request timed out") from None

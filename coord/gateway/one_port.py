@@ -8,7 +8,7 @@ from typing import cast
 
 from coord.gateway.http2 import PREFACE
 
-_TOLD_BYTES = 3  # no request of HTTP/1 begins with "PRI"
+_SNIFFED_BYTES = 3  # no request of HTTP/1 begins with "PRI"
 
 HttpHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 """Serves one connection of HTTP/1."""
@@ -30,11 +30,11 @@ class OnePort:
 
     def protocol(self) -> asyncio.Protocol:
         """Return the protocol for a new connection."""
-        return _Visitor(self)
+        return _ProtocolSniffer(self)
 
     def welcome(self, transport: asyncio.Transport, head: bytes) -> None:
         """Serve a connection that began with `head`."""
-        if PREFACE.startswith(head[:_TOLD_BYTES]):
+        if PREFACE.startswith(head[:_SNIFFED_BYTES]):
             protocol = self._new_http2()
             transport.set_protocol(protocol)
             protocol.connection_made(transport)
@@ -56,7 +56,7 @@ class OnePort:
             task.cancel()
 
 
-class _Visitor(asyncio.Protocol):
+class _ProtocolSniffer(asyncio.Protocol):
     """A connection whose protocol is not known yet."""
 
     def __init__(self, port: OnePort) -> None:
@@ -69,6 +69,6 @@ class _Visitor(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._head += data
-        if len(self._head) >= _TOLD_BYTES:
+        if len(self._head) >= _SNIFFED_BYTES:
             assert self._transport is not None
             self._port.welcome(self._transport, self._head)

@@ -15,7 +15,7 @@ import attrs
 
 from coord import aio
 from coord.client.credentials import Access
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode, Unavailable
 from coord.gateway.callers import Callers
 from coord.gateway.grpc_server import GrpcServer

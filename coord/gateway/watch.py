@@ -136,7 +136,7 @@ class _Stream:
         elif kind == "progress_request":
             self._asked += 1
             self._request_progress()  # again: the member may have been behind
-            self._tell_progress()
+            self._send_progress()
 
     async def _create(self, request: Message) -> None:
         number = request.watch_id
@@ -183,12 +183,12 @@ class _Stream:
         was_created = watcher.following is not None
         await self._drop(watcher)
         if was_created:
-            self._say(number, canceled=True)
-        self._tell_progress()
+            self._respond(number, canceled=True)
+        self._send_progress()
 
     # --- what the client hears ---
 
-    def _say(self, number: int, revision: int = 0, **fields: object) -> None:
+    def _respond(self, number: int, revision: int = 0, **fields: object) -> None:
         header = self._member.header(revision or self._member.revision)
         response = _Response(header=header, watch_id=number, **fields)
         self.outbox.put(response.SerializeToString())
@@ -198,12 +198,12 @@ class _Stream:
         while True:
             created = await self._creations.get()
             if isinstance(created, str):
-                self._say(_NO_WATCH, created=True, canceled=True, cancel_reason=created)
+                self._respond(_NO_WATCH, created=True, canceled=True, cancel_reason=created)
                 continue
             try:
                 await self._accepted(created)
             except HistoryCompacted as error:
-                self._say(created.number, created=True)
+                self._respond(created.number, created=True)
                 self._end(created, error)
                 continue
             except CoordError as error:
@@ -232,8 +232,8 @@ class _Stream:
         self._forget(watcher)
         fault = invalid_token() if is_logged_out else fault_of(error)
         reason = f"rpc error: code = {fault.code.shown} desc = {fault.text}"
-        self._say(_NO_WATCH, created=True, canceled=True, cancel_reason=reason)
-        self._tell_progress()
+        self._respond(_NO_WATCH, created=True, canceled=True, cancel_reason=reason)
+        self._send_progress()
 
     def _ask_for_log_in(self) -> None:
         """End a stream that has outlived its token, so that clients resume with a new one."""
@@ -243,9 +243,9 @@ class _Stream:
     def _stands(self, watcher: _Watcher) -> None:
         self._was_let_in = True
         # Clients resume from this revision, so it must not be newer than the watch.
-        self._say(watcher.number, watcher.watch.revision, created=True)
+        self._respond(watcher.number, watcher.watch.revision, created=True)
         if watcher.is_canceled:
-            self._say(watcher.number, canceled=True)
+            self._respond(watcher.number, canceled=True)
             return
         if watcher.complete < 0:
             watcher.complete = watcher.watch.revision
@@ -268,7 +268,7 @@ class _Stream:
         """Return True if the queue is full, False if the watch has ended."""
         async for batch in watcher.watch:
             if not batch.events:
-                self._note_progress(watcher, batch.revision)
+                self._on_progress(watcher, batch.revision)
             elif self.outbox.has_room:
                 self._send(watcher, batch)
             else:
@@ -277,7 +277,7 @@ class _Stream:
             watcher.complete = batch.revision
             if watcher in self._behind and batch.revision >= self._wanted:
                 self._behind.remove(watcher)
-                self._tell_progress()
+                self._send_progress()
         return False
 
     def _send(self, watcher: _Watcher, batch: WatchBatch) -> None:
@@ -294,19 +294,19 @@ class _Stream:
         self.outbox.put(head.SerializeToString(), encoded)
         watcher.spoke_s = time.monotonic()
 
-    def _note_progress(self, watcher: _Watcher, revision: int) -> None:
+    def _on_progress(self, watcher: _Watcher, revision: int) -> None:
         self._member.saw(revision)
         is_due = time.monotonic() - watcher.spoke_s >= self._progress_s
         if watcher.request.progress_notify and is_due and self.outbox.has_room:
             watcher.spoke_s = time.monotonic()
             watcher.told = revision
-            self._say(watcher.number, revision)
+            self._respond(watcher.number, revision)
 
     def _request_progress(self) -> None:
         for watcher in self._behind:
             watcher.watch.request_progress(self._wanted)
 
-    def _tell_progress(self) -> None:
+    def _send_progress(self) -> None:
         """Finish the round of progress requests if no watch is behind, and begin the next one."""
         while (self._owed or self._asked) and not self._behind:
             if self._owed:
@@ -325,11 +325,11 @@ class _Stream:
         common = min([newest, *(each.complete for each in watchers)])
         if common >= max([self._wanted, *(each.told for each in watchers)]):
             for _ in range(self._owed):
-                self._say(_NO_WATCH, common)
+                self._respond(_NO_WATCH, common)
             return
         for each in watchers:  # no revision fits all
             if each.following is not None and self._wanted <= each.complete <= newest:
-                self._say(each.number, each.complete)
+                self._respond(each.number, each.complete)
 
     def _end(self, watcher: _Watcher, error: CoordError) -> None:
         """Report a watch that has ended with an error."""
@@ -348,5 +348,5 @@ class _Stream:
             )
             self.outbox.put(response.SerializeToString())
         else:
-            self._say(watcher.number, canceled=True, cancel_reason=fault_of(error).text)
-        self._tell_progress()
+            self._respond(watcher.number, canceled=True, cancel_reason=fault_of(error).text)
+        self._send_progress()

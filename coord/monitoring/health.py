@@ -48,12 +48,12 @@ def included(names: Iterable[str], query: Query) -> list[str]:
 
 def checked(found: Mapping[str, str], query: Query) -> Response:
     """Return the answer for checks, of which `found` has the reason for each failure, or ""."""
-    told = "".join(
+    report = "".join(
         f"[-]{name} failed: {why}\n" if why else f"[+]{name} ok\n" for name, why in found.items()
     )
     if any(found.values()):
-        return Response(f"{told}\n", _UNAVAILABLE)
-    return Response(f"{told}ok\n" if "verbose" in query else "ok\n")
+        return Response(f"{report}\n", _UNAVAILABLE)
+    return Response(f"{report}ok\n" if "verbose" in query else "ok\n")
 
 
 def healthy(why: str, find_warning: Callable[[], str] = lambda: "") -> Response:
@@ -61,6 +61,6 @@ def healthy(why: str, find_warning: Callable[[], str] = lambda: "") -> Response:
 
     A warning is the reason of a healthy answer.
     """
-    told = {"health": "false" if why else "true", "reason": why or find_warning()}
-    said = json.dumps(told, separators=(",", ":"))
-    return Response(said, _UNAVAILABLE if why else 200, "application/json")
+    report = {"health": "false" if why else "true", "reason": why or find_warning()}
+    encoded = json.dumps(report, separators=(",", ":"))
+    return Response(encoded, _UNAVAILABLE if why else 200, "application/json")

@@ -194,14 +194,14 @@ class _Handler(BaseHTTPRequestHandler):
         self.connection.settimeout(ANSWER_S)
         if isinstance(head, HTTPStatus):
             self.send_error(head)
-            self._hear_out()
+            self._drain_request()
         elif head:
             self.rfile = io.BufferedReader(io.BytesIO(head))
             self.raw_requestline = self.rfile.readline()
             if self.parse_request():
                 self._answer()
             if self.command != "GET":
-                self._hear_out()
+                self._drain_request()
 
     def _read_head(self) -> bytes | HTTPStatus:
         """Read the request line and headers; return an error text, or an empty one."""
@@ -254,7 +254,7 @@ class _Handler(BaseHTTPRequestHandler):
         if self.command != "HEAD":
             self.wfile.write(body)
 
-    def _hear_out(self) -> None:
+    def _drain_request(self) -> None:
         """Read the rest of the request, or the client would get a reset instead of the answer."""
         self.connection.shutdown(socket.SHUT_WR)
         until_s = time.monotonic() + HEAD_S

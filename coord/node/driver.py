@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 
 from coord.errors import ProtocolError
 from coord.node.clients.frontend import Connections, Frontend
-from coord.node.clients.writes import Drain
+from coord.node.clients.writes import WriteBatch
 from coord.node.log.consensus import Consensus
 from coord.node.membership.directory import Directory
 from coord.node.membership.group import Group
@@ -23,8 +23,8 @@ from coord.node.parts import NodeParts
 from coord.node.peers import Forward, ForwardRejected, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
-from coord.node.state.applying import Applying
-from coord.node.state.chores import NOTHING, internal_frame
+from coord.node.state.applier import Applier
+from coord.node.state.maintenance import NOTHING, internal_frame
 from coord.node.state.replica import Replica
 from coord.process.clock import Clock
 from coord.protocol.ids import LogIndex, NodeId
@@ -40,7 +40,7 @@ from coord.raft.messages import (
 )
 from coord.raft.settings import RaftSettings, Restored
 from coord.store.machine import Store
-from coord.store.packing import Packing
+from coord.store.packer import PackingSettings
 from coord.store.restore import SnapshotLoader
 from coord.transport.base import ClientListener, PeerTransport
 from coord.wal.interfaces import SnapshotSaved, Storage
@@ -50,7 +50,7 @@ _SLOW_TICKS = 5  # between looks at what changes seldom, such as the health of t
 _TICKS_PER_TURN_MAX = 3  # after a pause, handle messages before catching up on missed ticks
 
 
-def load_store(chunks: Iterator[bytes], packing: Packing | None = None) -> Store:
+def load_store(chunks: Iterator[bytes], packing: PackingSettings | None = None) -> Store:
     """Build a store from the chunks of a snapshot; see SnapshotLoader for `packing`.
 
     Raises:
@@ -104,7 +104,7 @@ class Node:
         directory = Directory(settings)
         connections = Connections(settings, clients, draw, directory.name_of)
         writes, streams = connections.writes, connections.streams
-        applying = Applying(store, meta, consensus, writes, streams, connections.guard)
+        applying = Applier(store, meta, consensus, writes, streams, connections.guard)
         replica = Replica(settings, storage, consensus, applying, clock, report)
         group = Group(
             settings, storage, peers, consensus, replica, directory, report,
@@ -114,7 +114,7 @@ class Node:
             settings, connections, peers, consensus, replica, group, clock, draw, report
         )
         self._consensus, self._replica, self._group = consensus, replica, group
-        self._frontend, self._connections, self._applying = frontend, connections, applying
+        self._frontend, self._connections, self._applier = frontend, connections, applying
         self.parts = NodeParts(
             settings, consensus, applying, writes, streams, replica.saving, directory,
             connections.outbox, group.vitals, group.turns,
@@ -129,7 +129,7 @@ class Node:
         """
         self.etcd_urls: Callable[[], tuple[str, ...]] = tuple
         """Returns where clients of etcd reach the gateways beside this node; set by its owner."""
-        self._applying.pause = self._keep_in_touch
+        self._applier.pause = self._poll_peers_while_busy
         self._last_tick_ms = clock.now_ms()
         self._ticks = 0
         self._spared_by = 0
@@ -143,7 +143,7 @@ class Node:
     @property
     def store(self) -> Store:
         """The store; read-only."""
-        return self._applying.store
+        return self._applier.store
 
     @property
     def core(self) -> RaftCore:
@@ -153,17 +153,17 @@ class Node:
     @property
     def applied_index(self) -> LogIndex:
         """Index of the last applied entry."""
-        return self._applying.index
+        return self._applier.index
 
     @property
     def is_current(self) -> bool:
         """Whether a leader is known and all entries known to be committed are applied."""
-        return self.leader != 0 and 0 < self.core.commit <= self._applying.index
+        return self.leader != 0 and 0 < self.core.commit <= self._applier.index
 
     @property
     def is_spared(self) -> bool:
         """Whether this node does not keep up with the leader, so that clients should avoid it."""
-        return self._group.directory.spared_by == self.leader != 0
+        return self.leader != 0 and self._group.directory.spared_by == self.leader
 
     @property
     def wants_log_ins(self) -> bool:
@@ -183,7 +183,7 @@ class Node:
     @property
     def leader(self) -> NodeId:
         """The leader this node knows of; 0 for none."""
-        return self._consensus.standing.leader
+        return self._consensus.soft_state.leader
 
     def next_wake_ms(self) -> float:
         """When to call turn() next, even if nothing arrives."""
@@ -198,10 +198,10 @@ class Node:
         """Do all work that is possible now, within the limits of one iteration."""
         replica, group, frontend = self._replica, self._group, self._frontend
         now_ms = self._clock.now_ms()
-        applied = self._applying.index
+        applied = self._applier.index
         replica.time.begin_turn(now_ms)
-        self._hear_storage()
-        self._hear_peers()
+        self._poll_storage()
+        self._poll_peers()
         self._write_down()
         received = frontend.receive(now_ms)
         group.is_watched = self._connections.streams.is_watched
@@ -210,27 +210,27 @@ class Node:
         self._write_down()
         replica.apply(now_ms)
         group.follow()
-        self._heed_standing()
+        self._apply_soft_state()
         frontend.answer(now_ms)
-        self._consensus.send_news()
+        self._consensus.send_commits()
         self._write_down()
         replica.go_on()
         frontend.go_on(now_ms)
-        index = self._applying.index
+        index = self._applier.index
         self.expects_more = bool(received) or index != applied or index < self.core.last_index
         ended_ms = self._clock.now_ms()
-        group.turns.note(ended_ms - now_ms, ended_ms)
+        group.turns.record(ended_ms - now_ms, ended_ms)
 
     def stop(self) -> None:
         """Start to shut down: hand over leadership if necessary."""
-        if self._consensus.leads and len(self._applying.membership.voters) > 1:
+        if self._consensus.leads and len(self._applier.membership.voters) > 1:
             successor = self._group.duties.successor(self._clock.now_ms())
             self._consensus.step(Transfer(NodeId(successor)))
 
-    def _hear_storage(self) -> None:
+    def _poll_storage(self) -> None:
         for completion in self._storage.poll():
             if isinstance(completion, SnapshotSaved):
-                self._replica.hear_saved(completion)
+                self._replica.on_snapshot_saved(completion)
             else:
                 self._consensus.step(completion)
                 if isinstance(completion, SnapshotInstalled) and completion.accepted:
@@ -239,9 +239,9 @@ class Node:
     def _write_down(self) -> None:
         """Start the storage's work, and handle what it finishes immediately."""
         while self._storage.flush():
-            self._hear_storage()
+            self._poll_storage()
 
-    def _hear_peers(self) -> None:
+    def _poll_peers(self) -> None:
         for payload in self._peers.receive(_PEER_MESSAGES_PER_TURN):
             try:
                 frame = peer_frames.decode(payload)
@@ -251,16 +251,16 @@ class Node:
             if isinstance(frame, RaftMessage):
                 self._consensus.step(Received(frame))
             elif not isinstance(frame, Forward | ForwardRejected):
-                self._group.members.hear(frame, self._clock.now_ms())
+                self._group.members.on_peer_frame(frame, self._clock.now_ms())
             elif frame.cluster == self._settings.cluster and frame.to == self._settings.node:
-                self._frontend.hear(frame)
+                self._frontend.on_peer_frame(frame)
 
     def _pass_time(self, now_ms: float) -> None:
         if now_ms - self._last_tick_ms < self._settings.tick_ms:
             return
         before = self._ticks
         self._ticks += self._tick(now_ms)
-        self._consensus.send_news(to_all=True)
+        self._consensus.send_commits(to_all=True)
         is_slow_tick = before == 0 or before // _SLOW_TICKS != self._ticks // _SLOW_TICKS
         if is_slow_tick:
             self._group.tick(before, self._ticks, now_ms)
@@ -279,11 +279,11 @@ class Node:
                 self._consensus.step(Tick())
         return due
 
-    def _keep_in_touch(self) -> None:
+    def _poll_peers_while_busy(self) -> None:
         """Handle messages of peers during a long operation, so that the leader is not lost."""
         if self._clock.now_ms() - self._last_tick_ms >= self._settings.tick_ms:
             self.listen()
-            self._hear_peers()
+            self._poll_peers()
             self._tick(self._clock.now_ms())
 
     def _do_chores(self, now_ms: float) -> None:
@@ -296,14 +296,14 @@ class Node:
             elif (
                 not writes.drain.frames
                 and chores.lease_end_due(self.store, self._replica.time.reckon_ms(now_ms))
-                and not self._frontend.proposing.propose(Drain(), now_ms)
+                and not self._frontend.proposing.propose(WriteBatch(), now_ms)
             ):
                 chores.start_afresh()  # refused: try again at the next tick
 
     def _see_to_alarms(self, now_ms: float) -> None:
         """Write a change of a space alarm, or the entry that a new snapshot needs."""
         writes = self._connections.writes
-        if self._replica.saving.entry_due(self._applying.index, now_ms):
+        if self._replica.saving.entry_due(self._applier.index, now_ms):
             writes.take_internal(internal_frame(NOTHING))
         alarm = self._group.alarm_due(now_ms)
         if alarm is not None:
@@ -311,15 +311,15 @@ class Node:
             self._report("space alarm", {"member": name, "raised": alarm.raised})
             writes.take_internal(internal_frame(alarm))
 
-    def _heed_standing(self) -> None:
+    def _apply_soft_state(self) -> None:
         consensus, directory = self._consensus, self._group.directory
-        if self._spared_by != directory.spared_by or consensus.standing_changed:
+        if self._spared_by != directory.spared_by or consensus.soft_state_changed:
             self._spared_by = directory.spared_by
             # Clients then use other nodes, as they do if this node hears no leader.
             self._frontend.announce(NodeId(0) if self.is_spared else self.leader)
-        if consensus.standing_changed:
-            consensus.standing_changed = False
-            role, term = consensus.standing.role.name, consensus.standing.term
+        if consensus.soft_state_changed:
+            consensus.soft_state_changed = False
+            role, term = consensus.soft_state.role.name, consensus.soft_state.term
             leader = directory.name_of(self.leader)
             self._report("standing", {"role": role, "leader": leader, "term": term})
             if not consensus.leads:

@@ -11,11 +11,11 @@ from coord.node.clients.streams import Streams
 from coord.node.clients.writes import Writes
 from coord.node.log.consensus import Consensus
 from coord.node.membership.directory import Directory
-from coord.node.membership.turns import Turns
-from coord.node.membership.vitals import Vitals
+from coord.node.membership.host_stats import HostStats
+from coord.node.membership.loop_latency import LoopLatency
 from coord.node.settings import NodeSettings
-from coord.node.state.applying import Applying
-from coord.node.state.saving import Saving
+from coord.node.state.applier import Applier
+from coord.node.state.snapshotter import Snapshotter
 
 
 @attrs.frozen(eq=False)
@@ -24,11 +24,11 @@ class NodeParts:
 
     settings: NodeSettings
     consensus: Consensus
-    applying: Applying
+    applying: Applier
     writes: Writes
     streams: Streams
-    saving: Saving
+    saving: Snapshotter
     directory: Directory
     outbox: Outbox
-    vitals: Vitals
-    turns: Turns
+    vitals: HostStats
+    turns: LoopLatency

@@ -7,12 +7,13 @@ from enum import IntEnum, IntFlag
 
 import msgspec
 
+from coord.old_names.renamed import add_old_names
 from coord.protocol.codec import Codec
 from coord.raft.messages import Member, Message
 
 DIRECTORY_LEVEL = 1  # directories in member lists
 USERS_LEVEL = 2  # users and roles
-TROUBLES_LEVEL = 3  # the leader raises the space alarms, by the troubles that members report
+DEGRADATION_LEVEL = 3  # the leader raises the space alarms, by the troubles that members report
 PACKED_LEVEL = 4  # snapshots with packed keys
 FEATURE_LEVEL = PACKED_LEVEL
 """The protocol edition of this version."""
@@ -50,7 +51,7 @@ class ForwardRejected(msgspec.Struct, frozen=True, array_like=True, gc=False, ta
     detail: str = ""
 
 
-class Trouble(IntFlag):
+class Degradation(IntFlag):
     """What keeps a member from some of its work. Unknown bits are those of later versions."""
 
     LOW_SPACE = 1  #: of the disk: it should not lead
@@ -82,14 +83,14 @@ class Introduce(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=103)
     is_followed: bool = True
     """Whether clients wait for changes at the sender; it then gets each commit index at once."""
     troubles: int = 0
-    """The sender's; see Trouble."""
+    """The sender's; see Degradation."""
     is_spared: bool = False
     """Whether the sender leads, and the receiver cannot keep up, so that clients avoid it."""
     etcd_urls: tuple[str, ...] = ()
     """Where clients of etcd reach the gateways beside the sender."""
 
 
-class Knock(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=104):
+class JoinRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=104):
     """The request of a node with a new folder to join; repeated until there is a final answer.
 
     It does not belong to a cluster yet, so cluster, receiver and term are 0. `sender` is the random
@@ -112,8 +113,8 @@ class Knock(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=104):
     """Digest of the data with which it would start a cluster; see Origin."""
 
 
-class KnockAnswer(IntEnum):
-    """The possible answers to a Knock."""
+class JoinDecision(IntEnum):
+    """The possible answers to a JoinRequest."""
 
     WAIT = 0  #: not decided yet; ask again
     WELCOME = 1
@@ -121,11 +122,8 @@ class KnockAnswer(IntEnum):
     DOUBTED = 3  #: refused by a member without a leader, as far as it knows
 
 
-Verdict = KnockAnswer  # its former name
-
-
-class KnockReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=105):
-    """The answer to a Knock. `is_founder`: the receiver is an initial member."""
+class JoinReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=105):
+    """The answer to a JoinRequest. `is_founder`: the receiver is an initial member."""
 
     cluster: int
     to: int
@@ -139,7 +137,7 @@ class KnockReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=105
     """See Origin."""
 
 
-class Dismissal(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=106):
+class NotAMember(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=106):
     """The receiver is no member: it was removed (`is_removed`), or is of another cluster."""
 
     cluster: int
@@ -150,7 +148,7 @@ class Dismissal(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=106)
     name: str
 
 
-class Ending(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=107):
+class ExitNotice(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=107):
     """The sender ends, because it cannot use its data folder. Older versions ignore this."""
 
     cluster: int
@@ -160,7 +158,12 @@ class Ending(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=107):
     reason: str
 
 
-NodeFrame = Forward | ForwardRejected | Introduce | Knock | KnockReply | Dismissal | Ending
+NodeFrame = (
+    Forward | ForwardRejected | Introduce | JoinRequest | JoinReply | NotAMember | ExitNotice
+)
 PeerFrame = Message | NodeFrame
 
 peer_frames: Codec[PeerFrame] = Codec(PeerFrame)
+
+
+add_old_names(__name__)

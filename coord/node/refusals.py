@@ -11,6 +11,7 @@ import msgspec
 from msgspec import Meta
 
 from coord.errors import CoordError, ErrorCode, ProtocolError
+from coord.old_names.renamed import add_old_names
 from coord.protocol import limits
 from coord.protocol.codec import Codec, client_frames, node_frames
 from coord.protocol.frames import FrameRejected, WriteFrame
@@ -110,7 +111,7 @@ def _explain_undecodable(untyped: Any, reason: str) -> Invalid:
     return Invalid(ErrorCode.MALFORMED, reason)
 
 
-def mend_write_frame(frame: WriteFrame) -> WriteFrame | None:
+def sanitize_write_frame(frame: WriteFrame) -> WriteFrame | None:
     """Replace operations that the store would never accept.
 
     Returns:
@@ -184,3 +185,6 @@ def refusal_of(error: CoordError) -> ErrorReply:
 def rejection(code: ErrorCode, detail: str) -> bytes:
     """Encode the answer to an invalid frame."""
     return node_frames.encode(FrameRejected(code, detail))
+
+
+add_old_names(__name__)

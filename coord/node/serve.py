@@ -22,10 +22,10 @@ from coord.node.data_folder.folder import Folder
 from coord.node.data_folder.repairs import explained
 from coord.node.data_folder.rescue import Rescue
 from coord.node.driver import Node
-from coord.node.membership.arrival import Arrival, Newcomer
+from coord.node.membership.bootstrap import Bootstrap, JoinOptions
 from coord.node.refusals import rejection
 from coord.node.server.affinity import Affinity
-from coord.node.server.ending import tell_ending
+from coord.node.server.exit_notice import send_exit_notice
 from coord.node.server.exposure import exposure, without_users
 from coord.node.server.links import CLIENT_LINK as CLIENT_LINK
 from coord.node.server.links import PEER_LINK as PEER_LINK
@@ -38,7 +38,7 @@ from coord.process.clock import SystemClock, unix_ms
 from coord.process.file_sync import NO_SYNC_WARNING
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import SnapshotMeta
-from coord.store.packing import Packing
+from coord.store.packer import PackingSettings
 from coord.transport.base import Refusal
 from coord.transport.zmtp import open_node_transport, raise_file_limit
 from coord.wal.disk import RealDisk
@@ -59,7 +59,7 @@ _SWITCH_S = 50e-6
 # On a processor of its own, the loop polls for this time after each step of a write instead of
 # sleeping. The next step usually follows within this time, and waking a sleeping processor would
 # delay it.
-_LOOK_MS = 1.0
+_SPIN_MS = 1.0
 _OWN_FILES = 64  # descriptors that clients may not take: the log and the other members need them
 _STALL_MS = 30.0  # longer loop iterations are logged
 
@@ -104,7 +104,7 @@ def settings_from(config: NodeConfig) -> NodeSettings:
         log_bytes_in_memory=config.log_bytes_in_memory,
         disk_reserve_bytes=config.disk_reserve_bytes,
         snapshot_replay_ms=config.snapshot_replay_ms,
-        packing=Packing(config.unpacked_keys),
+        packing=PackingSettings(config.unpacked_keys),
     )
 
 
@@ -177,7 +177,7 @@ class _Process:
             peer_settings=links.peer,
             client_settings=links.client,
             on_refused=self._refusals.append,
-            on_round_trip=self._round_trips.note,
+            on_round_trip=self._round_trips.record,
         )
         if files_max > 0:
             self._transport.listener.limit_connections(max(files_max - _OWN_FILES, files_max // 2))
@@ -223,7 +223,7 @@ class _Process:
         """Wait until this member belongs to a cluster; None if it was stopped before that."""
         config, clock, transport = self._config, self._clock, self._transport
         is_quick = config.at_once or config.listen_peer.startswith("ipc:")
-        newcomer = Newcomer(
+        newcomer = JoinOptions(
             name=config.name,
             address=config.advertise_peer,
             token=config.cluster_token,
@@ -233,18 +233,18 @@ class _Process:
             listen_ms=0.0 if is_quick else _LISTEN_MS,
         )
         origin = self._folder.origin
-        arrival = Arrival(newcomer, origin, transport.peers, clock, self._draw, self._report)
-        while arrival.origin is None and not self._stop.asked:
-            if arrival.refusal:
-                raise Misuse(arrival.refusal, ErrorCode.INVALID_OPTION)
-            transport.poller.wait(arrival.next_wake_ms() - clock.now_ms())
-            arrival.turn()
+        bootstrap = Bootstrap(newcomer, origin, transport.peers, clock, self._draw, self._report)
+        while bootstrap.origin is None and not self._stop.asked:
+            if bootstrap.refusal:
+                raise Misuse(bootstrap.refusal, ErrorCode.INVALID_OPTION)
+            transport.poller.wait(bootstrap.next_wake_ms() - clock.now_ms())
+            bootstrap.turn()
             self._turn_away()
             if self._http is not None:
-                self._http.waits_for = arrival.waits_for
+                self._http.waits_for = bootstrap.waits_for
         if self._http is not None:
             self._http.waits_for = "its data"
-        return arrival.origin
+        return bootstrap.origin
 
     def _open(self) -> tuple[Node, ThreadedStorage]:
         """Read the data, and connect the node to its machine."""
@@ -280,15 +280,15 @@ class _Process:
     def _loop(self, node: Node, on_ready: Callable[[], None] | None) -> None:
         wait, clock, affinity = self._transport.poller.wait, self._clock, self._affinity
         warning = without_users(self._config)
-        look_until_ms = 0.0
+        spin_until_ms = 0.0
         while not self._stop.asked and not node.departure and self._failure is None:
             now_ms = clock.now_ms()
-            wait(node.next_wake_ms() - now_ms, look_until_ms - now_ms if affinity.is_calm else 0.0)
+            wait(node.next_wake_ms() - now_ms, spin_until_ms - now_ms if affinity.is_calm else 0.0)
             began_ms = clock.now_ms()
             node.turn()
             ended_ms = clock.now_ms()
             if node.expects_more:
-                look_until_ms = ended_ms + _LOOK_MS
+                spin_until_ms = ended_ms + _SPIN_MS
             took_ms = ended_ms - began_ms
             if took_ms > _STALL_MS:
                 self._report("slow turn", {"took_ms": round(took_ms, 1)})
@@ -353,10 +353,10 @@ class _Process:
         """Tell the other members why this one cannot use its folder; return that as an error."""
         origin = self._folder.origin
         others = {node: address for node, address in addresses.items() if node != origin.node}
-        told = explained(self._config, error, not others, rescue)
+        message = explained(self._config, error, not others, rescue)
         self._transport.listener.close()
-        tell_ending(self._transport, self._clock, origin, others, str(told))
-        return told
+        send_exit_notice(self._transport, self._clock, origin, others, str(message))
+        return message
 
 
 def _take_folder(config: NodeConfig, disk: RealDisk) -> Folder:

@@ -9,7 +9,7 @@ import attrs
 from coord.protocol import limits
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Member, Membership
-from coord.store.packing import Packing
+from coord.store.packer import PackingSettings
 
 
 @attrs.frozen(kw_only=True)
@@ -68,7 +68,7 @@ class NodeSettings:
     reply_bytes_max: int = limits.REPLY_BYTES_MAX
     answer_window_bytes: int = limits.ANSWER_WINDOW_BYTES
     snapshot_replay_ms: int = limits.SNAPSHOT_REPLAY_MS
-    packing: Packing = attrs.Factory(Packing)
+    packing: PackingSettings = attrs.Factory(PackingSettings)
 
     @property
     def client_cluster(self) -> int:

@@ -9,6 +9,72 @@ import importlib
 import sys
 
 RENAMED: dict[str, str] = {
+    "coord.cli.demo.index.display": "Bars.say=log Lines.say=log",
+    "coord.cli.demo.index.summary": "in_words=summary_lines",
+    "coord.cli.own_store": "tell_own_store=warn_own_store",
+    "coord.cli.recipes.command_runner": "say=write_lines",
+    "coord.cli.recipes.connection": "until_told=until_signalled",
+    "coord.cli.recipes.queue_consumer": "Taking=ItemConsumer Tell=Reporter",
+    "coord.client.authenticator": "LogIns=Authenticator",
+    "coord.client.clusters": "Foreigner=ForeignNode",
+    "coord.client.core": "ClientCore.keep=start_renewing",
+    "coord.client.driver": "Driver.keep=start_renewing",
+    "coord.client.leases": "LeaseKeeper.keep=start_renewing",
+    "coord.client.packets": "WritePacket.keep=subset",
+    "coord.client.portal": "Portal.tell=call_soon",
+    "coord.client.routes": "Routes.heard=mark_active Routes.shut_out=on_auth_failure",
+    "coord.node.clients.hasher": "Hashing=Hasher",
+    "coord.node.clients.intake": "Intake.spread_news=broadcast_changes",
+    "coord.node.clients.outbox": "Outbox.note_errors=count_errors",
+    "coord.node.clients.proposer": "Proposing=Proposer",
+    "coord.node.clients.read_server": "Answering=ReadServer",
+    "coord.node.clients.streams": (
+        "Streams.heard=mark_active Streams.let_go_silent=expire_silent "
+        "Streams.tell_progress=send_progress"
+    ),
+    "coord.node.clients.write_authorizer": "Screening=WriteAuthorizer Screened=AuthorizedWrites",
+    "coord.node.clients.writes": "Drain=WriteBatch",
+    "coord.node.log.consensus": (
+        "Consensus.send_news=send_commits Consensus.standing_changed=soft_state_changed "
+        "Consensus.standing=soft_state"
+    ),
+    "coord.node.membership.bootstrap": "Arrival=Bootstrap Newcomer=JoinOptions",
+    "coord.node.membership.directory": "Directory.has_heard_all=all_introduced",
+    "coord.node.membership.host_stats": "Vitals=HostStats HostStats.note=sample",
+    "coord.node.membership.loop_latency": "Turns=LoopLatency LoopLatency.note=record",
+    "coord.node.membership.members": "Members.hear=on_peer_frame",
+    "coord.node.membership.non_members": (
+        "Callers=NonMembers NonMembers.note=record NonMembers.told=recent"
+    ),
+    "coord.node.membership.silence": "Silence=SilenceLog SilenceLog.look=check",
+    "coord.node.peers": (
+        "Knock=JoinRequest KnockReply=JoinReply Dismissal=NotAMember Verdict=JoinDecision"
+    ),
+    "coord.node.refusals": "mend_write_frame=sanitize_write_frame",
+    "coord.node.server.round_trips": "RoundTrips.note=record",
+    "coord.node.state.applier": "Applying=Applier",
+    "coord.node.state.maintenance": "Chores=Maintenance",
+    "coord.node.state.snapshotter": "Saving=Snapshotter",
+    "coord.process.echo": "say_if_read=write_nonblocking Echo.say=write",
+    "coord.raft.messages": "Standing=SoftState",
+    "coord.raft.progress": "Window=Inflights Shipment=SnapshotTransfer",
+    "coord.store.dedup": "Writer.keep=record",
+    "coord.store.keyspace": "Keyspace.tell_scans=notify_scans",
+    "coord.store.restart": "Survey=SnapshotSummary",
+    "coord.store.watches": "Sighting=EventBatch",
+    "coord.transport.addresses": "let_go=close_listener",
+    "coord.transport.link_fault": "LinkFault.note=record",
+    "coord.transport.memory": "Weather=FaultRates",
+    "coord.transport.memory_clients": "ClientField=ClientNetwork",
+    "coord.transport.memory_faults": "Weather=FaultRates",
+    "coord.transport.memory_peers": (
+        "MemoryPeers.note_departure=count_sent MemoryPeers.note_arrival=count_arrived"
+    ),
+    "coord.transport.refusal_report": "RefusalReport.tell=report",
+    "coord.transport.zmtp_connection": "ConnectionEnded.is_told=is_remote",
+    "coord.transport.zmtp_outgoing": "Outgoing.look=poll",
+    "coord.transport.zmtp_poller": "Tended=Pollable",
+    "coord.transport.zmtp_wire": "Unfit=SkippedMessage",
     "coord.workers.child.attempt": (
         "Attempt=Execution Execution.hear=request_stop Execution.tell_log=request_log"
     ),

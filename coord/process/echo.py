@@ -19,7 +19,7 @@ _DROPPED = b"\n[some output was dropped: nobody reads it]\n"
 class Echo:
     """Writes bytes in order; what cannot be written at once is left to a thread.
 
-    Output that does not fit into its bounded queue is dropped, with a message that says so. `say`
+    Output that does not fit into its bounded queue is dropped, with a message that says so. `write`
     may be called by several threads.
     """
 
@@ -29,7 +29,7 @@ class Echo:
         self._starting = threading.Lock()
         self._thread: threading.Thread | None = None
 
-    def say(self, data: bytes) -> None:
+    def write(self, data: bytes) -> None:
         """Write `data`, now or soon."""
         if self._waiting.unfinished_tasks == 0 and len(data) <= select.PIPE_BUF and _takes_more():
             _write(data)
@@ -60,7 +60,7 @@ class Echo:
             self._waiting.task_done()
 
 
-def say_if_read(data: bytes) -> None:
+def write_nonblocking(data: bytes) -> None:
     """Write a few last words, unless that would block."""
     if _takes_more():
         _write(data)

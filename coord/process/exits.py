@@ -8,7 +8,7 @@ import sys
 import time
 
 _PIDFD_OPEN = 434  # on all processors; some builds of Python have no `os.pidfd_open`
-_LOOK_S = 0.02
+_POLL_S = 0.02
 
 
 def wait_for_exit(pid: int, timeout_s: float | None) -> bool:
@@ -25,7 +25,7 @@ def wait_for_exit(pid: int, timeout_s: float | None) -> bool:
     while os.path.exists(f"/proc/{pid}"):
         if time.monotonic() >= end_s:
             return False
-        time.sleep(_LOOK_S)
+        time.sleep(_POLL_S)
     return True
 
 

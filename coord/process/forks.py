@@ -5,10 +5,10 @@ import os
 pid = os.getpid()
 
 
-def _note_fork() -> None:
+def _after_fork() -> None:
     global pid
     pid = os.getpid()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_note_fork)
+    os.register_at_fork(after_in_child=_after_fork)

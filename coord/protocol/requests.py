@@ -503,7 +503,7 @@ class MachineStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     memory_left_bytes: int = -1
     """Memory that it can still get; -1: unknown."""
     troubles: tuple[tuple[str, int], ...] = ()
-    """Why it steps back, as labels of coord.node.peers.Trouble, each with its duration in ms."""
+    """Why it steps back, as labels of node.peers.Degradation, each with its duration in ms."""
     store_bytes: int = 0
     """Estimated memory of its keys and history; 0: unknown."""
     keys_grow_bytes_s: float = 0.0

@@ -20,12 +20,14 @@ from coord.raft.messages import (
     ChunkStored,
     Commit,
     Compacted,
+    DeferCampaign,
     Effects,
     Event,
     Heartbeat,
     InstallSnapshot,
     Membership,
     Message,
+    PauseReplication,
     PreVote,
     PreVoteReply,
     Propose,
@@ -36,8 +38,6 @@ from coord.raft.messages import (
     SnapshotAvailable,
     SnapshotInstalled,
     SnapshotMeta,
-    Spare,
-    StandBack,
     Tick,
     Transfer,
     Vote,
@@ -72,7 +72,7 @@ class RaftCore:
     ) -> None:
         self._state = State(settings, restored, draw)
         self._receiver = SnapshotReceiver(self._state)
-        self._turns = _Turns(self)
+        self._turns = _RoleChanges(self)
         self._role = Behaviour(self._state, self._turns)
         self._follow(self._state.term, 0)
         if self.membership.voters == (settings.node,) and not self.membership.outgoing:
@@ -90,8 +90,8 @@ class RaftCore:
             ChunkStored: self._receiver.on_stored,
             SnapshotInstalled: self._receiver.on_installed,
             Transfer: lambda event: self._role.on_transfer(event),
-            Spare: self._on_spare,
-            StandBack: self._on_stand_back,
+            PauseReplication: self._on_spare,
+            DeferCampaign: self._on_stand_back,
         }
 
     def step(self, event: Event) -> Effects:
@@ -231,11 +231,11 @@ class RaftCore:
         if isinstance(self._role, Leader):
             self._role.on_chunk_read(event)
 
-    def _on_spare(self, event: Spare) -> None:
+    def _on_spare(self, event: PauseReplication) -> None:
         if isinstance(self._role, Leader):
             self._role.on_spare(event.nodes)
 
-    def _on_stand_back(self, event: StandBack) -> None:
+    def _on_stand_back(self, event: DeferCampaign) -> None:
         self._state.stands_back = event.stands_back
 
     def _on_received(self, event: Received) -> None:
@@ -289,7 +289,7 @@ class RaftCore:
             state.send(AppendReply(*head, prev, 0, True))
 
 
-class _Turns:
+class _RoleChanges:
     """The role changes that roles can request."""
 
     def __init__(self, core: RaftCore) -> None:

@@ -85,7 +85,7 @@ class Follower(Behaviour):
             return False  # the log is about to be replaced, or has lost its last entries
         return state.members.may_stand(state.node, state.log.commit)
 
-    def _hear(self, sender: int) -> bool:
+    def _on_leader_message(self, sender: int) -> bool:
         """Note a message of the leader; False if another node leads this term (impossible)."""
         state = self._state
         if state.leader != sender:
@@ -101,7 +101,7 @@ class Follower(Behaviour):
 
     def _on_append(self, message: Append) -> None:
         # Entries taken during an installation would be dropped with the log that it replaces.
-        if not self._hear(message.sender) or self._state.is_installing:
+        if not self._on_leader_message(message.sender) or self._state.is_installing:
             return
         log = self._state.log
         prev = message.prev_index
@@ -166,7 +166,7 @@ class Follower(Behaviour):
             self._state.refused += 1
             self._state.has_forgotten = True
             return
-        if not self._hear(message.sender):
+        if not self._on_leader_message(message.sender):
             return
         # Safe without comparing terms: the leader sends at most what we have acknowledged to it.
         if message.commit > log.commit:
@@ -174,7 +174,7 @@ class Follower(Behaviour):
         self._state.send(HeartbeatReply(*self._head(message.sender), message.round))
 
     def _on_commit(self, message: Commit) -> None:
-        if not self._hear(message.sender):
+        if not self._on_leader_message(message.sender):
             return
         log = self._state.log
         # A node with that entry also has all earlier ones (log matching), acknowledged or not.
@@ -182,7 +182,7 @@ class Follower(Behaviour):
             log.commit_to(message.index)
 
     def _on_install(self, message: InstallSnapshot) -> None:
-        if self._hear(message.sender):
+        if self._on_leader_message(message.sender):
             self._receiver.on_chunk(message)
 
     # --- the rest --------------------------------------------------------------------------

@@ -200,17 +200,17 @@ class Leader(Behaviour):
             if progress.reject(message.prev_index, probe):
                 self._replication.send(progress)
             return
-        is_news = progress.accept(message.match)
+        has_advanced = progress.accept(message.match)
         if progress.state is not ProgressState.REPLICATE:
             if progress.match >= log.base_index:
                 progress.change(ProgressEvent.ACCEPTED)
             progress.next = progress.match + 1
             progress.is_probing = False
-        self._after_match(progress, is_news)
+        self._after_match(progress, has_advanced)
 
-    def _after_match(self, progress: Progress, is_news: bool) -> None:
+    def _after_match(self, progress: Progress, has_advanced: bool) -> None:
         """Commit, send more and complete a transfer, after a follower's progress."""
-        if is_news:
+        if has_advanced:
             self._matches[progress.node] = progress.match
             if not self._maybe_commit():
                 return

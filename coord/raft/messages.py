@@ -8,6 +8,7 @@ from enum import IntEnum
 
 import msgspec
 
+from coord.old_names.renamed import add_old_names
 from coord.protocol.ids import LogIndex, NodeId, Term
 
 
@@ -285,7 +286,7 @@ class Transfer(msgspec.Struct, frozen=True):
     target: NodeId
 
 
-class Spare(msgspec.Struct, frozen=True):
+class PauseReplication(msgspec.Struct, frozen=True):
     """Send no entries and snapshots to these followers, only heartbeats; replaces the last set.
 
     For members that cannot store more and are not needed for a quorum. It holds until this node
@@ -295,7 +296,7 @@ class Spare(msgspec.Struct, frozen=True):
     nodes: frozenset[int]
 
 
-class StandBack(msgspec.Struct, frozen=True):
+class DeferCampaign(msgspec.Struct, frozen=True):
     """Let others stand for election first (`stands_back`), because they can lead better.
 
     If nobody else does, this node still becomes a candidate, two election timeouts later.
@@ -317,8 +318,8 @@ Event = (
     | ChunkStored
     | SnapshotInstalled
     | Transfer
-    | Spare
-    | StandBack
+    | PauseReplication
+    | DeferCampaign
 )
 
 
@@ -359,7 +360,7 @@ class ReadReady(msgspec.Struct, frozen=True):
     index: LogIndex
 
 
-class Standing(msgspec.Struct, frozen=True):
+class SoftState(msgspec.Struct, frozen=True):
     """Role, leader (0: none known) and term, after a step in which any of them changed."""
 
     role: Role
@@ -409,7 +410,7 @@ class Effects(msgspec.Struct, frozen=True):
     committed: tuple[Entry, ...] = ()
     reads: tuple[ReadReady, ...] = ()
     proposed: Proposed | None = None
-    standing: Standing | None = None
+    standing: SoftState | None = None
     membership: Membership | None = None
     snapshot_wanted: SnapshotWanted | None = None
     chunks_wanted: tuple[ChunkWanted, ...] = ()
@@ -419,3 +420,6 @@ class Effects(msgspec.Struct, frozen=True):
 
     Its disk has lost acknowledged entries, so it must not continue under its old number.
     """
+
+
+add_old_names(__name__)

@@ -12,6 +12,7 @@ from enum import IntEnum
 
 import attrs
 
+from coord.old_names.renamed import add_old_names
 from coord.raft.messages import SnapshotMeta
 
 
@@ -49,7 +50,7 @@ TRANSITIONS: dict[tuple[ProgressState, ProgressEvent], ProgressState] = {
 """Missing pairs cannot occur."""
 
 
-class Window:
+class Inflights:
     """Messages sent and not acknowledged, bounded in number and payload bytes."""
 
     __slots__ = ("_bytes_max", "_messages_max", "_sent", "size_bytes")
@@ -86,7 +87,7 @@ class Window:
 
 
 @attrs.define
-class Shipment:
+class SnapshotTransfer:
     """A snapshot being sent to a follower, one chunk at a time."""
 
     meta: SnapshotMeta
@@ -113,7 +114,7 @@ class Progress:
         "window",
     )
 
-    def __init__(self, node: int, next_index: int, window: Window) -> None:
+    def __init__(self, node: int, next_index: int, window: Inflights) -> None:
         self.node = node
         self.match = 0  #: highest index known to be durable there
         self.next = next_index  #: first index not yet sent
@@ -123,9 +124,9 @@ class Progress:
         self.is_active = False  #: heard from since the last check of the quorum
         self.has_answered = False  #: an append was answered in this period of heartbeats
         self.is_quiet = False  #: none was in the period before
-        self.is_spared = False  #: it gets heartbeats only; see coord.raft.messages.Spare
+        self.is_spared = False  #: it gets heartbeats only; see coord.raft.messages.PauseReplication
         self.commit_sent = 0  #: highest commit index told in an Append
-        self.shipment: Shipment | None = None
+        self.shipment: SnapshotTransfer | None = None
 
     def change(self, event: ProgressEvent) -> None:
         """Change the state according to the table."""
@@ -171,3 +172,6 @@ class Progress:
         self.next = max(self.match + 1, min(prev_index, probe_index + 1))
         self.is_probing = False
         return True
+
+
+add_old_names(__name__)

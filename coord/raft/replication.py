@@ -6,7 +6,7 @@ commit index is sent with the next entries, or in a separate message if there ar
 
 from coord.raft.log import NO_TERM
 from coord.raft.messages import Append, Commit, Entry, Heartbeat
-from coord.raft.progress import Progress, ProgressState, Window
+from coord.raft.progress import Inflights, Progress, ProgressState
 from coord.raft.snapshots import SnapshotSender
 from coord.raft.state import State
 
@@ -34,7 +34,7 @@ class Replication:
                 continue
             progress = old.get(node)
             if progress is None:
-                window = Window(settings.append_inflight_max, settings.append_inflight_bytes_max)
+                window = Inflights(settings.append_inflight_max, settings.append_inflight_bytes_max)
                 progress = Progress(node, self._state.log.last_index + 1, window)
                 progress.is_active = True  # a new follower has one election timeout to answer
             self.followers[node] = progress

@@ -22,7 +22,7 @@ from coord.raft.messages import (
     SnapshotReply,
     SnapshotWanted,
 )
-from coord.raft.progress import Progress, ProgressEvent, ProgressState, Shipment
+from coord.raft.progress import Progress, ProgressEvent, ProgressState, SnapshotTransfer
 from coord.raft.state import State
 
 
@@ -53,7 +53,7 @@ class SnapshotSender:
         if meta is None or meta.index < self._state.log.base_index:
             self._state.snapshot_wanted = SnapshotWanted(LogIndex(self._state.log.base_index))
             return
-        progress.shipment = Shipment(meta, self._size_bytes)
+        progress.shipment = SnapshotTransfer(meta, self._size_bytes)
         self._want(progress.node, progress.shipment)
 
     def on_available(self, event: SnapshotAvailable, followers: list[Progress]) -> None:
@@ -134,7 +134,7 @@ class SnapshotSender:
         progress.next = progress.match + 1
         progress.is_probing = True  # wait for its next heartbeat reply, to avoid a busy loop
 
-    def _want(self, node: int, shipment: Shipment) -> None:
+    def _want(self, node: int, shipment: SnapshotTransfer) -> None:
         self._state.chunks_wanted.append(ChunkWanted(NodeId(node), shipment.meta, shipment.offset))
 
 
@@ -209,7 +209,7 @@ class SnapshotReceiver:
         if incoming is None or incoming.meta != event.meta:
             return
         incoming.next_offset = event.next_offset
-        self._tell_sender(
+        self._send_reply(
             incoming, self._reply(incoming.sender, event.meta.index, event.next_offset)
         )
 
@@ -231,7 +231,7 @@ class SnapshotReceiver:
             reply = self._reply(
                 incoming.sender, meta.index, size, done=event.accepted, rejected=not event.accepted
             )
-            self._tell_sender(incoming, reply)
+            self._send_reply(incoming, reply)
 
     def _is_held(self, meta: SnapshotMeta) -> bool:
         """Whether the log already has the end of the snapshot; then commit advances to it."""
@@ -262,7 +262,7 @@ class SnapshotReceiver:
             keep_suffix=False,
         )
 
-    def _tell_sender(self, incoming: _Incoming, reply: SnapshotReply) -> None:
+    def _send_reply(self, incoming: _Incoming, reply: SnapshotReply) -> None:
         state = self._state
         if state.role is not Role.FOLLOWER or state.term != incoming.term:
             return

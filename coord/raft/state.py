@@ -25,7 +25,7 @@ from coord.raft.messages import (
     ReadReady,
     Role,
     SnapshotWanted,
-    Standing,
+    SoftState,
     Transfer,
     Write,
 )
@@ -100,8 +100,8 @@ class State:
         "_context",
         "_draw",
         "_hard_written",
-        "_members_told",
-        "_standing_told",
+        "_previous_members",
+        "_previous_soft_state",
         "_unwritten_from",
         "chunk_received",
         "chunks_wanted",
@@ -163,8 +163,8 @@ class State:
         self.timeout_ticks = 0
         self._hard_written = (hard.term, hard.vote)
         self._commit_written = hard.commit
-        self._members_told = self.members.current
-        self._standing_told = (Role.FOLLOWER, 0, self.term)
+        self._previous_members = self.members.current
+        self._previous_soft_state = (Role.FOLLOWER, 0, self.term)
         self._unwritten_from = 0
         # Random, so that an answer to a request from before a restart is not taken for a new one.
         self._context = draw(1, _CONTEXT_DRAW_MAX)
@@ -255,8 +255,8 @@ class State:
             committed,
             tuple(self.reads),
             self.proposed,
-            self._news_of_standing(),
-            self._news_of_members(),
+            self._changed_soft_state(),
+            self._changed_membership(),
             self.snapshot_wanted,
             tuple(self.chunks_wanted),
             self.chunk_received,
@@ -273,8 +273,8 @@ class State:
             and self.snapshot_wanted is None
             and self.chunk_received is None
             and not self.has_forgotten
-            and self._members_told is self.members.current
-            and self._standing_told == (self.role, self.leader, self.term)
+            and self._previous_members is self.members.current
+            and self._previous_soft_state == (self.role, self.leader, self.term)
         )
 
     def _collect_write(self) -> Write | None:
@@ -309,18 +309,18 @@ class State:
                 self.messages.append(message)
         self._acks.clear()
 
-    def _news_of_standing(self) -> Standing | None:
-        standing = (self.role, self.leader, self.term)
-        if standing == self._standing_told:
+    def _changed_soft_state(self) -> SoftState | None:
+        soft_state = (self.role, self.leader, self.term)
+        if soft_state == self._previous_soft_state:
             return None
-        self._standing_told = standing
-        return Standing(self.role, NodeId(self.leader), Term(self.term))
+        self._previous_soft_state = soft_state
+        return SoftState(self.role, NodeId(self.leader), Term(self.term))
 
-    def _news_of_members(self) -> Membership | None:
+    def _changed_membership(self) -> Membership | None:
         members = self.members.current
-        if members is self._members_told:
+        if members is self._previous_members:
             return None
-        self._members_told = members
+        self._previous_members = members
         return members
 
     def _forget_step(self) -> None:

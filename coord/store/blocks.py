@@ -19,8 +19,8 @@ from struct import Struct
 import msgspec
 
 from coord.protocol.model import KeyValue
+from coord.store.dedup import WriterState
 from coord.store.leases import LeaseState
-from coord.store.once import WriterState
 from coord.store.packed.block import PackedBlock
 
 VERSION = 1

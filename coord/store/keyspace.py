@@ -20,6 +20,7 @@ from itertools import repeat
 from operator import attrgetter
 from typing import Any
 
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Cause, KeyValue
 from coord.store.by_number import KeyOrders
 from coord.store.history import (
@@ -669,7 +670,7 @@ class Keyspace:
         self.origin_scans.append(made)
         return made
 
-    def tell_scans(self, first_revision: int) -> None:
+    def notify_scans(self, first_revision: int) -> None:
         """Inform the scans of keys about the changes from `first_revision` on."""
         if not self.key_scans:
             return
@@ -677,11 +678,11 @@ class Keyspace:
         for revision in range(first_revision, history.revision + 1):
             entry = history.entry(revision)
             if type(entry) is Record:
-                self._tell_scans_all(entry)
+                self._notify_scans_all(entry)
             elif type(entry) is KeyValue:
-                self._tell_scans_one(entry.key, history.before(revision))
+                self._notify_scans_one(entry.key, history.before(revision))
 
-    def _tell_scans_all(self, record: Record) -> None:
+    def _notify_scans_all(self, record: Record) -> None:
         for start, stop, is_run in record.stretches():
             for at in range(start, stop, PORTION_KEYS):
                 if at:
@@ -693,9 +694,9 @@ class Keyspace:
                         scan.before_removal(keys, partial(_removed_versions, record, at, end))
                 else:
                     for change in record.changes[at:end]:
-                        self._tell_scans_one(key_of(change), before_of(change))
+                        self._notify_scans_one(key_of(change), before_of(change))
 
-    def _tell_scans_one(self, key: bytes, before: KeyValue | None) -> None:
+    def _notify_scans_one(self, key: bytes, before: KeyValue | None) -> None:
         for scan in self.key_scans:
             scan.before_change(key, before if before and before.version else None)
 
@@ -729,3 +730,6 @@ def _same(_: bytes, kv: KeyValue) -> KeyValue:
 
 def _pair(key: bytes, origin: bytes) -> tuple[bytes, bytes]:
     return key, origin
+
+
+add_old_names(__name__)

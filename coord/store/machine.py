@@ -51,11 +51,11 @@ from coord.protocol.requests import (
 from coord.store.changes_by_key import ChangesByKey
 from coord.store.claims import claim, end_lease, give_back
 from coord.store.content import content_at
+from coord.store.dedup import INTERNAL_WRITER, Writer
 from coord.store.edits import delete, put
 from coord.store.footprint import Footprint
 from coord.store.keyspace import no_pause
-from coord.store.once import INTERNAL_WRITER, Writer
-from coord.store.packing import Packer, Packing
+from coord.store.packer import Packer, PackingSettings
 from coord.store.plain import put_plainly
 from coord.store.reads import answer_get, answer_read, begin_long_read
 from coord.store.rejection import Rejection
@@ -210,7 +210,7 @@ class Store:
         self._writers.expire(state.time_ms)
         replies = tuple([self._apply_frame(frame) for frame in batch.frames])
         space.settle()
-        space.tell_scans(first)
+        space.notify_scans(first)
         return Applied(replies, Revision(first), Revision(space.revision))
 
     def _end_leases(self) -> None:
@@ -234,7 +234,7 @@ class Store:
         fits = writer.kept + len(frame.ops) <= limits.WRITER_PENDING_MAX
         if frame.first_seq >= writer.expected and fits:
             replies = tuple(self._run(frame.ops))
-            writer.keep(frame.first_seq, replies)
+            writer.record(frame.first_seq, replies)
         else:
             replies = self._apply_repeated(writer, frame)
         if self._closing:
@@ -255,7 +255,7 @@ class Store:
                     reply = ErrorReply(ErrorCode.TOO_MANY_REQUESTS, detail)
                 else:
                     reply = self._run((op,))[0]
-                    writer.keep(number, (reply,))
+                    writer.record(number, (reply,))
             replies.append(reply)
         return tuple(replies)
 
@@ -468,7 +468,7 @@ class Store:
         self._by_key.forget()
         return self._space.tidy(items_max)
 
-    def pack(self, packing: Packing, idle_below: int, time_ms: int) -> bool:
+    def pack(self, packing: PackingSettings, idle_below: int, time_ms: int) -> bool:
         """Pack or unpack some keys, for about two milliseconds. This has no visible effect.
 
         Args:

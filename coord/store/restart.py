@@ -12,6 +12,7 @@ import attrs
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, error_from
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Cause
 from coord.store.blocks import (
     UNDO_CAUSE_SHIFT,
@@ -33,7 +34,7 @@ _FIRST_KEY = b"\0"
 
 
 @attrs.frozen
-class Survey:
+class SnapshotSummary:
     """A summary of a snapshot."""
 
     revision: int
@@ -48,7 +49,7 @@ class Survey:
     """See BlockReader.lineage."""
 
 
-def survey(pieces: Iterable[bytes], token: str = "") -> Survey:
+def survey(pieces: Iterable[bytes], token: str = "") -> SnapshotSummary:
     """Read and verify a whole snapshot.
 
     Args:
@@ -73,7 +74,7 @@ def survey(pieces: Iterable[bytes], token: str = "") -> Survey:
     reader.finish()
     assert head is not None, "a snapshot that ends has begun"
     assert reader.end is not None
-    return Survey(
+    return SnapshotSummary(
         revision=head.revision,
         compact_revision=head.compact_revision,
         applied_index=head.applied_index,
@@ -137,3 +138,6 @@ def _kept(block: Block, bump: int) -> list[Block]:
 def _nothing_deleted(key: bytes) -> Undo:
     """Return a change for the newest revision, because every kept revision must have one."""
     return Undo(key, UNDO_DELETE | Cause.DELETED << UNDO_CAUSE_SHIFT)
+
+
+add_old_names(__name__)

@@ -17,14 +17,14 @@ from coord.store.blocks import (
     WriterRows,
 )
 from coord.store.blockstream import BlockReader, damaged
+from coord.store.dedup import Writers, WriterState
 from coord.store.keyspace import Keyspace
 from coord.store.leases import Leases, LeaseState
 from coord.store.machine import Store
-from coord.store.once import Writers, WriterState
 from coord.store.order import OrderedKeys
 from coord.store.packed.block import LEASE, PackedBlock
 from coord.store.packed.table import PackedKeys
-from coord.store.packing import Packing
+from coord.store.packer import PackingSettings
 from coord.store.replay import Replay
 from coord.store.state import State
 
@@ -37,8 +37,8 @@ class SnapshotLoader:
             all of them together might not fit into memory otherwise.
     """
 
-    def __init__(self, packing: Packing | None = None) -> None:
-        self._packing = packing or Packing()
+    def __init__(self, packing: PackingSettings | None = None) -> None:
+        self._packing = packing or PackingSettings()
         self._reader = BlockReader(allows_packed=True)
         self._blocks: list[PackedBlock] = []
         self._lease_counts: dict[int, int] = {}

@@ -81,16 +81,16 @@ class FrozenScan(Generic[K, T, V]):
             return
         if self._removed and keys[start] <= self._removed[-1][0][-1]:
             while self._removed:
-                self._note_removed()
+                self._save_removed()
         self._removed.append((keys[start:] if start else keys, lambda: values()[start:]))
 
-    def _note_removed(self) -> None:
+    def _save_removed(self) -> None:
         """Keep the values of the next removed keys."""
         keys, values = self._removed.popleft()
         kept = self._kept
-        news = [pair for pair in zip(keys, values(), strict=True) if pair[0] not in kept]
-        kept.update([(key, self._freeze(key, value)) for key, value in news])
-        self._changed += [key for key, _ in news]
+        added = [pair for pair in zip(keys, values(), strict=True) if pair[0] not in kept]
+        kept.update([(key, self._freeze(key, value)) for key, value in added])
+        self._changed += [key for key, _ in added]
         self._changed.sort()  # a sorted list is a heap
 
     def _is_removed(self, key: K) -> bool:
@@ -112,7 +112,7 @@ class FrozenScan(Generic[K, T, V]):
         high = self._low if ended else self._following(keys[-1])
         removed = self._removed
         if removed and (ended or removed[0][0][0] < high):
-            self._note_removed()
+            self._save_removed()
             if removed and (ended or removed[0][0][0] < high):
                 high, ended = removed[0][0][0], False  # the others belong to later slices
                 keys = [key for key in keys if key < high]

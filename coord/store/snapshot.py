@@ -27,8 +27,8 @@ from coord.store.blocks import (
     WriterRows,
 )
 from coord.store.blockstream import BlockWriter
+from coord.store.dedup import WriterState
 from coord.store.history import CHUNK_REVISIONS, Record, as_change, plain_cause
-from coord.store.once import WriterState
 from coord.store.packed.block import PackedBlock
 from coord.store.scan import FrozenScan
 from coord.store.state import State

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 import attrs
 import msgspec
 
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Event, EventKind
 from coord.store.spans import high_of, prefix_end
 
@@ -32,7 +33,7 @@ class WatchSpec:
 
 
 @attrs.frozen
-class Sighting:
+class EventBatch:
     """Events for all watchers of a group, in order, reduced according to the options."""
 
     watchers: tuple[int, ...]
@@ -152,7 +153,7 @@ class WatchIndex:
         high = high_of(spec.range_end)
         return self._others, b"" if high is None else _common_start(spec.key, high)
 
-    def match(self, events: Iterable[Event]) -> list[Sighting]:
+    def match(self, events: Iterable[Event]) -> list[EventBatch]:
         """Return the events for each group of watchers.
 
         Args:
@@ -217,10 +218,10 @@ def _common_start(one: bytes, other: bytes) -> bytes:
     return min(one, other)
 
 
-def _sighting(group: _Group, events: list[Event]) -> Sighting:
+def _sighting(group: _Group, events: list[Event]) -> EventBatch:
     if not group.spec.prev_kv:
         events = [strip_prev_kv(event) for event in events]
-    return Sighting(tuple(group.watchers), tuple(events))
+    return EventBatch(tuple(group.watchers), tuple(events))
 
 
 def strip_prev_kv(event: Event) -> Event:
@@ -234,3 +235,6 @@ def select(spec: WatchSpec, events: Iterable[Event]) -> tuple[Event, ...]:
     alone.add(0, spec)
     found = alone.match(events)
     return found[0].events if found else ()
+
+
+add_old_names(__name__)

@@ -30,7 +30,7 @@ from coord.node.server.free_port import is_free
 
 READY_S = 30.0
 STOP_S = 15.0
-_LOOK_S = 0.02
+_POLL_S = 0.02
 _PORTS = range(20_000, 32_000, 100)  # below Linux's ephemeral range
 _MARK = 99  # the port of a range on which the process that chose it listens
 
@@ -97,7 +97,7 @@ def wait_for(holds: Callable[[], bool], timeout_s: float, explain: Callable[[], 
     while not holds():
         if time.monotonic() > deadline_s:
             raise TimeoutError(explain())
-        pause.wait(_LOOK_S)
+        pause.wait(_POLL_S)
 
 
 @contextmanager

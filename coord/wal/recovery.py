@@ -14,8 +14,8 @@ from coord.wal.disk import Disk, File, replace_file
 from coord.wal.identity import Identity
 from coord.wal.image import LogImage
 from coord.wal.log import OpenSegment
-from coord.wal.reading import LogRead, read_log
-from coord.wal.reading import read_first_head as read_first_head
+from coord.wal.reader import LogRead, read_log
+from coord.wal.reader import read_first_head as read_first_head
 from coord.wal.record import Link
 from coord.wal.segment import segment_name
 from coord.wal.watermark import WATERMARK_NAME
@@ -54,7 +54,7 @@ def recover_log(
         # A folder of an older version has no high-water mark, but a new segment is longer.
         raise Corruption(f"{name} at {found.end}: cut short")
     file = disk.open(name)
-    note = _mend_end(disk, name, file, found, fill_bytes)
+    note = _repair_tail(disk, name, file, found, fill_bytes)
     if not found.is_confirmed and WATERMARK_NAME in disk.list():
         unchecked = f"{WATERMARK_NAME}: damaged, so the end of the log could not be checked"
         note = f"{note}; {unchecked}" if note else unchecked
@@ -62,7 +62,7 @@ def recover_log(
     return RecoveredLog(found.image, found.link, segment, found.finished, note)
 
 
-def _mend_end(disk: Disk, name: str, file: File, found: LogRead, fill_bytes: int) -> str:
+def _repair_tail(disk: Disk, name: str, file: File, found: LogRead, fill_bytes: int) -> str:
     """Remove a partial write and write the last record again; return a message about it."""
     note = ""
     if found.is_torn:

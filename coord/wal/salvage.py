@@ -17,7 +17,7 @@ from coord.wal.disk import ReadableDisk, read_file
 from coord.wal.identity import read_identity
 from coord.wal.image import LogImage
 from coord.wal.items import Item, Marked, SnapshotMark, decode_items
-from coord.wal.reading import read_first_head
+from coord.wal.reader import read_first_head
 from coord.wal.segment import find_records, segment_name, segment_numbers
 from coord.wal.snapshot import read_chunks, read_digest, read_head
 from coord.wal.snapshot_files import SNAPSHOT_SUFFIX

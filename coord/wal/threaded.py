@@ -19,7 +19,7 @@ import attrs
 
 from coord.errors import CoordError
 from coord.monitoring.histogram import Histogram, doubling
-from coord.process.echo import say_if_read
+from coord.process.echo import write_nonblocking
 from coord.protocol import limits
 from coord.raft.messages import ChunkReceived, ChunkWanted, SnapshotMeta, Write, Written
 from coord.wal.disk import Disk, RealDisk
@@ -58,7 +58,7 @@ class _Stop:
 def exit_at_once(error: BaseException) -> NoReturn:
     """End the process without clean-up, because the state of the disk is unknown."""
     reason = str(error) if isinstance(error, CoordError) else repr(error)
-    say_if_read(f"coord: storage failed, ending the process: {reason}\n".encode())
+    write_nonblocking(f"coord: storage failed, ending the process: {reason}\n".encode())
     os._exit(EXIT_STORAGE_FAILED)
 
 

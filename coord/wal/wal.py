@@ -25,7 +25,7 @@ from coord.wal.image import LogImage
 from coord.wal.interfaces import Recovered
 from coord.wal.items import SnapshotMark
 from coord.wal.log import RESERVE_NAME, Log, LogSettings, LogState, start_segment
-from coord.wal.reading import read_first_head
+from coord.wal.reader import read_first_head
 from coord.wal.record import Link
 from coord.wal.recovery import RecoveredLog, recover_log
 from coord.wal.scrub import Scrubber
@@ -103,7 +103,7 @@ class Wal:
 
     def regain_reserve(self) -> None:
         """Create the log's reserve file again if it was deleted and there is space."""
-        if self.log.is_out_of_space and _keep_reserve(self.disk, self.settings):
+        if self.log.is_out_of_space and _ensure_reserve(self.disk, self.settings):
             self.log.reserve_regained()
 
     def close(self) -> None:
@@ -134,7 +134,7 @@ def _open(disk: Disk, identity: Identity, settings: LogSettings) -> Wal:
     image = found.image
     snapshot_files = SnapshotFiles(disk, identity, image.mark)
     _remove_strays(disk, image, numbers)
-    is_reserved = _keep_reserve(disk, settings)
+    is_reserved = _ensure_reserve(disk, settings)
     state = LogState(found.link, image.hard_state, image.mark, image.last_index)
     sizes = ((entry.index, len(entry.payload)) for entry in image.entries)
     log = Log(disk, identity, settings, state, found.segment, found.finished, sizes)
@@ -199,7 +199,7 @@ def _remove_strays(disk: Disk, image: LogImage, numbers: list[int]) -> None:
             disk.remove(name)
 
 
-def _keep_reserve(disk: Disk, settings: LogSettings) -> bool:
+def _ensure_reserve(disk: Disk, settings: LogSettings) -> bool:
     """Create the reserve file, which allows a write to finish on a full disk.
 
     Returns:

@@ -18,7 +18,7 @@ from types import MappingProxyType
 from typing import Protocol, runtime_checkable
 
 from coord.client import ops
-from coord.client.outlasting import outlasting
+from coord.client.shield import outlasting
 from coord.errors import CoordError, ErrorCode, MaybeDone, Unavailable
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Claim, ClaimReply, Compare, RangeReply, Reply, TxnOp, TxnReply

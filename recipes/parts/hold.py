@@ -16,7 +16,7 @@ from typing import Any, Self
 import attrs
 
 from coord.client import ops
-from coord.client.outlasting import outlasting
+from coord.client.shield import outlasting
 from coord.errors import CoordError, ErrorCode, MaybeDone, NotDone, Unavailable
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld, session_lost

@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Coroutine
 from typing import Any, TypeVar
 
-from coord.client.racing import first_of as first_of
+from coord.client.tasks import first_of as first_of
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.protocol.model import EventKind
 from coord.recipes.errors import StillHeld, session_lost

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from coord.certificates import making
+from coord.certificates import issuer
 from coord.certificates.folder import CertificateFolder
 from coord.config import NodeConfig, cluster_id, member_id, parse_initial_cluster
 from coord.errors import Misuse
@@ -134,9 +134,9 @@ def certificate(tmp_path: Path) -> dict[str, str]:
     """Return options for a certificate that can be used."""
     now = datetime.now(UTC)
     folder = CertificateFolder(tmp_path / "certs")
-    authority = making.make_authority(now, 9)
+    authority = issuer.make_authority(now, 9)
     folder.add("ca", authority)
-    folder.add("n1", making.issue_member(authority, "n1", ["127.0.0.1"], now, 9))
+    folder.add("n1", issuer.issue_member(authority, "n1", ["127.0.0.1"], now, 9))
     return {
         "cert_file": str(folder.certificate_file("n1")),
         "key_file": str(folder.key_file("n1")),

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.certificates import making
+from coord.certificates import issuer
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 
 
@@ -14,10 +14,10 @@ def certs(tmp_path: Path) -> CertificateFolder:
     """Return an authority with a certificate for all members and one for ann."""
     now = datetime.now(UTC)
     folder = CertificateFolder(tmp_path / "certs")
-    authority = making.make_authority(now, 9)
+    authority = issuer.make_authority(now, 9)
     folder.add(AUTHORITY, authority)
-    folder.add("members", making.issue_member(authority, "members", ["127.0.0.1"], now, 9))
-    folder.add("ann", making.issue_client(authority, "ann", now, 9))
+    folder.add("members", issuer.issue_member(authority, "members", ["127.0.0.1"], now, 9))
+    folder.add("ann", issuer.issue_client(authority, "ann", now, 9))
     return folder
 
 

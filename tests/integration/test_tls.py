@@ -13,7 +13,7 @@ import pytest
 
 import coord
 from coord.auth.records import Access, Permission
-from coord.certificates import making
+from coord.certificates import issuer
 from coord.certificates.folder import AUTHORITY, CertificateFolder
 from coord.errors import Unavailable
 from coord.simulation.chaos.node_fleet import NodeFleet, started_fleet
@@ -135,7 +135,7 @@ def test_a_rolling_restart_with_users_fails_no_request(
 def test_members_that_cannot_meet_say_what_is_wrong_with_a_certificate(
     tmp_path: Path, certs: CertificateFolder, three_options: tuple[str, ...]
 ) -> None:
-    elsewhere = making.issue_member(
+    elsewhere = issuer.issue_member(
         certs.read(AUTHORITY), "members", ["db1.example"], datetime.now(UTC), 9
     )
     certs.add("members", elsewhere, replace=True)
@@ -174,14 +174,14 @@ def test_certificates_are_replaced_under_load_without_an_error(
         now = datetime.now(UTC)
         authority = certs.read(AUTHORITY)
         for name in ("members", "ann"):
-            certs.replace_certificate(name, making.renew(authority, certs.read(name), now, 5))
+            certs.replace_certificate(name, issuer.renew(authority, certs.read(name), now, 5))
         load.await_more()
         # Another authority and other keys, while both are believed; then the old one is left out.
-        other = making.make_authority(now, 9)
+        other = issuer.make_authority(now, 9)
         certs.replace_certificate(AUTHORITY, authority.certificate + other.certificate)
-        fresh = making.issue_member(other, "members", ["127.0.0.1"], now, 5)
+        fresh = issuer.issue_member(other, "members", ["127.0.0.1"], now, 5)
         certs.add("members", fresh, replace=True)
-        certs.add("ann", making.issue_client(other, "ann", now, 5), replace=True)
+        certs.add("ann", issuer.issue_client(other, "ann", now, 5), replace=True)
         certs.replace_certificate(AUTHORITY, other.certificate)
         for _ in range(5):
             with coord.connect(cluster.endpoints) as client:

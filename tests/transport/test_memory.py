@@ -6,13 +6,13 @@ import pytest
 
 from coord.simulation.cluster.schedule import Schedule
 from coord.transport.base import LinkEvent, SendResult
-from coord.transport.memory import MemoryNetwork, MemoryPeers, Weather
+from coord.transport.memory import FaultRates, MemoryNetwork, MemoryPeers
 
 
 class Net:
     """A network on its own time."""
 
-    def __init__(self, weather: Weather | None = None, seed: int = 1) -> None:
+    def __init__(self, weather: FaultRates | None = None, seed: int = 1) -> None:
         self.schedule = Schedule(seed)
         self.network = MemoryNetwork(self.schedule, Random(seed), weather)
 
@@ -30,7 +30,7 @@ class Net:
         return one, two
 
 
-def _send_numbers(weather: Weather, seed: int, count: int = 400) -> list[bytes]:
+def _send_numbers(weather: FaultRates, seed: int, count: int = 400) -> list[bytes]:
     net = Net(weather, seed)
     one, two = net.pair()
     for number in range(count):
@@ -40,7 +40,7 @@ def _send_numbers(weather: Weather, seed: int, count: int = 400) -> list[bytes]:
     return two.receive(10 * count)
 
 
-STORM = Weather(loss=0.2, duplicate=0.2, delay_min_ms=1.0, delay_mean_ms=5.0, straggler=0.1)
+STORM = FaultRates(loss=0.2, duplicate=0.2, delay_min_ms=1.0, delay_mean_ms=5.0, straggler=0.1)
 
 
 def test_the_same_seed_gives_the_same_arrivals_and_another_seed_others() -> None:
@@ -56,7 +56,7 @@ def test_a_storm_loses_doubles_and_reorders_and_invents_nothing() -> None:
 
 
 def test_still_weather_keeps_everything_in_order() -> None:
-    assert _send_numbers(Weather(), seed=3) == [b"%d" % number for number in range(400)]
+    assert _send_numbers(FaultRates(), seed=3) == [b"%d" % number for number in range(400)]
 
 
 def test_a_cut_stops_one_direction_only_until_healed() -> None:
@@ -74,7 +74,7 @@ def test_a_cut_stops_one_direction_only_until_healed() -> None:
 
 
 def test_a_cut_swallows_what_is_under_way_between_peers() -> None:
-    net = Net(Weather(delay_min_ms=10))
+    net = Net(FaultRates(delay_min_ms=10))
     one, two = net.pair()
     one.send(2, b"under way")
     net.run(5)
@@ -126,7 +126,7 @@ def test_a_long_cut_breaks_a_clients_connection_until_healed(direction: tuple[st
 
 
 def test_a_breaking_connection_loses_only_a_suffix() -> None:
-    net = Net(Weather(breaks=0.05, delay_mean_ms=3.0), seed=5)
+    net = Net(FaultRates(breaks=0.05, delay_mean_ms=3.0), seed=5)
     listener = net.network.listener("one", "c")
     channel = net.network.dialer("laptop").dial("c")
     by_route: dict[bytes, list[int]] = {}
@@ -169,7 +169,7 @@ def test_arrivals_and_link_events_wake_their_owner() -> None:
 
 
 def test_what_is_under_way_to_a_node_that_ends_is_lost() -> None:
-    net = Net(Weather(delay_min_ms=10))
+    net = Net(FaultRates(delay_min_ms=10))
     one, two = net.pair()
     one.send(2, b"late")
     two.close()

@@ -16,7 +16,7 @@ from coord.transport.zmtp_wire import (
     Event,
     Ping,
     Ready,
-    Unfit,
+    SkippedMessage,
     ZmtpError,
     message_head,
     ping,
@@ -292,13 +292,13 @@ def test_unknown_flags_are_refused(flags: int) -> None:
 def test_a_message_of_several_parts_is_told_once_with_their_number(sizes: tuple[int, ...]) -> None:
     *first, last = (bytes(size) for size in sizes)
     data = b"".join(frame(MORE, part) for part in first) + frame(0, last) + frame(0, b"next")
-    told = [Unfit(sum(sizes), len(sizes)), b"next"]
+    told = [SkippedMessage(sum(sizes), len(sizes)), b"next"]
     assert ready_decoder().feed(data + data) == told + told
 
 
 def test_a_beat_between_two_parts_does_not_count_as_one() -> None:
     data = frame(MORE, b"a") + ping(100) + frame(0, b"b") + frame(0, b"next")
-    assert ready_decoder().feed(data) == [Ping(100, b""), Unfit(2, 2), b"next"]
+    assert ready_decoder().feed(data) == [Ping(100, b""), SkippedMessage(2, 2), b"next"]
 
 
 def test_parts_far_too_large_together_end_the_connection() -> None:
@@ -317,7 +317,7 @@ def test_a_message_too_large_is_read_over_and_not_held(size_bytes: int) -> None:
     for piece in cut(too_large, cycle((1, 1000))):
         found += decoder.feed(piece)
         assert memory_bytes(decoder) < SLACK_BYTES
-    assert found == [Unfit(size_bytes, 1), b"next"]
+    assert found == [SkippedMessage(size_bytes, 1), b"next"]
 
 
 @pytest.mark.parametrize("size_bytes", [2 * LIMIT_BYTES + 1, 2**32, 2**64 - 1])
@@ -385,7 +385,7 @@ def test_any_bytes_give_events_or_the_one_error_and_little_is_held(
     for piece in cut(data, cycle(sizes)):
         try:
             for event in decoder.feed(piece):
-                assert isinstance(event, bytes | Ready | Ping | Unfit)
+                assert isinstance(event, bytes | Ready | Ping | SkippedMessage)
         except ZmtpError:
             return
         assert memory_bytes(decoder) < COMMAND_BYTES_MAX + 700 + SLACK_BYTES

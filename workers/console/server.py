@@ -11,7 +11,7 @@ import click
 import uvicorn
 
 from coord.certificates.port import PortTls
-from coord.certificates.serving import serving_context
+from coord.certificates.server_context import serving_context
 from coord.client.channel import allow_many_connections
 from coord.errors import Misuse, NotDone
 from coord.workers.console.application import console_application

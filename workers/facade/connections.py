@@ -24,8 +24,8 @@ from typing import (
 
 from attrs import frozen
 
-from coord.client.outlasting import outlasting
 from coord.client.portal import Portal
+from coord.client.shield import outlasting
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.context import body_here

@@ -12,7 +12,7 @@ import structlog
 from attrs import frozen
 
 from coord.client import ops
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.protocol.model import EventKind, KeyValue
 from coord.protocol.requests import Put, TxnOp
 from coord.recipes.mirror import Mirror

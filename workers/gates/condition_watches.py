@@ -13,7 +13,7 @@ from itertools import groupby
 from attrs import frozen
 
 from coord.client import ops
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.protocol.model import Event, EventKind
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.workers.gates.condition_reads import counted_prefixes, job_keys, run_prefix

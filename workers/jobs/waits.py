@@ -11,8 +11,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, S
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
 
-from coord.client.outlasting import outlasting
-from coord.client.racing import first_of
+from coord.client.shield import outlasting
+from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode, Refused
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import EventKind

@@ -21,7 +21,7 @@ from functools import cache, partial
 import structlog
 
 from coord.client import ops
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp

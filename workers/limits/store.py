@@ -7,6 +7,7 @@ from attrs import frozen
 
 from coord.client import ops
 from coord.errors import Misuse
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import RangeReply, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import only
@@ -304,3 +305,6 @@ class LimitStore:
         own = self._places.waiting(limit) + str(job_id).encode()
         reply: RangeReply = await self._client.get(first, range_end=own, count_only=True)
         return reply.count
+
+
+add_old_names(__name__)

@@ -8,7 +8,7 @@ import asyncio
 
 import structlog
 
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import CoordError
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import structlog
 
 from coord.client import ops
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotLeader

@@ -19,7 +19,7 @@ import structlog
 from attrs import evolve
 
 from coord.client import ops
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import Misuse, Refused
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Event, EventKind, KeyValue

@@ -13,7 +13,7 @@ import structlog
 from attrs import define
 
 from coord.client import ops
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases

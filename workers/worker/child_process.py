@@ -16,7 +16,7 @@ from typing import Protocol, cast
 import msgspec
 import structlog
 
-from coord.client.outlasting import outlasting
+from coord.client.shield import outlasting
 from coord.old_names.renamed import add_old_names
 from coord.process.echo import Echo
 from coord.process.parent_death import Guard
@@ -257,7 +257,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         """See asyncio.SubprocessProtocol."""
         if fd == _OUTPUT:
             self.output.add(data)
-            self._echo.say(data)
+            self._echo.write(data)
             return
         try:
             for body in self._frames.feed(data):

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 import structlog
 from attrs import define, evolve
 
-from coord.client.racing import join
+from coord.client.tasks import join
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.old_names.renamed import add_old_names
 from coord.protocol.requests import Txn, TxnOp

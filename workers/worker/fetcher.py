@@ -15,7 +15,7 @@ import structlog
 from attrs import frozen
 
 from coord.client import ops
-from coord.client.racing import join
+from coord.client.tasks import join
 from coord.errors import CoordError, MaybeDone, Unavailable
 from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import KEY_BYTES_MAX, REPLY_BYTES_MAX

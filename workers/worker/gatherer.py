@@ -12,7 +12,7 @@ from typing import Protocol
 import structlog
 
 from coord.client import ops
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import MaybeDone, Unavailable
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient

@@ -5,7 +5,7 @@ from collections.abc import Coroutine
 
 import structlog
 
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.workers.worker.child_pool import ChildPool
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 
 import structlog
 
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import MaybeDone, Unavailable
 from coord.protocol.model import EventKind
 from coord.workers.interfaces import JobClient

@@ -17,7 +17,7 @@ from functools import partial
 import structlog
 
 from coord.client import ops
-from coord.client.racing import join
+from coord.client.tasks import join
 from coord.errors import CoordError
 from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import VALUE_BYTES_MAX

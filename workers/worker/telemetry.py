@@ -189,7 +189,7 @@ class WorkerLog:
     def _pass_on(self) -> None:
         lines, self._lines = self._lines, []
         if lines:
-            self._echo.say(b"".join(lines))
+            self._echo.write(b"".join(lines))
 
 
 class RepeatThrottle:

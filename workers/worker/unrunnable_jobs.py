@@ -16,8 +16,8 @@ from typing import TypeVar
 import structlog
 
 from coord.client import ops
-from coord.client.outlasting import outlasting
-from coord.client.racing import join
+from coord.client.shield import outlasting
+from coord.client.tasks import join
 from coord.errors import MaybeDone, Unavailable
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue

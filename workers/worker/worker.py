@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import structlog
 from attrs import evolve
 
-from coord.client.racing import unless
+from coord.client.tasks import unless
 from coord.errors import ErrorCode, MaybeDone, Refused, Unavailable
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease

@@ -13,8 +13,8 @@ from coord.cli.access import access, tls_access_options
 from coord.cli.arguments import SECONDS
 from coord.cli.console_process import check_installed
 from coord.cli.jobs.application import app_flag, load_named, places_for, space_option
-from coord.cli.own_store import tell_own_store
-from coord.cli.recipes.connection import until_told
+from coord.cli.own_store import warn_own_store
+from coord.cli.recipes.connection import until_signalled
 from coord.client.credentials import Access
 from coord.process.parent_death import die_with_parent
 from coord.workers.jobs.store import JobStore
@@ -114,5 +114,5 @@ def console(
         async with Sessions(open_jobs) as sessions:
             await server.serve(sessions, listening, names, context, application)
 
-    tell_own_store(endpoints)
-    return asyncio.run(until_told(served()))
+    warn_own_store(endpoints)
+    return asyncio.run(until_signalled(served()))

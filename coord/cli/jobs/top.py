@@ -22,7 +22,7 @@ from rich.text import Text
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import PIPED_WIDTH, Format, print_json, write_out
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode
 from coord.recipes.parts.interfaces import Following, next_batch
 from coord.workers.jobs.store import JobStore

@@ -18,7 +18,7 @@ from coord import aio
 from coord.cli.access import access
 from coord.cli.connection import cluster_options as cluster_options
 from coord.cli.exits import ExitCode
-from coord.cli.own_store import tell_own_store
+from coord.cli.own_store import warn_own_store
 from coord.recipes.parts.interfaces import SessionStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
@@ -26,7 +26,7 @@ _ENDED_BY = {signal.SIGINT: ExitCode.INTERRUPTED, signal.SIGTERM: ExitCode.TERMI
 
 
 def _connect(endpoints: str | None, timeout_ms: int) -> AbstractAsyncContextManager[SessionStore]:
-    tell_own_store(endpoints)
+    warn_own_store(endpoints)
     return aio.connect(endpoints, timeout_ms=timeout_ms, **access())
 
 
@@ -47,7 +47,7 @@ def with_aio_client(command: Command) -> Callable[..., int]:
             async with connecting(endpoints, timeout_ms) as client:
                 await command(client, *args, **kwargs)
 
-        return asyncio.run(until_told(connected()))
+        return asyncio.run(until_signalled(connected()))
 
     return run
 
@@ -58,14 +58,14 @@ def connecting(endpoints: str | None, timeout_ms: int) -> AbstractAsyncContextMa
     return connector.connect(endpoints, timeout_ms)
 
 
-async def until_told(work: Coroutine[Any, Any, None]) -> int:
+async def until_signalled(work: Coroutine[Any, Any, None]) -> int:
     """Run `work`; a signal cancels it and determines the exit code."""
     loop = asyncio.get_running_loop()
     running = asyncio.ensure_future(work)
-    told: list[signal.Signals] = []
+    received: list[signal.Signals] = []
 
     def end(number: signal.Signals) -> None:
-        told.append(number)
+        received.append(number)
         running.cancel()
 
     for number in _ENDED_BY:
@@ -75,7 +75,7 @@ async def until_told(work: Coroutine[Any, Any, None]) -> int:
     finally:
         for number in _ENDED_BY:
             loop.remove_signal_handler(number)
-    if told and running.cancelled():
-        return _ENDED_BY[told[0]]
+    if received and running.cancelled():
+        return _ENDED_BY[received[0]]
     running.result()
     return ExitCode.OK

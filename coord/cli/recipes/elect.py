@@ -8,8 +8,8 @@ import click
 from coord import aio
 from coord.cli.access import access, access_options
 from coord.cli.arguments import BYTES, SECONDS
-from coord.cli.own_store import tell_own_store
-from coord.cli.recipes.running import Stage, lost, say
+from coord.cli.own_store import warn_own_store
+from coord.cli.recipes.command_runner import Stage, lost, write_lines
 from coord.recipes.election import Election, Leadership
 
 
@@ -59,7 +59,7 @@ def elect(
     if not listen and value is None:
         raise click.UsageError("VALUE is missing; give the value to publish, or --listen")
     stage = Stage(ttl_ms)
-    tell_own_store(endpoints)
+    warn_own_store(endpoints)
 
     async def work() -> int:
         async with aio.connect(endpoints, **access()) as client:
@@ -75,7 +75,7 @@ def elect(
 
 async def _follow(election: Election) -> int:
     async for leader in election.observe():
-        say(leader.key, leader.value)
+        write_lines(leader.key, leader.value)
     return 0
 
 
@@ -84,10 +84,10 @@ async def _while_leading(
 ) -> int:
     code: int | None = None
     if command:
-        told = {"COORD_LEADER_KEY": os.fsdecode(leadership.key)}
-        told["COORD_LEADER_TOKEN"] = str(leadership.token)
-        code = await stage.command(command, told, leadership.ended)
+        variables = {"COORD_LEADER_KEY": os.fsdecode(leadership.key)}
+        variables["COORD_LEADER_TOKEN"] = str(leadership.token)
+        code = await stage.command(command, variables, leadership.ended)
     else:
-        say(leadership.key, value)
+        write_lines(leadership.key, value)
         await leadership.ended()
     return lost("leadership") if code is None else code

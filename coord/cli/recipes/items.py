@@ -4,7 +4,7 @@ import copy
 
 import click
 
-from coord.cli.recipes.queue_gating import gate
+from coord.cli.recipes.gate_commands import gate
 from coord.cli.recipes.queue_items import items as list_items
 from coord.cli.recipes.queue_items import put, take
 

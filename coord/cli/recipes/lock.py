@@ -10,8 +10,8 @@ import click
 from coord import aio
 from coord.cli.access import access, access_options
 from coord.cli.arguments import BYTES, SECONDS
-from coord.cli.own_store import tell_own_store
-from coord.cli.recipes.running import Stage, lost, say
+from coord.cli.own_store import warn_own_store
+from coord.cli.recipes.command_runner import Stage, lost, write_lines
 from coord.errors import NotDone, Unavailable
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld
 from coord.recipes.lock import Lock
@@ -68,7 +68,7 @@ def lock(
     if only_try and wait_ms is not None:
         raise click.UsageError("--try and --wait are mutually exclusive")
     stage = Stage(ttl_ms)
-    tell_own_store(endpoints)
+    warn_own_store(endpoints)
 
     async def work() -> int:
         patience_ms = TRY_MS if only_try else wait_ms
@@ -116,11 +116,11 @@ class _Until:
 async def _while_held(stage: Stage, hold: Hold, command: tuple[str, ...]) -> int:
     code: int | None = None
     if command:
-        told = {"COORD_LOCK_KEY": os.fsdecode(hold.key)}
-        told["COORD_LOCK_TOKEN"] = str(hold.token)
-        code = await stage.command(command, told, hold.ended)
+        variables = {"COORD_LOCK_KEY": os.fsdecode(hold.key)}
+        variables["COORD_LOCK_TOKEN"] = str(hold.token)
+        code = await stage.command(command, variables, hold.ended)
     else:
-        say(hold.key)
+        write_lines(hold.key)
         await hold.ended()
     if code is None:
         return lost("lock")

@@ -12,7 +12,7 @@ from contextlib import suppress
 import msgspec
 
 from coord.client import ops
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.protocol.requests import Claim, Compare, TxnOp
 from coord.recipes.errors import NotLeader
 from coord.recipes.gates.conditions import Condition, check_condition
@@ -52,20 +52,20 @@ class QueueGate:
     async def wait(self) -> None:
         """Wait until the gate is open or does not exist."""
         while True:
-            state, revision = await self._look()
+            state, revision = await self._read_state()
             if state != SHUT:
                 return
             await self._moved(revision)
 
     async def passed(self) -> bool:
         """Return whether the gate is open or does not exist; open it if its condition is met."""
-        state, revision = await self._look()
+        state, revision = await self._read_state()
         if state != SHUT or self._gate is None:
             return state != SHUT
         with suppress(NotLeader):  # it was changed or opened meanwhile
             if await self._gate.passed():
-                await self._note_open(revision)
-        state, _ = await self._look()
+                await self._record_open(revision)
+        state, _ = await self._read_state()
         return state != SHUT
 
     async def set(self, condition: Condition) -> None:
@@ -91,19 +91,19 @@ class QueueGate:
 
     async def force(self, by: str) -> bool:
         """Open the gate by hand; `by` names the person. Return whether the gate exists."""
-        state, revision = await self._look()
+        state, revision = await self._read_state()
         if state == SHUT and self._gate is not None:
             with suppress(NotLeader):  # it was changed or opened meanwhile
                 await self._gate.force(by)
-            await self._note_open(revision)
+            await self._record_open(revision)
         return self._gate is not None
 
     async def explain(self) -> Explanation | None:
         """Return the state of each condition; None if there is no gate."""
-        await self._look()
+        await self._read_state()
         return None if self._gate is None else await self._gate.explain()
 
-    async def _look(self) -> tuple[bytes, int]:
+    async def _read_state(self) -> tuple[bytes, int]:
         """Return the state of the gate and the revision of its last change."""
         reads = [ops.get(self._state), ops.get(self._name + b"/declared")]
         reply = await self._client.txn(success=reads)
@@ -134,9 +134,9 @@ class QueueGate:
     async def _opened(self, gate: Gate, revision: int) -> None:
         with suppress(NotLeader):  # it was changed: the caller reads it again
             await gate.wait()
-            await self._note_open(revision)
+            await self._record_open(revision)
 
-    async def _note_open(self, revision: int) -> None:
+    async def _record_open(self, revision: int) -> None:
         """Record that the gate is open, if the process that opened it did not."""
         unchanged = ops.modified(self._state, "==", revision)
         await self._client.txn(

@@ -18,11 +18,11 @@ from coord.cli.output import (
     readable,
     write_out,
 )
+from coord.cli.recipes.command_runner import Stage
 from coord.cli.recipes.connection import cluster_options, connecting, with_aio_client
+from coord.cli.recipes.queue_consumer import ItemConsumer, Wanted
 from coord.cli.recipes.queue_gate import QueueGate
-from coord.cli.recipes.queue_taking import Taking, Wanted
 from coord.cli.recipes.rest import RestCommand, rest_option
-from coord.cli.recipes.running import Stage
 from coord.client import ops
 from coord.process.text_files import read_input_lines
 from coord.recipes.consumer import Consumer
@@ -163,8 +163,8 @@ def take(
             gate = QueueGate(client, queue.prefix)
             consumer = Consumer(queue, session, f"command-{session.lease:x}", gate)
 
-            tell = functools.partial(_print_item, form)
-            return await Taking(client, session, consumer, gate, stage, tell).run(wanted)
+            report = functools.partial(_print_item, form)
+            return await ItemConsumer(client, session, consumer, gate, stage, report).run(wanted)
 
     return asyncio.run(stage.run(work()))
 
@@ -247,8 +247,8 @@ async def queue_names(client: KeyStore, prefix: str) -> list[str]:
 
 def _print_item(form: Format, item: Claimed, outcome: str) -> None:
     if form is Format.JSON:
-        told = {"id": item.id, "attempt": item.attempt, "body": bytes_json(item.body)}
-        print_json({**told, "outcome": outcome})
+        fields = {"id": item.id, "attempt": item.attempt, "body": bytes_json(item.body)}
+        print_json({**fields, "outcome": outcome})
     elif form is Format.TABLE:
         click.echo(f"{item.id}  {item.attempt:>3}  {outcome:9}  {readable(item.body)}")
     elif outcome == "taken":

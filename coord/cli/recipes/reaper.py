@@ -36,7 +36,7 @@ class Reaper:
         self._orphan_grace_s = orphan_grace_s
         self._command = 0
         self._code: int | None = None
-        self._tell_at_s = float("inf")
+        self._warn_at_s = float("inf")
         self._term_at_s = float("inf")
         self._kill_at_s = float("inf")
         self._interrupted_s = float("-inf")
@@ -59,7 +59,7 @@ class Reaper:
                 _become(command)
             os._exit(128 + signal.SIGTERM)
         while self._reap():
-            self._hear()
+            self._forward_signal()
         assert self._code is not None
         return self._code
 
@@ -78,15 +78,15 @@ class Reaper:
                 if self._kill_at_s < float("inf"):
                     self._term_at_s = time.monotonic()
                 else:
-                    self._tell_at_s = time.monotonic() + PATIENCE_S
+                    self._warn_at_s = time.monotonic() + PATIENCE_S
 
-    def _hear(self) -> None:
+    def _forward_signal(self) -> None:
         """Wait for a signal, and pass it on unless the command already got it."""
         now_s = time.monotonic()
-        if now_s >= self._tell_at_s:
-            self._tell_at_s = float("inf")
+        if now_s >= self._warn_at_s:
+            self._warn_at_s = float("inf")
             left = " ".join(map(str, _descendants(os.getpid())))
-            _say(f"the command has ended; waiting for what it left running: {left}")
+            _warn(f"the command has ended; waiting for what it left running: {left}")
         if now_s >= self._term_at_s:
             self._term_at_s = float("inf")
             self._send(signal.SIGTERM, _descendants(os.getpid()))
@@ -95,12 +95,12 @@ class Reaper:
             # A process created meanwhile is found when its parent exits.
             number, sender = _next_signal(None)
         else:
-            next_s = min(self._tell_at_s, self._term_at_s, self._kill_at_s, now_s + 86_400)
+            next_s = min(self._warn_at_s, self._term_at_s, self._kill_at_s, now_s + 86_400)
             number, sender = _next_signal(max(0.0, next_s - now_s))
         if number == signal.SIGTERM:
             grace_s = self._orphan_grace_s if self._is_orphan() else self._grace_s
             self._kill_at_s = min(self._kill_at_s, time.monotonic() + grace_s)
-            self._tell_at_s = float("inf")
+            self._warn_at_s = float("inf")
             if self._code is None:
                 self._send(signal.SIGTERM, (self._command,))
                 self._term_at_s = time.monotonic() + min(PATIENCE_S, grace_s / 2)
@@ -123,7 +123,7 @@ class Reaper:
                 continue
             except PermissionError:
                 if not self._is_refused:
-                    _say(f"no permission to signal process {pid}; waiting until it exits")
+                    _warn(f"no permission to signal process {pid}; waiting until it exits")
                 self._is_refused = True
 
 
@@ -144,10 +144,10 @@ def _become(command: Sequence[str]) -> None:
     try:
         os.execvp(command[0], list(command))
     except FileNotFoundError:
-        _say(f"{command[0]}: command not found")
+        _warn(f"{command[0]}: command not found")
         os._exit(NOT_FOUND)
     except (OSError, ValueError) as error:
-        _say(f"{command[0]}: {getattr(error, 'strerror', None) or error}")
+        _warn(f"{command[0]}: {getattr(error, 'strerror', None) or error}")
         os._exit(NOT_EXECUTABLE)
 
 
@@ -175,7 +175,7 @@ def _prctl(option: int, value: int) -> None:
         raise OSError(ctypes.get_errno(), f"prctl({option})")
 
 
-def _say(message: str) -> None:
+def _warn(message: str) -> None:
     os.write(2, os.fsencode(f"coord: {message}\n"))
 
 

@@ -9,7 +9,7 @@ it down. Small frames pass at once, unless earlier ones of their writer wait. Re
 from collections import OrderedDict, deque
 
 from coord.auth.policy import Identity
-from coord.node.clients.writes import Drain, Origin
+from coord.node.clients.writes import Origin, WriteBatch
 from coord.protocol.frames import WriteFrame, work_of
 from coord.protocol.requests import LeaseKeepAlive
 
@@ -46,7 +46,7 @@ class Admission:
             self._work -= self._unapplied.popleft()[1]
         return self._work < self._window_ops
 
-    def admit(self, drain: Drain, applied: int) -> tuple[Drain, Drain | None]:
+    def admit(self, drain: WriteBatch, applied: int) -> tuple[WriteBatch, WriteBatch | None]:
         """Take new frames; call proposed() next.
 
         Args:
@@ -62,7 +62,7 @@ class Admission:
             if not work or (self.has_room(applied) and self._work + work <= self._window_ops):
                 self._count(work)
                 return drain, None
-        admitted, refused = Drain(), Drain()
+        admitted, refused = WriteBatch(), WriteBatch()
         for item, work in zip(drain.items(), works, strict=True):
             encoded, frame = item[:2]
             if not work and (frame.writer not in self._lines or _only_renews(frame)):
@@ -82,9 +82,9 @@ class Admission:
             self._unapplied.append((last_index, self._admitted))
             self._admitted = 0
 
-    def give_up(self) -> Drain:
+    def give_up(self) -> WriteBatch:
         """Return the waiting frames, and forget the proposed ones: this node no longer leads."""
-        waiting = Drain()
+        waiting = WriteBatch()
         while self._lines:
             self._take_next(waiting)
         self._unapplied.clear()
@@ -96,7 +96,7 @@ class Admission:
         work = work_of(frame.ops) + len(encoded) // _BYTES_PER_OP
         return 0 if work <= self._small_ops or _only_renews(frame) else work
 
-    def _take_next(self, into: Drain) -> int:
+    def _take_next(self, into: WriteBatch) -> int:
         """Move a frame of the writer whose turn it is; return its work."""
         writer, line = self._lines.popitem(last=False)
         item, work = line.popleft()

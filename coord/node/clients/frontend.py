@@ -2,12 +2,12 @@
 
 from collections.abc import Callable
 
-from coord.node.clients.answering import Answering
 from coord.node.clients.guard import Guard
 from coord.node.clients.intake import Intake
 from coord.node.clients.outbox import Outbox
 from coord.node.clients.probes import Probes
-from coord.node.clients.proposing import Proposing
+from coord.node.clients.proposer import Proposer
+from coord.node.clients.read_server import ReadServer
 from coord.node.clients.streams import Streams
 from coord.node.clients.writes import Writes
 from coord.node.log.consensus import Consensus
@@ -65,19 +65,19 @@ class Frontend:
         self._writes = writes = connections.writes
         self._streams = streams = connections.streams
         self._consensus = consensus
-        self._applying = applying
-        self.proposing = Proposing(
+        self._applier = applying
+        self.proposing = Proposer(
             settings, consensus, writes, time, peers, report, draw(0, 2**30) << 32, guard,
             applying, directory,
         )  # fmt: skip
         self._reads = Reads(draw(0, 2**30) << 32)
-        self._answering = Answering(
+        self._read_server = ReadServer(
             settings, consensus, applying, self._reads, streams, directory, group.members, time,
             outbox, clock, group.vitals, group.turns, guard,
         )  # fmt: skip
         self._intake = Intake(
             settings, self._listener, outbox, writes, self._reads, streams, directory,
-            self._answering.answer, report, guard, time,
+            self._read_server.answer, report, guard, time,
         )  # fmt: skip
         self.probes = Probes(consensus, applying)
 
@@ -88,18 +88,18 @@ class Frontend:
 
     def next_wake_ms(self, now_ms: float, tick_at_ms: float) -> float:
         """Return when there is work without new input; at the latest `tick_at_ms`."""
-        if self._answering.busy or self.proposing.can_go_on:
+        if self._read_server.busy or self.proposing.can_go_on:
             return now_ms
-        if self._answering.reads_long or self._streams.can_move(self._applying.store):
+        if self._read_server.reads_long or self._streams.can_move(self._applier.store):
             return now_ms + _PART_WAKE_MS
         retry_ms = self._reads.next_wake_ms()
         return tick_at_ms if retry_ms is None else min(tick_at_ms, retry_ms)
 
     def receive(self, now_ms: float) -> int:
         """Handle the messages of clients that have arrived, and return their number."""
-        return self._intake.drain(self._applying.store, now_ms)
+        return self._intake.drain(self._applier.store, now_ms)
 
-    def hear(self, frame: Forward | ForwardRejected) -> None:
+    def on_peer_frame(self, frame: Forward | ForwardRejected) -> None:
         """Handle writes that a peer forwards, or its rejection of forwarded ones."""
         if isinstance(frame, Forward):
             self._consensus.unfollowed.discard(frame.sender)  # a client waits there
@@ -110,31 +110,31 @@ class Frontend:
     def submit(self, now_ms: float) -> None:
         """Propose or forward the collected writes, and request one index for the reads."""
         self.proposing.send(now_ms)
-        self._answering.ask(now_ms)
+        self._read_server.ask(now_ms)
 
     def answer(self, now_ms: float) -> None:
         """Answer the reads that are ready, and send all answers and events."""
         self.probes.turn(now_ms)
-        self._answering.answer_ready(now_ms)
-        self._intake.spread_news(self._applying.store)
+        self._read_server.answer_ready(now_ms)
+        self._intake.broadcast_changes(self._applier.store)
         self._listener.flush()
 
     def go_on(self, now_ms: float) -> None:
         """Do a part of the long reads, and of the watches that are behind."""
-        self._answering.go_on()
-        self._streams.pump(self._applying.store)
-        self._streams.tell_progress(self._applying.store, now_ms)
+        self._read_server.go_on()
+        self._streams.pump(self._applier.store)
+        self._streams.send_progress(self._applier.store, now_ms)
 
     def tick(self, before: int, ticks: int, now_ms: float) -> None:
         """Forget clients that are gone; the count of ticks has grown from `before` to `ticks`."""
         if before == 0 or before // _EXPIRE_TICKS != ticks // _EXPIRE_TICKS:
             self._writes.expire(now_ms)
-            self._streams.let_go_silent(now_ms)
-            self._answering.fetches.give_up_idle(now_ms)
+            self._streams.expire_silent(now_ms)
+            self._read_server.fetches.give_up_idle(now_ms)
 
     def announce(self, leader: NodeId) -> None:
         """Set the leader that clients are told of; 0 sends them to other nodes."""
-        self._intake.leader, self._intake.term = leader, self._consensus.standing.term
+        self._intake.leader, self._intake.term = leader, self._consensus.soft_state.term
 
     def step_down(self) -> None:
         """Forget what was proposed as leader: its positions in the log may be used again."""

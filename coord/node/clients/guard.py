@@ -1,8 +1,8 @@
 """Log-ins on this node's connections, and permission checks for reads and watches.
 
 Reads and watches are checked here, against the users and roles that this node has applied when it
-answers. The leader checks writes when it proposes them (coord.node.clients.screening). Without
-users, nothing is checked.
+answers. The leader checks writes when it proposes them (coord.node.clients.write_authorizer).
+Without users, nothing is checked.
 """
 
 from collections.abc import Callable, Collection
@@ -36,7 +36,7 @@ _NONCE_BITS = 128
 
 
 @attrs.frozen
-class _Dialogue:
+class _Handshake:
     """A log-in in progress: the user, the signed text, and the data for checking the password."""
 
     identity: Identity
@@ -62,7 +62,7 @@ class Guard:
         self._draw = draw
         self._stamped = 0  # the revision of the current users and roles
         self._sessions: dict[bytes, Identity] = {}
-        self._dialogues: dict[bytes, _Dialogue] = {}
+        self._dialogues: dict[bytes, _Handshake] = {}
         self._failures: dict[bytes, int] = {}
 
     def follow(self, store: Store) -> bool:
@@ -119,7 +119,7 @@ class Guard:
         nonce = f"{frame.nonce}{self._draw(0, 2**_NONCE_BITS - 1):032x}"
         said = scram.dialogue(frame.user, frame.nonce, nonce, verifier.salt, verifier.iterations)
         identity = Identity(frame.user, self.policy.edition(frame.user) or 0)
-        _keep(self._dialogues, route, _Dialogue(identity, said, verifier))
+        _put_bounded(self._dialogues, route, _Handshake(identity, said, verifier))
         return Challenge(nonce, verifier.salt, verifier.iterations)
 
     def log_in(self, route: bytes, frame: LogInProof, time_ms: int = 0) -> LoggedIn | LogInRefused:
@@ -131,10 +131,10 @@ class Guard:
         is_known = self.policy.edition(identity.name) == identity.edition
         if not scram.is_proof(dialogue.verifier, dialogue.said, frame.proof) or not is_known:
             self.failed_log_ins += 1
-            _keep(self._failures, route, self._failures.get(route, 0) + 1)
+            _put_bounded(self._failures, route, self._failures.get(route, 0) + 1)
             return LogInRefused(ErrorCode.LOG_IN_FAILED)
         self._failures.pop(route, None)
-        _keep(self._sessions, route, identity)
+        _put_bounded(self._sessions, route, identity)
         signature = scram.signature(dialogue.verifier, dialogue.said)
         return LoggedIn(identity.name, signature, time_ms)
 
@@ -222,7 +222,7 @@ def _kept_in(store: Store) -> list[KeyValue]:
         low = reply.kvs[-1].key + b"\0"
 
 
-def _keep(table: dict[bytes, _V], route: bytes, value: _V) -> None:
+def _put_bounded(table: dict[bytes, _V], route: bytes, value: _V) -> None:
     """Add an item; if there are too many, drop the oldest."""
     table.pop(route, None)
     table[route] = value

@@ -13,7 +13,7 @@ from coord.node.clients.writes import Writes
 from coord.node.log.cluster_time import ClusterTime
 from coord.node.log.reads import Reads, WaitingRead
 from coord.node.membership.directory import Directory
-from coord.node.refusals import mend_write_frame, rejection, salvage
+from coord.node.refusals import rejection, salvage, sanitize_write_frame
 from coord.node.report import Report as Report
 from coord.node.settings import NodeSettings
 from coord.protocol.codec import client_frames, node_frames
@@ -34,11 +34,11 @@ from coord.protocol.frames import (
 )
 from coord.protocol.ids import NodeId, Revision, Term
 from coord.protocol.requests import ErrorReply, ReadOp
+from coord.store.dedup import INTERNAL_WRITER
 from coord.store.machine import Store
-from coord.store.once import INTERNAL_WRITER
 from coord.transport.base import ClientListener
 
-_TOLD_PER_TURN = 200
+_NOTIFIED_PER_TURN = 200
 _REFUSALS_MS = 1_000.0  # minimum interval between log lines about wrong passwords
 
 
@@ -73,9 +73,9 @@ class Intake:
         self.read_count = 0
         self._guard = guard
         self._time = time or ClusterTime()
-        self._members_told, self._users_told = directory.edition, guard.edition
-        self._to_tell: list[bytes] = []
-        self._tell_refusal_at_ms = 0.0
+        self._members_announced, self._users_announced = directory.edition, guard.edition
+        self._to_notify: list[bytes] = []
+        self._log_refusal_at_ms = 0.0
 
     def drain(self, store: Store, now_ms: float) -> int:
         """Handle the messages that have arrived, within the limits of one iteration.
@@ -93,17 +93,17 @@ class Intake:
                 self._take_malformed(route, payload, now_ms)
                 continue
             if type(frame) is WriteFrame:
-                mended = mend_write_frame(frame)
-                if mended is None:
+                sanitized = sanitize_write_frame(frame)
+                if sanitized is None:
                     self._take_write(route, payload, frame, now_ms)
                 else:
-                    self._take_write(route, client_frames.encode(mended), mended, now_ms)
+                    self._take_write(route, client_frames.encode(sanitized), sanitized, now_ms)
             elif type(frame) is ReadFrame:
                 self._take_read(route, frame.request, frame.serializable, frame.ops, now_ms)
             elif type(frame) is WatchCredit:
-                self._streams.heard(route, now_ms)
+                self._streams.mark_active(route, now_ms)
                 self._streams.credit(route, frame.consumed_bytes)
-                self._streams.tell_progress_of(route, frame.progress_of, store)
+                self._streams.send_progress_of(route, frame.progress_of, store)
             elif type(frame) is AnswerCredit:
                 self._outbox.credit(route, frame.taken_bytes)
             elif type(frame) is WatchCreate:
@@ -117,7 +117,7 @@ class Intake:
                 self._log_in(route, frame, now_ms)
             else:
                 assert type(frame) is Hello
-                self._streams.heard(route, now_ms)
+                self._streams.mark_active(route, now_ms)
                 self._greet(route, frame, store)
         return len(arrived)
 
@@ -172,8 +172,8 @@ class Intake:
 
     def _log_in(self, route: bytes, frame: LogInProof, now_ms: float) -> None:
         reply = self._guard.log_in(route, frame, self._time.reckon_ms(now_ms))
-        if isinstance(reply, LogInRefused) and now_ms >= self._tell_refusal_at_ms:
-            self._tell_refusal_at_ms = now_ms + _REFUSALS_MS
+        if isinstance(reply, LogInRefused) and now_ms >= self._log_refusal_at_ms:
+            self._log_refusal_at_ms = now_ms + _REFUSALS_MS
             fields = {"route": route.hex(), "failed": self._guard.failed_log_ins}
             self._report("log-in refused", fields)
         self._outbox.send(route, node_frames.encode(reply))
@@ -192,20 +192,20 @@ class Intake:
         )
         return node_frames.encode(reply)
 
-    def spread_news(self, store: Store) -> None:
+    def broadcast_changes(self, store: Store) -> None:
         """Greet all clients again after changes of members or users, some per iteration.
 
         Otherwise, a client that uses only one node would not learn of new members, and could find
         none when that node fails.
         """
         members, users = self._directory.edition, self._guard.edition
-        if self._members_told != members or self._users_told != users:
-            self._members_told, self._users_told = members, users
-            self._to_tell = self._outbox.routes()
-        if self._to_tell:
-            for route in self._to_tell[-_TOLD_PER_TURN:]:
+        if self._members_announced != members or self._users_announced != users:
+            self._members_announced, self._users_announced = members, users
+            self._to_notify = self._outbox.routes()
+        if self._to_notify:
+            for route in self._to_notify[-_NOTIFIED_PER_TURN:]:
                 self._outbox.send(route, self._greeting(route, store))
-            del self._to_tell[-_TOLD_PER_TURN:]
+            del self._to_notify[-_NOTIFIED_PER_TURN:]
 
     def _refuse(self, route: bytes, code: ErrorCode, detail: str) -> None:
         self._report("frame refused", {"route": route.hex(), "code": code.name, "detail": detail})

@@ -61,7 +61,7 @@ class Outbox:
         self.refused[code] += 1
         self.send(route, payload)
 
-    def note_errors(self, replies: Iterable[Reply]) -> bool:
+    def count_errors(self, replies: Iterable[Reply]) -> bool:
         """Count the refused operations of an answer; return whether there are any."""
         if ErrorReply not in map(type, replies):
             return False

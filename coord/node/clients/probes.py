@@ -12,7 +12,7 @@ import attrs
 
 from coord.node.log.consensus import Consensus
 from coord.node.log.reads import Reads, WaitingRead
-from coord.node.state.applying import Applying
+from coord.node.state.applier import Applier
 from coord.protocol import limits
 from coord.raft.messages import Read
 
@@ -29,9 +29,9 @@ class _Probe:
 class Probes:
     """The waiting health checks of a node."""
 
-    def __init__(self, consensus: Consensus, applying: Applying) -> None:
+    def __init__(self, consensus: Consensus, applying: Applier) -> None:
         self._consensus = consensus
-        self._applying = applying
+        self._applier = applying
         self._asked: deque[_Probe] = deque()
         self._waiting: dict[int, _Probe] = {}
         self._reads = Reads(_FIRST_CONTEXT)
@@ -68,7 +68,7 @@ class Probes:
             self._consensus.step(Read(context))
         for ready in self._consensus.reads:
             self._reads.indexed(ready.context, ready.index, now_ms)
-        for read in self._reads.ready(self._applying.index):
+        for read in self._reads.ready(self._applier.index):
             self._waiting.pop(read.request).answer.put(True)
         for read in self._reads.expired(now_ms):
             self._waiting.pop(read.request).answer.put(False)

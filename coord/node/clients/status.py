@@ -4,9 +4,9 @@ from msgspec.structs import replace
 
 from coord.node.log.consensus import Consensus
 from coord.node.membership.directory import Directory
-from coord.node.membership.vitals import Vitals
+from coord.node.membership.host_stats import HostStats
 from coord.node.settings import NodeSettings
-from coord.node.state.applying import Applying
+from coord.node.state.applier import Applier
 from coord.protocol.requests import Caller, StatusReply
 from coord.version import VERSION
 
@@ -14,27 +14,27 @@ from coord.version import VERSION
 def describe(
     settings: NodeSettings,
     consensus: Consensus,
-    applying: Applying,
+    applying: Applier,
     directory: Directory,
     watches: int,
     cluster_time_ms: int,
     longest_turn_ms: float,
-    vitals: Vitals,
+    vitals: HostStats,
     callers: tuple[Caller, ...],
     now_ms: float,
     standing_ms: float = -1,
 ) -> StatusReply:
     """Build the answer to a Status request."""
     store = applying.store
-    standing = consensus.standing
+    soft_state = consensus.soft_state
     others = [node for node in directory.members if node != settings.node]
     return StatusReply(
         cluster=settings.cluster,
         node=settings.node,
         name=settings.name,
-        role=standing.role.name.lower(),
-        leader=standing.leader,
-        term=standing.term,
+        role=soft_state.role.name.lower(),
+        leader=soft_state.leader,
+        term=soft_state.term,
         commit_index=consensus.core.commit,
         applied_index=applying.index,
         revision=store.revision,

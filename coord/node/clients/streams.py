@@ -22,7 +22,7 @@ from coord.protocol.codec import node_frames
 from coord.protocol.frames import WatchCanceled, WatchCreate, WatchCreated, WatchProgress
 from coord.protocol.ids import Revision
 from coord.store.machine import Store
-from coord.store.watches import Sighting, WatchIndex, WatchSpec
+from coord.store.watches import EventBatch, WatchIndex, WatchSpec
 from coord.transport.base import ClientListener, SendResult
 
 _SAFE_EVENTS = 16  # this many events always fit into one message
@@ -143,14 +143,14 @@ class Streams:
         for route, stream in list(self._streams.items()):
             for watch, held in list(stream.watches.items()):
                 spec = held.spec
-                wish, denied = self._guard.judge_watch(
+                request, denied = self._guard.judge_watch(
                     route, WatchCreate(watch, spec.key, spec.range_end)
                 )
                 if denied is not None:
                     self._end(route, watch)
                     self._refuse(route, watch, ErrorCode(denied.code), denied.detail)
-                elif wish.range_end != spec.range_end:
-                    self._narrow(held, wish.range_end)
+                elif request.range_end != spec.range_end:
+                    self._narrow(held, request.range_end)
 
     def _narrow(self, held: _Watch, range_end: bytes) -> None:
         held.spec = attrs.evolve(held.spec, range_end=range_end)
@@ -169,15 +169,15 @@ class Streams:
             stream.consumed_bytes = max(
                 stream.consumed_bytes, min(consumed_bytes, stream.sent_bytes)
             )
-            self._note_room(route, stream)
+            self._mark_ready(route, stream)
 
-    def heard(self, route: bytes, now_ms: float) -> None:
+    def mark_active(self, route: bytes, now_ms: float) -> None:
         """Note a message from a client."""
         stream = self._streams.get(route)
         if stream is not None:
             stream.heard_ms = now_ms
 
-    def let_go_silent(self, now_ms: float) -> None:
+    def expire_silent(self, now_ms: float) -> None:
         """End the watches of clients that have been silent for too long.
 
         The clients are informed: one that was only suspended creates its watches again.
@@ -189,7 +189,7 @@ class Streams:
                     watch, 0, ErrorCode.TIMED_OUT, "the client was silent"
                 )
             self.drop(route)
-        self._tell_notices()
+        self._send_notices()
 
     def drop(self, route: bytes) -> None:
         """Remove a closed connection and its watches."""
@@ -218,7 +218,7 @@ class Streams:
         for sighting in self._index.match(chain.from_iterable(revisions)):
             self._fan_out(sighting, first, last)
 
-    def _fan_out(self, sighting: Sighting, first: int, last: int) -> None:
+    def _fan_out(self, sighting: EventBatch, first: int, last: int) -> None:
         is_large = len(sighting.events) > _SAFE_EVENTS and (
             events_bytes(sighting.events) > self._settings.watch_frame_bytes_max
         )
@@ -254,7 +254,7 @@ class Streams:
         anything must not block the others.
         """
         if self._notices:
-            self._tell_notices()
+            self._send_notices()
         if self._early and self._has_early(store):
             self._take_early(store)
         left = 2 * self._settings.watch_batch_revisions_max
@@ -272,10 +272,10 @@ class Streams:
                 continue  # a send found the connection gone
             if watch in stream.behind and stream.in_pieces is None:
                 stream.behind.move_to_end(watch)
-            self._note_room(route, stream)
+            self._mark_ready(route, stream)
         for route in waiting:
             if route in self._streams:
-                self._note_room(route, self._streams[route])
+                self._mark_ready(route, self._streams[route])
 
     def _catch_up(self, route: bytes, stream: _Stream, watch: int, store: Store) -> int | None:
         """Send the next part to a watch; return the changes processed, None to try again later."""
@@ -305,9 +305,9 @@ class Streams:
     def _lag(self, route: bytes, stream: _Stream, watch: int) -> None:
         """Queue a lagging watch for processing."""
         stream.behind[watch] = None
-        self._note_room(route, stream)
+        self._mark_ready(route, stream)
 
-    def _note_room(self, route: bytes, stream: _Stream) -> None:
+    def _mark_ready(self, route: bytes, stream: _Stream) -> None:
         """Queue a connection for processing if one of its watches can proceed."""
         # A revision sent in pieces is consumed as a whole, so the window opens only after its end.
         if stream.behind and (stream.in_pieces is not None or self._has_room(stream)):
@@ -329,9 +329,9 @@ class Streams:
         self._notices[route, watch] = WatchCanceled(
             watch, store.compact_revision, ErrorCode.COMPACTED
         )
-        self._tell_notices()
+        self._send_notices()
 
-    def _tell_notices(self) -> None:
+    def _send_notices(self) -> None:
         """Notify clients of ended watches; repeat later if the queue is full."""
         for (route, watch), notice in list(self._notices.items()):
             result = self._clients.send(route, node_frames.encode(notice))
@@ -346,7 +346,7 @@ class Streams:
             live = [watch for watch, held in stream.watches.items() if held.serial]
             self._fall_behind(route, live, revision + 1)
 
-    def tell_progress(self, store: Store, now_ms: float) -> None:
+    def send_progress(self, store: Store, now_ms: float) -> None:
         """Send progress to idle live watches that requested it."""
         if now_ms < self._progress_at_ms:
             return
@@ -358,7 +358,7 @@ class Streams:
             if watches:
                 self._send(route, WatchProgress(watches, store.revision))
 
-    def tell_progress_of(self, route: bytes, watches: tuple[int, ...], store: Store) -> None:
+    def send_progress_of(self, route: bytes, watches: tuple[int, ...], store: Store) -> None:
         """Send progress now to those of these watches that are live."""
         known = self._streams[route].watches if route in self._streams else {}
         if live := tuple(watch for watch in watches if watch in known and known[watch].serial):
@@ -394,7 +394,7 @@ class Streams:
     def _refuse(self, route: bytes, watch: int, code: ErrorCode, detail: str) -> None:
         self.refused[code] += 1
         self._notices[route, watch] = WatchCanceled(watch, 0, code, detail)
-        self._tell_notices()
+        self._send_notices()
 
     def _has_room(self, stream: _Stream) -> bool:
         return stream.sent_bytes - stream.consumed_bytes < self._settings.watch_window_bytes

@@ -48,7 +48,7 @@ class Waiter:
 
 
 @attrs.define
-class Drain:
+class WriteBatch:
     """The frames of one loop iteration, proposed or forwarded together."""
 
     encoded: list[bytes] = attrs.field(factory=list)
@@ -73,7 +73,7 @@ class Drain:
         if SYSTEM in encoded:
             self.may_change_users = True
 
-    def extend(self, other: "Drain") -> None:
+    def extend(self, other: "WriteBatch") -> None:
         """Append the frames of another batch."""
         for encoded, frame, origin, identity in other.items():
             self.add(encoded, frame, origin, identity)
@@ -82,16 +82,16 @@ class Drain:
         """Yield each frame with its bytes, source and user."""
         return zip(self.encoded, self.frames, self.origins, self.identities, strict=True)
 
-    def parts(self) -> Iterator["Drain"]:
+    def parts(self) -> Iterator["WriteBatch"]:
         """Split into batches that each fit into one log entry; normally only one."""
         if self.size_bytes <= _ENTRY_FRAMES_BYTES_MAX:
             yield self
             return
-        part = Drain()
+        part = WriteBatch()
         for encoded, frame, origin, identity in self.items():
             if part.frames and part.size_bytes + len(encoded) > _ENTRY_FRAMES_BYTES_MAX:
                 yield part
-                part = Drain()
+                part = WriteBatch()
             part.add(encoded, frame, origin, identity)
         yield part
 
@@ -104,7 +104,7 @@ class Writes:
     ) -> None:
         self._name_of = name_of
         self._reply_bytes_max = reply_bytes_max
-        self.drain = Drain()
+        self.drain = WriteBatch()
         self._outbox = outbox
         self._waiters: dict[tuple[int, int], Waiter] = {}
         self._proposed: dict[int, tuple[int, Batch]] = {}
@@ -144,16 +144,16 @@ class Writes:
         if waiter is not None:
             waiter.forward = number
 
-    def empty_drain(self) -> Drain:
+    def empty_drain(self) -> WriteBatch:
         """Return the collected frames and start a new batch."""
-        drain, self.drain = self.drain, Drain()
+        drain, self.drain = self.drain, WriteBatch()
         return drain
 
-    def payload(self, drain: Drain, time_ms: int) -> bytes:
+    def payload(self, drain: WriteBatch, time_ms: int) -> bytes:
         """Build the log payload for a batch."""
         return encode_batch(time_ms, tuple(drain.encoded))
 
-    def remember(self, index: LogIndex, term: int, time_ms: int, drain: Drain) -> None:
+    def remember(self, index: LogIndex, term: int, time_ms: int, drain: WriteBatch) -> None:
         """Keep the decoded form of what was proposed at `index`, to apply without decoding."""
         self._proposed[index] = (term, Batch(time_ms, tuple(drain.frames)))
 
@@ -174,7 +174,7 @@ class Writes:
             # numbers.
             return
         if not _are_small(replies):
-            if self._outbox.note_errors(replies):
+            if self._outbox.count_errors(replies):
                 replies = tuple([named(reply, self._name_of) for reply in replies])
             replies = _what_fits(replies, self._reply_bytes_max)
         reply = WriteReply(frame.writer, frame.first_seq, leader, replies)
@@ -184,7 +184,7 @@ class Writes:
         """Tell the waiting client that `frame` was not proposed."""
         count = len(frame.ops)
         rejected = WriteRejected(frame.writer, frame.first_seq, count, leader, code, detail)
-        self._tell(rejected)
+        self._send_rejection(rejected)
 
     def reject_forwarded(self, rejected: ForwardRejected, leader: int) -> None:
         """Report that a forward was not proposed, if it was the last one with this frame.
@@ -193,7 +193,7 @@ class Writes:
         """
         waiter = self._waiters.get((rejected.writer, rejected.first_seq))
         if waiter is not None and waiter.forward == rejected.number:
-            self._tell(
+            self._send_rejection(
                 WriteRejected(
                     rejected.writer,
                     rejected.first_seq,
@@ -204,7 +204,7 @@ class Writes:
                 )
             )
 
-    def _tell(self, rejected: WriteRejected) -> None:
+    def _send_rejection(self, rejected: WriteRejected) -> None:
         waiter = self._waiters.pop((rejected.writer, rejected.first_seq), None)
         if waiter is not None:
             self.failed += 1

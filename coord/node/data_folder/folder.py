@@ -12,8 +12,8 @@ import attrs
 from msgspec.structs import replace as replace_fields
 
 from coord.config import member_id
-from coord.node.data_folder.restoring import begin_log, forget_seed
-from coord.node.data_folder.starting import identity_of, take_folder
+from coord.node.data_folder.restore import begin_log, forget_seed
+from coord.node.data_folder.startup import identity_of, take_folder
 from coord.node.settings import NodeSettings
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Membership
@@ -35,7 +35,7 @@ class Folder:
         derived: Identity | None = None,
         first_members: Mapping[str, str] | None = None,
     ) -> None:
-        """Lock and read the folder; see coord.node.data_folder.starting.take_folder."""
+        """Lock and read the folder; see coord.node.data_folder.startup.take_folder."""
         self._disk = disk
         self.origin = take_folder(disk, name, token, derived, first_members or {})
         """The stored identity of the member."""
@@ -46,8 +46,8 @@ class Folder:
         return self.origin.cluster != 0
 
     def join(self, origin: Origin) -> None:
-        """Store the cluster of the member, from coord.node.membership.arrival."""
-        self._keep(origin)
+        """Store the cluster of the member, from coord.node.membership.bootstrap."""
+        self._save_origin(origin)
 
     def open(self, open_storage: Callable[[Identity], S]) -> S:
         """Open the log; create it at the first start.
@@ -65,7 +65,7 @@ class Folder:
             begin_log(self._disk, self.origin)
         storage = open_storage(identity_of(self.origin))
         if is_new:
-            self._keep(replace_fields(self.origin, is_ready=True))
+            self._save_origin(replace_fields(self.origin, is_ready=True))
         forget_seed(self._disk)
         return storage
 
@@ -105,8 +105,8 @@ class Folder:
 
     def end(self, reason: str) -> None:
         """Mark the folder as unusable for its member, with the reason for later starts."""
-        self._keep(replace_fields(self.origin, ended=reason))
+        self._save_origin(replace_fields(self.origin, ended=reason))
 
-    def _keep(self, origin: Origin) -> None:
+    def _save_origin(self, origin: Origin) -> None:
         write_origin(self._disk, origin)
         self.origin = origin

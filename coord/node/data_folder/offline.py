@@ -24,7 +24,7 @@ from coord.wal.disk import ReadOnlyDisk
 from coord.wal.identity import read_identity
 from coord.wal.image import LogImage
 from coord.wal.origin import Origin, read_origin
-from coord.wal.reading import read_log
+from coord.wal.reader import read_log
 from coord.wal.salvage import salvage
 from coord.wal.segment import segment_name, segment_numbers
 from coord.wal.snapshot_files import open_chunks

@@ -20,7 +20,7 @@ from coord.raft.messages import (
     ReadIndexReply,
     ReadReady,
     Role,
-    Standing,
+    SoftState,
 )
 from coord.transport.base import PeerTransport
 from coord.wal.interfaces import Storage
@@ -35,10 +35,10 @@ class Consensus:
         """Committed entries to apply, in order, each exactly once."""
         self.reads: list[ReadReady] = []
         """Read indexes that were confirmed or failed since the last check."""
-        self.standing = Standing(core.role, NodeId(core.leader), Term(core.term))
+        self.soft_state = SoftState(core.role, NodeId(core.leader), Term(core.term))
         self.leads = core.role is Role.LEADER
         """Whether this node considers itself the leader."""
-        self.standing_changed = False
+        self.soft_state_changed = False
         self.members_changed = False
         """Whether the member list has changed since the last check."""
         self.forgotten_after: LogIndex | None = None
@@ -51,14 +51,16 @@ class Consensus:
         self._last_leader = NodeId(0)
         self.unfollowed: set[int] = set()
         """Followers whose clients wait for no changes, as far as they have told."""
-        self._news: dict[int, Commit] = {}  # by follower: the last commit index not sent yet
+        self._unsent_commits: dict[
+            int, Commit
+        ] = {}  # by follower: the last commit index not sent yet
         self._storage = storage
         self._peers = peers
 
     @property
     def serves(self) -> bool:
         """Whether this node is the leader and has applied all entries of earlier terms."""
-        return self.leads and self.serving_term == self.standing.term
+        return self.leads and self.serving_term == self.soft_state.term
 
     def step(self, event: Event) -> Proposed | None:
         """Pass an event to the core and carry out its effects.
@@ -73,7 +75,7 @@ class Consensus:
         effects = self.core.step(event)
         for message in effects.messages:
             if type(message) is Commit:
-                self._news[message.to] = message
+                self._unsent_commits[message.to] = message
             else:
                 self._send(message)
         if effects.write is not None:
@@ -86,9 +88,9 @@ class Consensus:
             if effects.standing.leader not in (0, self._last_leader):
                 self._last_leader = effects.standing.leader
                 self.leader_changes += 1
-            self.standing = effects.standing
+            self.soft_state = effects.standing
             self.leads = effects.standing.role is Role.LEADER
-            self.standing_changed = True
+            self.soft_state_changed = True
         if effects.membership is not None:
             self.members_changed = True
         if effects.forgotten_after is not None:
@@ -97,21 +99,21 @@ class Consensus:
             self._move_snapshots(effects)
         return effects.proposed
 
-    def send_news(self, *, to_all: bool = False) -> None:
+    def send_commits(self, *, to_all: bool = False) -> None:
         """Send the commit index to followers, after the answers to clients.
 
         An unfollowed one gets it with the next entries, or with `to_all`, at the next tick: each
         message takes longer to send than a write to apply.
         """
-        news = self._news
-        if not news:
+        commits = self._unsent_commits
+        if not commits:
             return
         if to_all or not self.leads:
-            now = list(news)
+            now = list(commits)
         else:
-            now = [node for node in news if node not in self.unfollowed]
+            now = [node for node in commits if node not in self.unfollowed]
         for node in now:
-            self._send(news.pop(node))
+            self._send(commits.pop(node))
 
     def _move_snapshots(self, effects: Effects) -> None:
         if effects.snapshot_wanted is not None:
@@ -122,10 +124,10 @@ class Consensus:
             self._storage.store_chunk(effects.chunk_received)
 
     def _send(self, message: Message) -> None:
-        if self._news:
+        if self._unsent_commits:
             if type(message) is Append and message.entries:
-                self._news.pop(message.to, None)  # it has a commit index at least as high
-            elif type(message) is ReadIndexReply and message.to in self._news:
-                self._send(self._news.pop(message.to))  # the read waits for it
+                self._unsent_commits.pop(message.to, None)  # it has a commit index at least as high
+            elif type(message) is ReadIndexReply and message.to in self._unsent_commits:
+                self._send(self._unsent_commits.pop(message.to))  # the read waits for it
         # Raft tolerates lost messages.
         self._peers.send(message.to, peer_frames.encode(message))

@@ -9,11 +9,11 @@ they must be able to answer.
 from collections.abc import Collection, Mapping
 
 from coord.node.peers import (
+    DEGRADATION_LEVEL,
     DIRECTORY_LEVEL,
     FEATURE_LEVEL,
-    TROUBLES_LEVEL,
+    Degradation,
     Introduce,
-    Trouble,
 )
 from coord.node.settings import NodeSettings
 from coord.protocol.requests import MemberStatus
@@ -28,10 +28,10 @@ class Directory:
     """The names and addresses of the members, as known to this node."""
 
     def __init__(self, settings: NodeSettings) -> None:
-        self._told = {
+        self._configured = {
             node: Member(node, name, address) for node, (name, address) in settings.members.items()
         }
-        self._members: dict[int, Member] = dict(self._told)
+        self._members: dict[int, Member] = dict(self._configured)
         # Peer addresses reported by members that differ from the list.
         self._moved: dict[int, str] = {}
         self.spoke_ms: dict[int, float] = {}
@@ -42,7 +42,7 @@ class Directory:
         self._etcd_urls: dict[int, tuple[str, ...]] = {}
         self._levels = {self._own: FEATURE_LEVEL}
         self._versions = {self._own: VERSION}
-        self.troubles: dict[int, Trouble] = {}
+        self.troubles: dict[int, Degradation] = {}
         """What the other members report."""
         self.endings: dict[int, str] = {}
         """Why members have ended, if they said so and have not returned."""
@@ -67,7 +67,8 @@ class Directory:
             self._members = {member.node: member for member in listed if member.node}
         else:
             self._members = {
-                node: self._told.get(node) or Member(node, "", "") for node in all_nodes(members)
+                node: self._configured.get(node) or Member(node, "", "")
+                for node in all_nodes(members)
             }
         for node in [node for node in self._clients if node not in self._members]:
             del self._clients[node]
@@ -113,9 +114,9 @@ class Directory:
         self.endings.pop(node, None)
         self._levels[node] = introduce.level
         self._versions[node] = introduce.version
-        self.troubles[node] = Trouble(introduce.troubles)
+        self.troubles[node] = Degradation(introduce.troubles)
         if introduce.is_spared or self.spared_by == node:
-            self._note_spared(node if introduce.is_spared else 0)
+            self._set_spared_by(node if introduce.is_spared else 0)
         if self._clients.get(node) != introduce.client_address:
             self._clients[node] = introduce.client_address
             self.edition += 1
@@ -124,15 +125,15 @@ class Directory:
             self._moved[node] = introduce.peer_address
         return has_moved
 
-    def _note_spared(self, leader: int) -> None:
+    def _set_spared_by(self, leader: int) -> None:
         if leader != self.spared_by:
             self.spared_by = leader
             self.edition += 1
 
-    def reports_troubles(self, node: int) -> bool | None:
+    def reports_degradation(self, node: int) -> bool | None:
         """Whether a member leaves its space alarm to the leader; None: it was not heard yet."""
         level = self._levels.get(node)
-        return None if level is None else level >= TROUBLES_LEVEL
+        return None if level is None else level >= DEGRADATION_LEVEL
 
     def set_etcd_urls(self, urls: tuple[str, ...]) -> None:
         """Note where clients of etcd reach the gateways beside this node."""
@@ -151,7 +152,7 @@ class Directory:
         return self._versions.get(node, "")
 
     @property
-    def has_heard_all(self) -> bool:
+    def all_introduced(self) -> bool:
         """Whether every member has introduced itself since this node started."""
         return self._levels.keys() >= self._members.keys()
 
@@ -167,7 +168,7 @@ class Directory:
         """Whether all members support an edition; None if that depends on some not heard yet."""
         if any(self._levels.get(node, level) < level for node in self._members):
             return False
-        return True if self.has_heard_all else None
+        return True if self.all_introduced else None
 
     def explain_outdated(self, names: Collection[str]) -> str:
         """Return what to do about the members in `outdated`; empty for none."""

@@ -3,13 +3,13 @@
 from collections.abc import Callable
 
 from coord.node.log.consensus import Consensus
+from coord.node.membership.degradation import DegradationDetector
 from coord.node.membership.directory import Directory
-from coord.node.membership.duties import Duties, describe
+from coord.node.membership.health_policy import HealthPolicy, describe
+from coord.node.membership.host_stats import HostStats
+from coord.node.membership.loop_latency import LoopLatency
 from coord.node.membership.members import Members
-from coord.node.membership.troubles import Troubles
-from coord.node.membership.turns import Turns
-from coord.node.membership.vitals import Vitals
-from coord.node.peers import FEATURE_LEVEL, PACKED_LEVEL, Introduce, Trouble, peer_frames
+from coord.node.peers import FEATURE_LEVEL, PACKED_LEVEL, Degradation, Introduce, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.replica import Replica
@@ -39,10 +39,10 @@ class Group:
     ) -> None:
         """Connect to the other members; see Node for `accepts` and `etcd_urls`."""
         self.directory = directory
-        self.duties = Duties(settings, consensus, directory, report)
+        self.duties = HealthPolicy(settings, consensus, directory, report)
         self.members = Members(settings, consensus, replica.applying, directory, peers, report)
-        self.vitals = Vitals()
-        self.turns = Turns()
+        self.vitals = HostStats()
+        self.turns = LoopLatency()
         self.is_watched = False
         """Whether clients of this node wait for changes; set before tick() and follow()."""
         self._settings = settings
@@ -53,9 +53,9 @@ class Group:
         self._report = report
         self._accepts = accepts
         self._etcd_urls = etcd_urls
-        self._troubles = Troubles(settings)
-        self._troubles_told = self._troubles.now
-        self._is_watched_told = False
+        self._degradation = DegradationDetector(settings)
+        self._announced_degradation = self._degradation.now
+        self._announced_is_watched = False
 
     def follow(self) -> None:
         """Act on a new member list, and tell the others at once what they must know."""
@@ -66,13 +66,13 @@ class Group:
             self._introduce()
         if consensus.forgotten_after is not None:
             self.members.forgot(consensus.forgotten_after)
-        if self.is_watched and not self._is_watched_told:
+        if self.is_watched and not self._announced_is_watched:
             self._introduce()
 
     def tick(self, before: int, ticks: int, now_ms: float) -> None:
         """Do the periodic work; the node's count of ticks has grown from `before` to `ticks`."""
-        self._heed_troubles(now_ms)
-        every = _INTRODUCE_TICKS if self.directory.has_heard_all else _MEET_TICKS
+        self._check_health(now_ms)
+        every = _INTRODUCE_TICKS if self.directory.all_introduced else _MEET_TICKS
         is_due = before == 0 or before // every != ticks // every
         if is_due or self.directory.etcd_urls(self._settings.node) != self._etcd_urls():
             self._introduce()
@@ -85,35 +85,35 @@ class Group:
         consensus, directory = self._consensus, self.directory
         if consensus.serves:
             short = self.duties.short_of_space
-            alarm = chores.alarm_to_set(store, short, directory.reports_troubles, now_ms)
+            alarm = chores.alarm_to_set(store, short, directory.reports_degradation, now_ms)
             if alarm is not None or not store.alarms:
                 return alarm
             followers = {int(peer.node): peer.is_active for peer in consensus.core.followers}
             return chores.alarm_to_lift(store, followers, now_ms)
-        if directory.reports_troubles(consensus.standing.leader) is False:
+        if directory.reports_degradation(consensus.soft_state.leader) is False:
             return chores.alarm_due(store, self.vitals.free_bytes, now_ms)
         return None
 
-    def _heed_troubles(self, now_ms: float) -> None:
+    def _check_health(self, now_ms: float) -> None:
         """Notice the troubles of this member, tell the others, and step back if necessary."""
-        troubles, vitals, core = self._troubles, self.vitals, self._consensus.core
+        troubles, vitals, core = self._degradation, self.vitals, self._consensus.core
         if self._replica.chores.space_check_due(now_ms):
             free_bytes = self._storage.free_bytes()
             self._storage.check()
-            vitals.note(now_ms, free_bytes)
-            vitals.note_store(self._replica.applying.store, now_ms)
+            vitals.sample(now_ms, free_bytes)
+            vitals.record_store(self._replica.applying.store, now_ms)
             machine = vitals.machine()
-            troubles.note_memory(machine.memory_bytes, machine.memory_left_bytes)
-            troubles.note_links(core.membership, vitals.links.lossy, now_ms)
-            troubles.note_space(free_bytes)
-            self._replica.saving.is_short_of_space = Trouble.LOW_SPACE in troubles.now
-        troubles.note_writes(*core.writes, now_ms)
-        troubles.note_connections(self._accepts(), now_ms)
+            troubles.check_memory(machine.memory_bytes, machine.memory_left_bytes)
+            troubles.check_links(core.membership, vitals.links.lossy, now_ms)
+            troubles.check_space(free_bytes)
+            self._replica.saving.is_short_of_space = Degradation.LOW_SPACE in troubles.now
+        troubles.check_writes(*core.writes, now_ms)
+        troubles.check_connections(self._accepts(), now_ms)
         lagging = self.duties.lagging
-        self.duties.look(troubles.now, now_ms)
-        if troubles.now != self._troubles_told:
-            self._troubles_told = troubles.now
-            vitals.note_troubles(troubles.now, now_ms)
+        self.duties.evaluate(troubles.now, now_ms)
+        if troubles.now != self._announced_degradation:
+            self._announced_degradation = troubles.now
+            vitals.record_degradation(troubles.now, now_ms)
             fields = {
                 "now": describe(troubles.now) or "none",
                 "data_dir": vitals.machine().data_dir,
@@ -125,14 +125,14 @@ class Group:
 
     def _introduce(self) -> None:
         own = self._settings
-        self._is_watched_told = self.is_watched
+        self._announced_is_watched = self.is_watched
         etcd_urls = self._etcd_urls()
         self.directory.set_etcd_urls(etcd_urls)
         for peer in (*sorted(self.directory.members), *self.members.searched):
             if peer != own.node:
                 frame = Introduce(
-                    own.cluster, max(peer, 0), own.node, self._consensus.standing.term, own.name,
+                    own.cluster, max(peer, 0), own.node, self._consensus.soft_state.term, own.name,
                     own.client_address, own.peer_address, FEATURE_LEVEL, VERSION,
-                    self.is_watched, self._troubles.now, peer in self.duties.lagging, etcd_urls,
+                    self.is_watched, self._degradation.now, peer in self.duties.lagging, etcd_urls,
                 )  # fmt: skip
                 self._peers.send(peer, peer_frames.encode(frame))

@@ -1,7 +1,7 @@
 """Tracks the member list on each node, and changes it on the leader.
 
 A change is one log entry with the complete new list, from member_changes.py. A new member first
-contacts the others (arrival.py), becomes a learner, and votes once it has caught up. Removed
+contacts the others (bootstrap.py), becomes a learner, and votes once it has caught up. Removed
 members, and nodes of other clusters, are informed when they send a message.
 """
 
@@ -13,24 +13,24 @@ from coord.errors import CoordError, ErrorCode, error_from
 from coord.node.log.consensus import Consensus
 from coord.node.log.reads import WaitingRead
 from coord.node.membership import member_changes
-from coord.node.membership.callers import Callers
 from coord.node.membership.directory import Directory
 from coord.node.membership.member_changes import Health
-from coord.node.membership.silence import Silence
+from coord.node.membership.non_members import NonMembers
+from coord.node.membership.silence import SilenceLog
 from coord.node.peers import (
-    Dismissal,
-    Ending,
+    ExitNotice,
     Introduce,
-    Knock,
-    KnockAnswer,
-    KnockReply,
+    JoinDecision,
+    JoinReply,
+    JoinRequest,
     NodeFrame,
+    NotAMember,
     peer_frames,
 )
 from coord.node.refusals import refusal_of
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
-from coord.node.state.applying import Applying
+from coord.node.state.applier import Applier
 from coord.protocol.ids import LogIndex
 from coord.protocol.requests import (
     Caller,
@@ -49,7 +49,7 @@ from coord.transport.base import PeerTransport, TransportError
 _GUEST_MS = 10_000.0  # how long a link to a non-member is kept after an answer
 _GUESTS_MAX = 16
 # Interval between checks of learners; one that had everything at the last check has caught up.
-_LOOK_MS = 100.0
+_CHECK_MS = 100.0
 _CHANGE_MS = 10_000.0
 
 
@@ -71,18 +71,18 @@ class Members:
         self,
         settings: NodeSettings,
         consensus: Consensus,
-        applying: Applying,
+        applying: Applier,
         directory: Directory,
         peers: PeerTransport,
         report: Report,
     ) -> None:
         self.departure = ""
         """Why this node must exit and never return; normally empty."""
-        self.callers = Callers()
+        self.callers = NonMembers()
         """Nodes that wrongly consider themselves members, or that want to join."""
         self._settings = settings
         self._consensus = consensus
-        self._applying = applying
+        self._applier = applying
         self._directory = directory
         self._peers = peers
         self._report = report
@@ -97,12 +97,12 @@ class Members:
         self._since_ms: dict[tuple[int, str, bool], float] = {}  # by member, and whether it votes
         self._patience_ms = settings.election_ticks * settings.tick_ms
         # After this, no dead member counts as alive.
-        self._silence_ms = 2 * (self._patience_ms + _LOOK_MS)
+        self._silence_ms = 2 * (self._patience_ms + _CHECK_MS)
         self._held: dict[int, int] = {}  # by learner: the commit index at the last check
-        self._look_at_ms = 0.0
-        self._silence = Silence(int(settings.node), settings.tick_ms, report)
-        self._standing = consensus.standing.role, consensus.standing.leader
-        self.standing_since_ms = 0.0
+        self._check_at_ms = 0.0
+        self._silence = SilenceLog(int(settings.node), settings.tick_ms, report)
+        self._role_and_leader = consensus.soft_state.role, consensus.soft_state.leader
+        self.role_since_ms = 0.0
         """Since when this node has had its role and its leader, or none."""
         self.follow()
 
@@ -117,7 +117,7 @@ class Members:
         own = int(self._settings.node)
         addresses = {node: address for node, (address, _) in self._guests.items()}
         # A leader that removes itself still needs the acknowledgements of the others.
-        leaving = self._applying.membership.directory
+        leaving = self._applier.membership.directory
         addresses |= {member.node: member.address for member in leaving if member.node}
         addresses |= self._directory.peer_addresses
         addresses.pop(own, None)
@@ -129,35 +129,35 @@ class Members:
 
     def _search(self, known: Set[str]) -> dict[int, str]:
         """Without a leader, return the addresses of the start options that are not in the list."""
-        told: Iterable[str] = self._settings.told_addresses
-        if self._consensus.standing.leader:
-            told = ()
-        unknown = [each for each in told if each not in (*known, self._settings.peer_address)]
+        configured: Iterable[str] = self._settings.told_addresses
+        if self._consensus.soft_state.leader:
+            configured = ()
+        unknown = [each for each in configured if each not in (*known, self._settings.peer_address)]
         found = {-number: address for number, address in enumerate(unknown, 1)}
         self.searched = tuple(found)
         return found
 
     def tick(self, now_ms: float) -> None:
         """Do periodic work: drop old links, promote learners, notice the removal of this node."""
-        if now_ms < self._look_at_ms:
+        if now_ms < self._check_at_ms:
             return
-        self._look_at_ms = now_ms + _LOOK_MS
-        standing = self._consensus.standing.role, self._consensus.standing.leader
-        if standing != self._standing or not self.standing_since_ms:
-            self._standing, self.standing_since_ms = standing, now_ms
+        self._check_at_ms = now_ms + _CHECK_MS
+        current = self._consensus.soft_state.role, self._consensus.soft_state.leader
+        if current != self._role_and_leader or not self.role_since_ms:
+            self._role_and_leader, self.role_since_ms = current, now_ms
         late = [node for node, (_, until_ms) in self._guests.items() if until_ms <= now_ms]
         if late:
             for node in late:
                 del self._guests[node]
             self._connect()
-        if self.searched and self._consensus.standing.leader:
+        if self.searched and self._consensus.soft_state.leader:
             self._connect()
-        self._silence.look(self._directory.members, self._directory.spoke_ms, now_ms)
+        self._silence.check(self._directory.members, self._directory.spoke_ms, now_ms)
         own = int(self._settings.node)
-        if any(member.node == own for member in self._applying.membership.removed):
+        if any(member.node == own for member in self._applier.membership.removed):
             self._depart_removed()
         elif self._consensus.serves:
-            self._note_health(now_ms)
+            self._record_health(now_ms)
             self._lead(now_ms)
         else:
             self._led_since_ms = now_ms
@@ -180,7 +180,7 @@ class Members:
 
     # --- leading ----------------------------------------------------------------------------
 
-    def _note_health(self, now_ms: float) -> None:
+    def _record_health(self, now_ms: float) -> None:
         for progress in self._consensus.core.followers:
             if progress.is_active:
                 self._heard_ms[progress.node] = now_ms
@@ -221,7 +221,7 @@ class Members:
                 return
         self._since_ms = {
             key: self._since_ms.get(key, now_ms)
-            for key in (_standing(member, members) for member in members.directory)
+            for key in (_identity_and_vote(member, members) for member in members.directory)
         }
         health = self._health(now_ms)
         commit = int(self._consensus.core.commit)
@@ -256,13 +256,13 @@ class Members:
         if not self._consensus.serves:
             return ErrorReply(ErrorCode.NOT_LEADER, "ask the leader")
         core, directory = self._consensus.core, self._directory
-        members = self._applying.membership
+        members = self._applier.membership
         progress = {each.node: each for each in core.followers}
-        told = list(members.directory) or [
+        configured = list(members.directory) or [
             directory.members[n] for n in all_nodes(members) if n in directory.members
         ]
         states = []
-        for member in told:
+        for member in configured:
             node = member.node
             role, behind, silent_ms, receives_snapshot = "expected", 0, -1, False
             if node == self._settings.node:
@@ -274,7 +274,7 @@ class Members:
                 if follower := progress.get(node):  # not one whose removal is under way
                     behind = int(core.last_index) - follower.match
                     receives_snapshot = follower.state is ProgressState.SNAPSHOT
-            since_ms = self._since_ms.get(_standing(member, members))
+            since_ms = self._since_ms.get(_identity_and_vote(member, members))
             states.append(
                 MemberState(
                     node, member.name, member.address, directory.client_address(node), role,
@@ -309,7 +309,7 @@ class Members:
                 return ErrorReply(ErrorCode.TOO_MANY_REQUESTS, detail)
             return refusal_of(error)
         if wanted == members:
-            if members == self._applying.membership:
+            if members == self._applier.membership:
                 return self.listed(now_ms)
             # The change may still be lost with this leader, like one that is proposed now.
             core = self._consensus.core
@@ -350,8 +350,10 @@ class Members:
         outdated = [name for name in self._directory.outdated() if name != leaving]
         if outdated:
             raise error_from(ErrorCode.MEMBERS_TOO_OLD, self._directory.explain_outdated(outdated))
-        told = self._directory.members
-        return member_changes.with_directory(members, [told[node] for node in all_nodes(members)])
+        configured = self._directory.members
+        return member_changes.with_directory(
+            members, [configured[node] for node in all_nodes(members)]
+        )
 
     def settled(self, now_ms: float) -> list[tuple[WaitingRead, Reply]]:
         """Return finished changes with their answers."""
@@ -359,14 +361,14 @@ class Members:
             return []
         done: list[tuple[WaitingRead, Reply]] = []
         going = []
-        standing = self._consensus.standing
+        current = self._consensus.soft_state
         for change in self._changes:
-            if self._applying.index >= change.index and self._is_in_force(change):
+            if self._applier.index >= change.index and self._is_in_force(change):
                 reply = self.listed(now_ms)
                 if isinstance(reply, ErrorReply):  # this leader itself was removed
                     reply = MembersReply(int(self._settings.cluster), _plain(change.wanted))
                 done.append((change.read, reply))
-            elif standing.term != change.term or change.until_ms <= now_ms:
+            elif current.term != change.term or change.until_ms <= now_ms:
                 # Repeated at the next leader, a completed change has no further effect.
                 refusal = ErrorReply(ErrorCode.NOT_LEADER, "the leader changed meanwhile")
                 done.append((change.read, refusal))
@@ -377,29 +379,29 @@ class Members:
 
     def _is_in_force(self, change: _Change) -> bool:
         # Later lists are based on this one, unless another leader never had it.
-        leads_on = self._consensus.standing.term == change.term
-        return leads_on or self._applying.membership == change.wanted
+        leads_on = self._consensus.soft_state.term == change.term
+        return leads_on or self._applier.membership == change.wanted
 
     # --- at the door ------------------------------------------------------------------------
 
-    def hear(self, frame: NodeFrame, now_ms: float) -> None:
+    def on_peer_frame(self, frame: NodeFrame, now_ms: float) -> None:
         """Handle a message about membership."""
         if isinstance(frame, Introduce):
-            self._hear_introduction(frame, now_ms)
-        elif isinstance(frame, Knock):
-            self._hear_knock(frame, now_ms)
-        elif isinstance(frame, Dismissal):
-            self._hear_dismissal(frame, now_ms)
-        elif isinstance(frame, Ending) and frame.cluster == self._settings.cluster:
-            self._hear_ending(frame)
+            self._on_introduction(frame, now_ms)
+        elif isinstance(frame, JoinRequest):
+            self._on_join_request(frame, now_ms)
+        elif isinstance(frame, NotAMember):
+            self._on_not_a_member(frame, now_ms)
+        elif isinstance(frame, ExitNotice) and frame.cluster == self._settings.cluster:
+            self._on_exit_notice(frame)
 
-    def _hear_ending(self, frame: Ending) -> None:
+    def _on_exit_notice(self, frame: ExitNotice) -> None:
         if frame.sender in self._directory.members:
             self._directory.endings[frame.sender] = frame.reason
             name = self._directory.name_of(frame.sender)
             self._report("member has ended", {"member": name, "reason": frame.reason})
 
-    def _hear_introduction(self, frame: Introduce, now_ms: float) -> None:
+    def _on_introduction(self, frame: Introduce, now_ms: float) -> None:
         own = self._settings
         is_foreign = frame.cluster != own.cluster
         if not is_foreign and frame.sender in self._directory.members:
@@ -410,112 +412,112 @@ class Members:
             return
         if not frame.peer_address:
             return
-        removed = {member.node for member in self._applying.membership.removed}
+        removed = {member.node for member in self._applier.membership.removed}
         if not is_foreign and frame.sender not in removed:
             # Probably a member that is added later in the log, perhaps the leader.
             self._invite(frame.sender, frame.peer_address, now_ms)
             return
         if is_foreign:
-            self._note_stranger(Caller(frame.name, frame.peer_address, frame.cluster), now_ms)
-        dismissal = Dismissal(
-            own.cluster, frame.sender, own.node, self._consensus.standing.term, not is_foreign,
+            self._record_non_member(Caller(frame.name, frame.peer_address, frame.cluster), now_ms)
+        dismissal = NotAMember(
+            own.cluster, frame.sender, own.node, self._consensus.soft_state.term, not is_foreign,
             own.name,
         )  # fmt: skip
         self._answer(frame.sender, frame.peer_address, dismissal, now_ms)
 
-    def _note_stranger(self, caller: Caller, now_ms: float) -> None:
-        if self.callers.note(caller, now_ms):
+    def _record_non_member(self, caller: Caller, now_ms: float) -> None:
+        if self.callers.record(caller, now_ms):
             its, own = f"{caller.cluster:x}", f"{self._settings.cluster:x}"
             fields = {"member": caller.name, "its": its, "own": own}
             self._report("a member belongs to another cluster", fields)
 
-    def _hear_dismissal(self, frame: Dismissal, now_ms: float) -> None:
+    def _on_not_a_member(self, frame: NotAMember, now_ms: float) -> None:
         if frame.to != self._settings.node:
             return
         if frame.cluster != self._settings.cluster:
             members = self._directory.members.values()
             address = next((each.address for each in members if each.name == frame.name), "")
-            self._note_stranger(Caller(frame.name, address, frame.cluster), now_ms)
+            self._record_non_member(Caller(frame.name, address, frame.cluster), now_ms)
         elif frame.is_removed and frame.sender in self._directory.members:
             self._depart_removed()
 
-    def _hear_knock(self, knock: Knock, now_ms: float) -> None:
-        verdict, detail = self._judge(knock, now_ms)
+    def _on_join_request(self, request: JoinRequest, now_ms: float) -> None:
+        verdict, detail = self._judge(request, now_ms)
         members = self._consensus.core.membership
         founders = self._settings.founders
-        is_founder = any(member.node == knock.sender for member in founders)
+        is_founder = any(member.node == request.sender for member in founders)
         if is_founder:
-            verdict, detail = KnockAnswer.WELCOME, ""
-        is_refused = verdict in (KnockAnswer.REFUSED, KnockAnswer.DOUBTED)
-        if verdict is KnockAnswer.WELCOME:
-            self.callers.forget(knock.name)
+            verdict, detail = JoinDecision.WELCOME, ""
+        is_refused = verdict in (JoinDecision.REFUSED, JoinDecision.DOUBTED)
+        if verdict is JoinDecision.WELCOME:
+            self.callers.forget(request.name)
         # Other members only answer that the leader decides.
         elif is_refused or self._consensus.serves:
-            caller = Caller(knock.name, knock.address, 0, detail, is_refused)
-            self.callers.note(caller, now_ms)
-        told = founders if is_founder else members.directory
-        reply = KnockReply(
-            self._settings.cluster, knock.sender, self._settings.node,
-            self._consensus.standing.term, verdict, detail, is_founder, tuple(told),
+            caller = Caller(request.name, request.address, 0, detail, is_refused)
+            self.callers.record(caller, now_ms)
+        configured = founders if is_founder else members.directory
+        reply = JoinReply(
+            self._settings.cluster, request.sender, self._settings.node,
+            self._consensus.soft_state.term, verdict, detail, is_founder, tuple(configured),
             self._settings.lineage,
         )  # fmt: skip
-        self._answer(knock.sender, knock.address, reply, now_ms)
+        self._answer(request.sender, request.address, reply, now_ms)
 
-    def _judge(self, knock: Knock, now_ms: float) -> tuple[KnockAnswer, str]:
+    def _judge(self, request: JoinRequest, now_ms: float) -> tuple[JoinDecision, str]:
         """Decide about a node that is no initial member; only the leader accepts and refuses."""
-        if knock.token != self._settings.token:
-            return KnockAnswer.REFUSED, (
+        if request.token != self._settings.token:
+            return JoinDecision.REFUSED, (
                 f"{self._settings.name} belongs to a cluster with another --cluster-token"
             )
-        applied = self._applying.membership
-        if knock.sender in all_nodes(applied):
-            return KnockAnswer.WELCOME, ""
+        applied = self._applier.membership
+        if request.sender in all_nodes(applied):
+            return JoinDecision.WELCOME, ""
         members = self._consensus.core.membership
         known = {member.name: member for member in self._directory.members.values()}
         known |= {member.name: member for member in members.directory}
-        held = known.get(knock.name)
+        held = known.get(request.name)
         if not self._consensus.serves:
-            if self._consensus.standing.leader or held is None or not held.node:
-                return KnockAnswer.WAIT, "a word of the leader"
+            if self._consensus.soft_state.leader or held is None or not held.node:
+                return JoinDecision.WAIT, "a word of the leader"
             if held.node == self._settings.node:
-                return KnockAnswer.DOUBTED, _name_in_use(held)
-            return KnockAnswer.DOUBTED, _data_lost(held)
-        if knock.sender in all_nodes(members):
-            return KnockAnswer.WAIT, "the change to be committed"
+                return JoinDecision.DOUBTED, _name_in_use(held)
+            return JoinDecision.DOUBTED, _data_lost(held)
+        if request.sender in all_nodes(members):
+            return JoinDecision.WAIT, "the change to be committed"
         if held is not None and held.node:
-            return self._refuse_namesake(held, knock.sender, now_ms)
-        if held is None and knock.first_names:
-            return KnockAnswer.REFUSED, (
-                f"this cluster is already running and has no member {knock.name}: start "
-                f"it with --join, or run `coord member add {knock.name} {knock.address}` "
+            return self._refuse_namesake(held, request.sender, now_ms)
+        if held is None and request.first_names:
+            return JoinDecision.REFUSED, (
+                f"this cluster is already running and has no member {request.name}: start "
+                f"it with --join, or run `coord member add {request.name} {request.address}` "
                 "first"
             )
-        return self._admit(knock, held)
+        return self._admit(request, held)
 
-    def _refuse_namesake(self, held: Member, asker: int, now_ms: float) -> tuple[KnockAnswer, str]:
+    def _refuse_namesake(self, held: Member, asker: int, now_ms: float) -> tuple[JoinDecision, str]:
         """Refuse a new node with the name of a member, which either runs or has lost its data."""
         if held.node != self._settings.node:
             if not self._knows_health(now_ms):
-                return KnockAnswer.WAIT, f"the leader, which has just changed, to hear {held.name}"
+                return JoinDecision.WAIT, f"the leader, which has just changed, to hear {held.name}"
             if held.node not in self._health(now_ms).alive:
-                return KnockAnswer.REFUSED, _data_lost(held)
+                return JoinDecision.REFUSED, _data_lost(held)
             if not self._still_lives(held.name, asker, now_ms):
-                return KnockAnswer.WAIT, f"the leader to know whether another {held.name} runs"
-        return KnockAnswer.REFUSED, _name_in_use(held)
+                return JoinDecision.WAIT, f"the leader to know whether another {held.name} runs"
+        return JoinDecision.REFUSED, _name_in_use(held)
 
-    def _admit(self, knock: Knock, expected: Member | None) -> tuple[KnockAnswer, str]:
-        is_observer = knock.is_observer or (expected is not None and expected.is_observer)
-        newcomer = Member(knock.sender, knock.name, knock.address, is_observer)
-        op = ChangeMembers(MemberAct.ADD, knock.name)
+    def _admit(self, request: JoinRequest, expected: Member | None) -> tuple[JoinDecision, str]:
+        is_observer = request.is_observer or (expected is not None and expected.is_observer)
+        newcomer = Member(request.sender, request.name, request.address, is_observer)
+        op = ChangeMembers(MemberAct.ADD, request.name)
         try:
             members = self._with_directory(self._consensus.core.membership, op)
             wanted = member_changes.admit(members, newcomer)
         except CoordError as error:
             is_final = error.code in (ErrorCode.ADDRESS_EXISTS, ErrorCode.MEMBERS_TOO_OLD)
-            return (KnockAnswer.REFUSED if is_final else KnockAnswer.WAIT), str(error)
+            return (JoinDecision.REFUSED if is_final else JoinDecision.WAIT), str(error)
         if self._propose(wanted) is not None:
-            self._report("member joins", {"member": knock.name, "address": knock.address})
-        return KnockAnswer.WAIT, "the change to be committed"
+            self._report("member joins", {"member": request.name, "address": request.address})
+        return JoinDecision.WAIT, "the change to be committed"
 
     def _answer(self, node: int, address: str, frame: NodeFrame, now_ms: float) -> None:
         """Answer a node that may not be a member. Connecting takes a moment; it will ask again."""
@@ -548,7 +550,7 @@ def _data_lost(held: Member) -> str:
     )
 
 
-def _standing(member: Member, members: Membership) -> tuple[int, str, bool]:
+def _identity_and_vote(member: Member, members: Membership) -> tuple[int, str, bool]:
     return member.node, member.name, member.node in members.voters
 
 

@@ -28,7 +28,7 @@ class PeerLinks:
         """The members to which packets were lost in the last seconds."""
         self._samples: deque[tuple[float, dict[int, TcpCounts]]] = deque()
 
-    def note(self, now_ms: float) -> None:
+    def sample(self, now_ms: float) -> None:
         """Take a sample of the counts, if it is time."""
         if self._samples and now_ms - self._samples[-1][0] < _SAMPLE_MS:
             return
@@ -59,21 +59,21 @@ class PeerLinks:
             now_ms: the time now.
         """
         links = self.read()
-        told = []
+        statuses = []
         for node in sorted(members):
             silent_ms = round(now_ms - spoke_ms[node]) if node in spoke_ms else -1
             link = links.get(node)
             if link is None:
-                told.append(PeerStatus(node, silent_ms))
+                statuses.append(PeerStatus(node, silent_ms))
                 continue
             counts = link.counts
-            told.append(
+            statuses.append(
                 PeerStatus(
                     node, silent_ms, link.is_up, round(link.since_ms), link.fault,
                     round(counts.round_trip_ms, 3), round(self.resent_share(node, counts), 3),
                 )
             )  # fmt: skip
-        return tuple(told)
+        return tuple(statuses)
 
 
 def _share(before: TcpCounts, now: TcpCounts) -> float:

@@ -9,7 +9,7 @@ SILENT_TICKS = 250  # members introduce themselves every 50 ticks
 _PAUSE_TICKS = 50
 
 
-class Silence:
+class SilenceLog:
     """The members that were logged as silent."""
 
     def __init__(self, own: int, tick_ms: float, report: Report) -> None:
@@ -18,10 +18,10 @@ class Silence:
         self._silent_ms = SILENT_TICKS * tick_ms
         self._pause_ms = _PAUSE_TICKS * tick_ms
         self._known_ms: dict[int, float] = {}  # since when a member is expected to be heard
-        self._looked_ms = 0.0
+        self._checked_ms = 0.0
         self._silent: dict[int, str] = {}
 
-    def look(
+    def check(
         self, members: Mapping[int, Member], spoke_ms: Mapping[int, float], now_ms: float
     ) -> None:
         """Log changes; call this several times per second.
@@ -31,9 +31,9 @@ class Silence:
             spoke_ms: when each was last heard from.
             now_ms: the time now.
         """
-        if now_ms - self._looked_ms > self._pause_ms:
+        if now_ms - self._checked_ms > self._pause_ms:
             self._known_ms.clear()  # this process was suspended and could not hear anybody
-        self._looked_ms = now_ms
+        self._checked_ms = now_ms
         for node, member in members.items():
             known_ms = self._known_ms.setdefault(node, now_ms)
             if node == self._own:

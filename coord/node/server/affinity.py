@@ -71,11 +71,11 @@ class Affinity:
         """
         if not _CAN_PIN:
             return
-        self._seen = _look(now_ms)
+        self._seen = _sample_usage(now_ms)
         try:
             self._allowed = frozenset(_allowed_now())
         except OSError as error:
-            self._note_refusal(error)
+            self._report_refusal(error)
             return
         if len(self._allowed) > 1 and not looks_first:
             # The load is not known yet, so just spread over the processors. The first one comes
@@ -86,7 +86,7 @@ class Affinity:
         """Every few seconds, leave a busy processor, or claim an idle one."""
         if len(self._allowed) < 2 or now_ms < self._seen.at_ms + _CHECK_MS:
             return
-        before, self._seen = self._seen, _look(now_ms)
+        before, self._seen = self._seen, _sample_usage(now_ms)
         idle = self._seen.idle_shares_since(before)
         if self._cpu is None:
             self._is_calm = self._settle(idle)
@@ -96,7 +96,7 @@ class Affinity:
         if others > _CROWDED_SHARE or self._was_moved():
             self._is_calm = self._settle(idle)
             if not self._is_calm:
-                self._let_go()
+                self._unpin()
 
     def _was_moved(self) -> bool:
         """Whether the system no longer allows the processor, as after limiting a container."""
@@ -118,11 +118,11 @@ class Affinity:
                 self._claim, self._cpu = claim, cpu
                 if self._pin(frozenset((cpu,))):
                     return True
-                self._let_go()  # some threads may be pinned
+                self._unpin()  # some threads may be pinned
                 return False
         return False
 
-    def _let_go(self) -> None:
+    def _unpin(self) -> None:
         self._drop_claim()
         self._pin(self._allowed)
 
@@ -144,11 +144,11 @@ class Affinity:
         try:
             _pin_all(cpus)
         except OSError as error:
-            self._note_refusal(error)
+            self._report_refusal(error)
             return False
         return True
 
-    def _note_refusal(self, error: OSError) -> None:
+    def _report_refusal(self, error: OSError) -> None:
         if not self._is_refused:
             self._is_refused = True
             self._on_refused(error)
@@ -184,7 +184,7 @@ class _Usage:
         return 1.0 - self.idle_shares_since(before).get(cpu, 1.0) - own
 
 
-def _look(now_ms: float) -> _Usage:
+def _sample_usage(now_ms: float) -> _Usage:
     return _Usage(now_ms, time.process_time_ns() / 1e6, _idle_ms())
 
 

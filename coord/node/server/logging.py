@@ -30,7 +30,7 @@ class _Lines:
 
     def msg(self, line: str) -> None:
         """Write one line."""
-        echo.say(f"{line}\n".encode(errors="backslashreplace"))
+        echo.write(f"{line}\n".encode(errors="backslashreplace"))
 
     debug = info = warning = error = critical = exception = msg
 

@@ -14,7 +14,7 @@ class RoundTrips:
         """Node id to the times of its answers."""
         return dict(self._by_peer)
 
-    def note(self, peer: int, took_ms: float) -> None:
+    def record(self, peer: int, took_ms: float) -> None:
         """Record an answer."""
         if peer not in self._by_peer:
             self._by_peer[peer] = Histogram(doubling(0.0001, 16))

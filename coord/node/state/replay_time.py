@@ -6,9 +6,9 @@ The size of the log does not tell: a byte of jobs takes several times as long as
 from coord.store.footprint import Footprint
 
 BUSY_OPERATIONS_MS = 5  # reads, writes and events; not all of them take time to apply
-_LOOK_MS = 1_000.0
+_SAMPLE_MS = 1_000.0
 _QUIET_SHARE = 0.1  # of the time spent on applying entries, below which a member has time to spare
-_QUIET_LOOKS = 5  # in a row: a snapshot in a short lull would slow down the next load
+_QUIET_SAMPLES = 5  # in a row: a snapshot in a short lull would slow down the next load
 _PAUSES = 5  # a snapshot follows the last one only after so many times its own duration
 _BUSY_GAIN = 25  # on a busy member, it must also save a restart so many times its processor time
 
@@ -22,26 +22,26 @@ class ReplayTime:
         self._limit_ms = limit_ms
         self._now_ms = 0.0
         self._since_ms: float | None = None
-        self._looked = (0.0, 0.0)  # when, and `spent_ms` then
+        self._last_sample = (0.0, 0.0)  # when, and `spent_ms` then
         self._operations = 0  # at that look
-        self._quiet_looks = 0
+        self._quiet_samples = 0
         self._took_ms = 0.0  # the last snapshot, which a slow disk makes longer than estimated
 
     def tick(self, now_ms: float, operations: int = 0) -> None:
         """Note the time, and how many reads, writes and events the member has served so far."""
         self._now_ms = now_ms
         if self._since_ms is None:
-            self._since_ms, self._looked = now_ms, (now_ms, 0.0)
-        looked_ms, spent_ms = self._looked
-        if now_ms - looked_ms >= _LOOK_MS:
-            is_quiet = self.spent_ms - spent_ms < _QUIET_SHARE * _LOOK_MS
-            is_quiet &= operations - self._operations < BUSY_OPERATIONS_MS * _LOOK_MS
-            self._quiet_looks = self._quiet_looks + 1 if is_quiet else 0
-            self._looked, self._operations = (now_ms, self.spent_ms), operations
+            self._since_ms, self._last_sample = now_ms, (now_ms, 0.0)
+        sampled_ms, spent_ms = self._last_sample
+        if now_ms - sampled_ms >= _SAMPLE_MS:
+            is_quiet = self.spent_ms - spent_ms < _QUIET_SHARE * _SAMPLE_MS
+            is_quiet &= operations - self._operations < BUSY_OPERATIONS_MS * _SAMPLE_MS
+            self._quiet_samples = self._quiet_samples + 1 if is_quiet else 0
+            self._last_sample, self._operations = (now_ms, self.spent_ms), operations
 
     def restart(self) -> None:
         """Note that a snapshot begins."""
-        self._looked = (self._now_ms, 0.0)
+        self._last_sample = (self._now_ms, 0.0)
         self._since_ms, self.spent_ms = self._now_ms, 0.0
 
     def ended(self, yielded_ms: float = 0.0) -> None:
@@ -54,6 +54,6 @@ class ReplayTime:
         if not 0 < self._limit_ms <= self.spent_ms or self._since_ms is None:
             return False
         cost_ms = footprint.snapshot_ms(is_packed)
-        if self._quiet_looks < _QUIET_LOOKS and self.spent_ms < _BUSY_GAIN * cost_ms:
+        if self._quiet_samples < _QUIET_SAMPLES and self.spent_ms < _BUSY_GAIN * cost_ms:
             return False
         return self._now_ms - self._since_ms >= _PAUSES * max(cost_ms, self._took_ms)

@@ -4,10 +4,10 @@ from coord.node.log.cluster_time import ClusterTime
 from coord.node.log.consensus import Consensus
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
-from coord.node.state.applying import Applying
-from coord.node.state.chores import Chores
-from coord.node.state.packing import PackingPace
-from coord.node.state.saving import Saving
+from coord.node.state.applier import Applier
+from coord.node.state.maintenance import Maintenance
+from coord.node.state.packing_pace import PackingPace
+from coord.node.state.snapshotter import Snapshotter
 from coord.process.clock import Clock
 from coord.protocol.ids import LogIndex
 from coord.raft.messages import Compacted, SnapshotAvailable, SnapshotMeta
@@ -15,7 +15,7 @@ from coord.wal.interfaces import SnapshotSaved, Storage
 
 _TIMED_TICKS = 5  # a longer iteration does not advance cluster time further
 _TIDY_ITEMS = 500
-_LOOK_REVISIONS = 50  # fewer can wait for a slow tick
+_CHECK_REVISIONS = 50  # fewer can wait for a slow tick
 
 
 class Replica:
@@ -26,13 +26,13 @@ class Replica:
         settings: NodeSettings,
         storage: Storage,
         consensus: Consensus,
-        applying: Applying,
+        applying: Applier,
         clock: Clock,
         report: Report,
     ) -> None:
         self.applying = applying
-        self.saving = Saving(settings, storage, storage.recovered.snapshot)
-        self.chores = Chores(settings)
+        self.saving = Snapshotter(settings, storage, storage.recovered.snapshot)
+        self.chores = Maintenance(settings)
         self.time = ClusterTime(_TIMED_TICKS * settings.tick_ms)
         self.time.restart(applying.store.time_ms, clock.now_ms())
         self._settings = settings
@@ -44,7 +44,7 @@ class Replica:
         recovered = storage.recovered.entries
         self._replayed_index = recovered[-1].index if recovered else 0
         self._compact_mark = LogIndex(0)
-        self._look_at_revision = 0
+        self._check_at_revision = 0
         self._operations = 0  # reads, events and writes until the last tick that looked
         self._more_to_tidy = False
         self._changes = applying.store.footprint.changes  # at the last tidying of the store
@@ -72,13 +72,13 @@ class Replica:
                 consensus.step(Compacted(self._compact_mark))
             self._compact_mark = applying.index
         if consensus.leads and not consensus.serves and self._has_caught_up():
-            consensus.serving_term = consensus.standing.term
+            consensus.serving_term = consensus.soft_state.term
             self.time.restart(applying.store.time_ms, now_ms)
             self.chores.start_afresh()
 
     def _has_caught_up(self) -> bool:
         """Whether all entries of earlier terms, and one of this term, are applied."""
-        is_own = self.applying.term == self._consensus.standing.term
+        is_own = self.applying.term == self._consensus.soft_state.term
         return is_own and not self._consensus.committed
 
     def tick(self, now_ms: float, is_slow: bool, served: int) -> None:
@@ -90,9 +90,9 @@ class Replica:
         applying = self.applying
         revision = applying.store.revision
         paces = self._packing.has_begun or self.saving.busy
-        if not is_slow and revision < self._look_at_revision and not paces:
+        if not is_slow and revision < self._check_at_revision and not paces:
             return
-        self._look_at_revision = revision + _LOOK_REVISIONS
+        self._check_at_revision = revision + _CHECK_REVISIONS
         before, self._operations = self._operations, served + applying.operations
         self.saving.replay.tick(now_ms, self._operations)
         self._packing.tick(applying.store, now_ms)
@@ -124,7 +124,7 @@ class Replica:
         self._changes = store.footprint.changes
         self._more_to_tidy = store.tidy(_TIDY_ITEMS + 2 * new)
 
-    def hear_saved(self, saved: SnapshotSaved) -> None:
+    def on_snapshot_saved(self, saved: SnapshotSaved) -> None:
         """Handle the storage's answer about a snapshot of this node."""
         self.saving.saved(saved)
         if saved.size_bytes == 0:

@@ -267,7 +267,7 @@ class SimClient:
             session.believed_until_ms = self._schedule.now_ms
 
         self.sessions.append(session)
-        self._core.keep(granted.lease, granted.ttl_ms, sent_ms, lose)
+        self._core.start_renewing(granted.lease, granted.ttl_ms, sent_ms, lose)
 
     def _end_sessions(self) -> None:
         for session in self.sessions:

@@ -12,7 +12,7 @@ from coord.node.data_folder.folder import Folder
 from coord.node.data_folder.repairs import replace_text
 from coord.node.data_folder.rescue import rescue_name
 from coord.node.driver import Node
-from coord.node.membership.arrival import Arrival, Newcomer
+from coord.node.membership.bootstrap import Bootstrap, JoinOptions
 from coord.node.settings import NodeSettings
 from coord.simulation.cluster.host import CannotStart, Host, Ports
 from coord.simulation.cluster.machine import WalMachine
@@ -40,7 +40,7 @@ class MemberHost(Host[Node, WalMachine]):
         **options: Any,
     ) -> None:
         super().__init__(*args, **options)
-        self.options: Newcomer | None = None
+        self.options: JoinOptions | None = None
         """The start options of the member; None: there is none."""
         self.clusters: list[int] = []
         """The members it joined or created the cluster with."""
@@ -53,7 +53,7 @@ class MemberHost(Host[Node, WalMachine]):
         self._ended = ended
         self._waits = waits
         self._folder: Folder | None = None
-        self._arrival: Arrival | None = None
+        self._arrival: Bootstrap | None = None
         self.machine.broken = self.crash
         self.machine.damaged = self._end_damaged
 
@@ -106,7 +106,7 @@ class MemberHost(Host[Node, WalMachine]):
             self._open(folder)
         else:
             draw = self._luck.randint
-            self._arrival = Arrival(options, folder.origin, peers, self.clock, draw, self._report)
+            self._arrival = Bootstrap(options, folder.origin, peers, self.clock, draw, self._report)
             self.wake()
 
     def _open(self, folder: Folder) -> None:
@@ -139,7 +139,7 @@ class MemberHost(Host[Node, WalMachine]):
         if self.process is not None and self.process.departure:
             self._finish(self.process.departure)
 
-    def _arrive(self, arrival: Arrival) -> None:
+    def _arrive(self, arrival: Bootstrap) -> None:
         if arrival.origin is None:
             try:
                 arrival.turn()

@@ -1,14 +1,14 @@
 """Converts the settings of a run to those of the in-memory network."""
 
 from coord.simulation.cluster.faults import Swarm
-from coord.transport.memory import Weather
+from coord.transport.memory import FaultRates
 
-STILL = Weather(delay_min_ms=0.2, delay_mean_ms=0.5)
+STILL = FaultRates(delay_min_ms=0.2, delay_mean_ms=0.5)
 
 
-def weather_of(swarm: Swarm) -> Weather:
+def weather_of(swarm: Swarm) -> FaultRates:
     """Return the network's fault rates for the faulty part of a run."""
-    return Weather(
+    return FaultRates(
         loss=swarm.loss,
         duplicate=swarm.duplicate,
         breaks=swarm.loss / 20,

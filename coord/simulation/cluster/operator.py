@@ -13,7 +13,7 @@ import attrs
 from coord.client.client import Client
 from coord.client.settings import Settings
 from coord.errors import CoordError, ErrorCode
-from coord.node.membership.arrival import Newcomer
+from coord.node.membership.bootstrap import JoinOptions
 from coord.simulation.cluster.faults import ChangeWish, MemberWish
 from coord.simulation.cluster.host import client_address, peer_address
 from coord.simulation.cluster.losses import Losses
@@ -70,7 +70,7 @@ class Operator:
         """Let the first machines create a cluster."""
         first = {host.name: host.address for host in self._hosts[:founders]}
         for host in self._hosts[:founders]:
-            host.options = Newcomer(
+            host.options = JoinOptions(
                 name=host.name, address=host.address, token=TOKEN, first_members=first
             )
 
@@ -174,7 +174,7 @@ class Operator:
             )
         while self._is_unfounded:  # the founder still needs its options, which are changed below
             await pause(_AGAIN_S)
-        host.options = Newcomer(
+        host.options = JoinOptions(
             name=host.name,
             address=address,
             token=TOKEN,

@@ -146,9 +146,9 @@ class _RecordingClient(Client):
         super().__init__(settings)
         self._process = process
 
-    def _keep(self, session: Session, sent_ms: float, lose: Callable[[], None]) -> None:
+    def _start_renewing(self, session: Session, sent_ms: float, lose: Callable[[], None]) -> None:
         self._process.kept(session.lease, session.ttl_ms)
-        super()._keep(session, sent_ms, lose)
+        super()._start_renewing(session, sent_ms, lose)
 
     def _release(self, session: Session) -> None:
         self._process.lost(session.lease)

@@ -132,7 +132,7 @@ class RaftProcess:
             self._wanted = self._consensus.snapshot_wanted
             self._consensus.snapshot_wanted = None
         self._maybe_save()
-        self._consensus.send_news()
+        self._consensus.send_commits()
 
     def _hear_disk(self) -> None:
         for done in self._ports.storage.poll():

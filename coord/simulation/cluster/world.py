@@ -58,7 +58,7 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.watch_checks import Truth, WatchRecord, check_watch
 from coord.simulation.cluster.workload import CLAIMS, QUEUE
 from coord.store.machine import Store
-from coord.store.packing import Packing
+from coord.store.packer import PackingSettings
 from coord.transport.memory import MemoryNetwork
 from coord.transport.settings import LinkSettings
 
@@ -310,7 +310,8 @@ class World:
             self._observe,
             self._glimpse,
             settings=lambda host: attrs.evolve(
-                node_settings(host, swarm), packing=draw_packing(luck) if swarm.packs else Packing()
+                node_settings(host, swarm),
+                packing=draw_packing(luck) if swarm.packs else PackingSettings(),
             ),
             ended=lambda host, reason: self.operator.heed(host, reason),
             waits=lambda host: self.operator.direct(host),
@@ -334,9 +335,9 @@ def fresh_digest(log: Iterable[Entry]) -> bytes:
     return store.digest()
 
 
-def draw_packing(luck: Random) -> Packing:
+def draw_packing(luck: Random) -> PackingSettings:
     """Return how a member packs keys until its next start: never, or soon and in tiny blocks."""
-    return Packing(
+    return PackingSettings(
         unpacked_keys=luck.choice((0, 1, 1, 1, 8)),
         idle_ms=luck.choice((0, 0, 200)),
         lease_lead_ms=luck.choice((0, 0, 30)),

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping
 import msgspec
 
 from coord.client import ops
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import CoordError
 from coord.recipes.parts.timer import LOOK_S
 from coord.simulation.jobs.schedule_rules import check_books

@@ -13,7 +13,7 @@ import attrs
 
 from coord.client.client import Client
 from coord.client.ops import Text
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.errors import CoordError, MaybeDone
 from coord.recipes.consumer import Consumer
 from coord.recipes.delay_queue import DelayQueue, Mover

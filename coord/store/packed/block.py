@@ -13,10 +13,10 @@ import msgspec
 from coord.protocol.model import KeyValue
 
 KEYS_MAX = 64  # the bits of `gone`
-STEM_BYTES = 16
+PREFIX_BYTES = 16
 LEASE = Struct("<q")
-_STEMS_MAX = 8
-_MARK = Struct("<H")
+_PREFIXES_MAX = 8
+_KEY_HASH = Struct("<H")
 _LEVEL = 6  # a seventh smaller than level 1, for a microsecond more per job
 _CACHED_BLOCKS = 128
 
@@ -41,7 +41,7 @@ class Summary(msgspec.Struct, frozen=True, array_like=True, gc=False):
     mod_max: int
     version_min: int
     version_max: int
-    stems: bytes | None
+    value_prefixes: bytes | None
     """The different beginnings of the values, joined; None if there are many."""
 
 
@@ -54,21 +54,21 @@ class PackedBlock(Summary, frozen=True, array_like=True, gc=False):
     """The mean size of a key with its value."""
     leases: bytes
     """The different leases, as LEASE."""
-    marks: bytes
+    key_hashes: bytes
     """Two bytes of the hash of each key, so that a missing key costs no decompression."""
     names: bytes
     rest: bytes
 
 
-def mark_of(key: bytes) -> bytes:
-    """Return what `marks` has for a key."""
-    return _MARK.pack(zlib.crc32(key) & 0xFFFF)
+def key_hash(key: bytes) -> bytes:
+    """Return what `key_hashes` has for a key."""
+    return _KEY_HASH.pack(zlib.crc32(key) & 0xFFFF)
 
 
-def joined_stems(stems: Iterable[bytes]) -> bytes | None:
-    """Return `stems` of a summary."""
-    different = dict.fromkeys(stems)
-    return b"".join(different) if len(different) <= _STEMS_MAX else None
+def joined_prefixes(value_prefixes: Iterable[bytes]) -> bytes | None:
+    """Return `value_prefixes` of a summary."""
+    different = dict.fromkeys(value_prefixes)
+    return b"".join(different) if len(different) <= _PREFIXES_MAX else None
 
 
 def pack_block(rows: list[KeyValue]) -> PackedBlock:
@@ -79,11 +79,11 @@ def pack_block(rows: list[KeyValue]) -> PackedBlock:
     return PackedBlock(
         keys[0], keys[-1], len(keys),
         min(creates), max(creates), min(mods), max(mods), min(versions), max(versions),
-        stems=joined_stems([value[:STEM_BYTES] for value in values]),
+        value_prefixes=joined_prefixes([value[:PREFIX_BYTES] for value in values]),
         gone=0,
         key_bytes=(sum(map(len, keys)) + sum(map(len, values))) // len(keys),
         leases=b"".join(map(LEASE.pack, dict.fromkeys(leases))),
-        marks=b"".join(map(mark_of, keys)),
+        key_hashes=b"".join(map(key_hash, keys)),
         names=_compressed((keys, leases)),
         rest=_compressed((values, creates, mods, versions, claims)),
     )  # fmt: skip
@@ -93,7 +93,7 @@ def _compressed(columns: object) -> bytes:
     return zlib.compress(msgspec.msgpack.encode(columns), _LEVEL)
 
 
-class Opener:
+class BlockCache:
     """Decompresses the parts of blocks, and remembers the last results; do not change them."""
 
     def __init__(self) -> None:

@@ -3,7 +3,7 @@
 from operator import attrgetter
 from struct import unpack
 
-from coord.store.packed.block import LEASE, PackedBlock, Summary, joined_stems
+from coord.store.packed.block import LEASE, PackedBlock, Summary, joined_prefixes
 
 PAGE_BLOCKS = 128  # a page is split at twice this
 
@@ -31,12 +31,21 @@ def _page(blocks: list[PackedBlock]) -> Page:
     create_min, create_max, mod_min, mod_max, version_min, version_max = [
         extreme(map(number, blocks)) for extreme, number in _BOUNDS
     ]
-    stems = [block.stems for block in blocks if block.stems is not None]
+    value_prefixes = [block.value_prefixes for block in blocks if block.value_prefixes is not None]
     leases = b"".join([block.leases for block in blocks])
     return Page(
-        blocks[0].first, blocks[-1].last, sum([block.count for block in blocks]),
-        create_min, create_max, mod_min, mod_max, version_min, version_max,
-        stems=joined_stems(stems) if len(stems) == len(blocks) else None,
+        blocks[0].first,
+        blocks[-1].last,
+        sum([block.count for block in blocks]),
+        create_min,
+        create_max,
+        mod_min,
+        mod_max,
+        version_min,
+        version_max,
+        value_prefixes=joined_prefixes(value_prefixes)
+        if len(value_prefixes) == len(blocks)
+        else None,
         blocks=blocks,
         leases=frozenset(unpack(f"<{len(leases) // LEASE.size}q", leases)),
-    )  # fmt: skip
+    )

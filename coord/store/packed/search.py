@@ -11,7 +11,7 @@ from operator import attrgetter
 
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Range, SortOrder, SortTarget
-from coord.store.packed.block import STEM_BYTES, PackedBlock, Summary
+from coord.store.packed.block import PREFIX_BYTES, PackedBlock, Summary
 from coord.store.packed.page import Page
 from coord.store.packed.table import PackedKeys, overlapping
 from coord.store.selection import passing, sort, sort_by_key
@@ -97,5 +97,5 @@ def _may_pass(op: Range, part: Summary) -> bool:
         and (not op.max_mod_revision or part.mod_min <= op.max_mod_revision)
         and op.min_create_revision <= part.create_max
         and (not op.max_create_revision or part.create_min <= op.max_create_revision)
-        and (part.stems is None or op.value_prefix[:STEM_BYTES] in part.stems)
+        and (part.value_prefixes is None or op.value_prefix[:PREFIX_BYTES] in part.value_prefixes)
     )

@@ -8,13 +8,14 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
+from math import ceil
 from operator import attrgetter
 from typing import TypeVar
 
 from msgspec.structs import replace
 
 from coord.protocol.model import KeyValue
-from coord.store.packed.block import LEASE, Opener, PackedBlock, Summary, mark_of, pack_block
+from coord.store.packed.block import LEASE, BlockCache, PackedBlock, Summary, key_hash, pack_block
 from coord.store.packed.page import Page, pages_of
 from coord.store.scan import next_bytes
 
@@ -46,10 +47,10 @@ class PackedKeys:
     """The packed keys. Reads return new objects each time."""
 
     __slots__ = (
-        "_opener", "_worn", "count", "lease_counts", "pages", "plain_bytes", "stored_bytes",
+        "_cache", "_dirty", "count", "lease_counts", "pages", "plain_bytes", "stored_bytes",
     )  # fmt: skip
 
-    def __init__(self, opener: Opener | None = None) -> None:
+    def __init__(self, cache: BlockCache | None = None) -> None:
         self.pages: list[Page] = []
         self.count = 0
         self.plain_bytes = 0
@@ -58,8 +59,8 @@ class PackedKeys:
         """Estimated size of the blocks in memory."""
         self.lease_counts: dict[int, int] = {}
         """The number of packed keys of each lease that has any."""
-        self._worn: dict[bytes, None] = {}  # the last keys of blocks from which keys are gone
-        self._opener = opener or Opener()
+        self._dirty: dict[bytes, None] = {}  # the last keys of blocks from which keys are gone
+        self._cache = cache or BlockCache()
 
     @classmethod
     def restored(cls, blocks: list[PackedBlock], lease_counts: dict[int, int]) -> "PackedKeys":
@@ -67,12 +68,12 @@ class PackedKeys:
         made = cls()
         made.pages, made.lease_counts = pages_of(blocks), lease_counts
         made._account(blocks, 1)
-        made._worn = {block.last: None for block in blocks if block.gone}
+        made._dirty = {block.last: None for block in blocks if block.gone}
         return made
 
     def frozen(self, pages: Iterable[Page] | None = None) -> "PackedKeys":
         """Return a copy for reading only, of all pages or of some, without leases and sizes."""
-        made = PackedKeys(self._opener)
+        made = PackedKeys(self._cache)
         made.pages = list(self.pages if pages is None else pages)
         made.count = self.count if pages is None else sum(map(_count, made.pages))
         return made
@@ -82,7 +83,7 @@ class PackedKeys:
     def get(self, key: bytes) -> KeyValue | None:
         """Return a key; None if it is not packed."""
         found = self._find(key)
-        return None if found is None else self._opener.rows(*found)[0]
+        return None if found is None else self._cache.rows(*found)[0]
 
     def _find(self, key: bytes) -> tuple[PackedBlock, tuple[int]] | None:
         pages = self.pages
@@ -90,9 +91,9 @@ class PackedKeys:
             return None
         blocks = pages[bisect_left(pages, key, key=_last)].blocks
         block = blocks[bisect_left(blocks, key, key=_last)]
-        if key < block.first or mark_of(key) not in block.marks:
+        if key < block.first or key_hash(key) not in block.key_hashes:
             return None
-        keys = self._opener.names(block.names)[0]
+        keys = self._cache.names(block.names)[0]
         at = bisect_left(keys, key)
         return (block, (at,)) if keys[at] == key and not block.gone >> at & 1 else None
 
@@ -104,10 +105,10 @@ class PackedKeys:
     def rows(self, block: PackedBlock, low: bytes, high: bytes | None) -> list[KeyValue]:
         """Return a block's keys within a range."""
         places = self._places(block, low, high)
-        return self._opener.rows(block, places) if places else []
+        return self._cache.rows(block, places) if places else []
 
     def _places(self, block: PackedBlock, low: bytes, high: bytes | None) -> Sequence[int]:
-        keys = self._opener.names(block.names)[0]
+        keys = self._cache.names(block.names)[0]
         stop = len(keys) if high is None else bisect_left(keys, high)
         places, gone = range(bisect_left(keys, low), stop), block.gone
         return [at for at in places if not gone >> at & 1] if gone else places
@@ -117,7 +118,7 @@ class PackedKeys:
         found: list[KeyValue] = []
         for block in self.blocks(low, high):
             if places := self._places(block, low, high)[: limit - len(found)]:
-                found += self._opener.rows(block, places)
+                found += self._cache.rows(block, places)
             if len(found) == limit:
                 break
         return found
@@ -129,7 +130,8 @@ class PackedKeys:
     def _count_in(self, parts: list[S], low: bytes, high: bytes | None) -> int:
         parts = overlapping(parts, low, high)
         count: int = sum(map(_count, parts))
-        for edge in parts[:: max(len(parts) - 1, 1)]:
+        # Only the first and the last part can reach beyond the range.
+        for edge in parts if len(parts) < 2 else (parts[0], parts[-1]):
             if edge.first < low or (high is not None and edge.last >= high):
                 count -= edge.count
                 if isinstance(edge, Page):
@@ -140,7 +142,7 @@ class PackedKeys:
 
     def keys_of(self, lease: int) -> list[bytes]:
         """Return the keys of a lease, in order."""
-        names = self._opener.names
+        names = self._cache.names
         return [names(b.names)[0][at] for b, places in self._found(lease=lease) for at in places]
 
     def _found(
@@ -156,7 +158,7 @@ class PackedKeys:
                     continue
                 places = self._places(block, low, high)
                 if lease:
-                    leases = self._opener.names(block.names)[1]
+                    leases = self._cache.names(block.names)[1]
                     places = [at for at in places if leases[at] == lease]
                 if places:
                     yield block, places
@@ -185,7 +187,7 @@ class PackedKeys:
         if found is None:
             return None
         self._drop(*found)
-        return self._opener.rows(*found)[0]
+        return self._cache.rows(*found)[0]
 
     def take_some(
         self, low: bytes, high: bytes | None, lease: int, blocks_max: int
@@ -193,7 +195,7 @@ class PackedKeys:
         """Remove and return the first keys of a range, or of a lease within it; none at the end."""
         taken: list[KeyValue] = []
         for block, places in islice(self._found(low, high, lease), blocks_max):
-            taken += self._opener.rows(block, places)
+            taken += self._cache.rows(block, places)
             self._drop(block, places)
         return taken
 
@@ -209,7 +211,7 @@ class PackedKeys:
         before = self.frozen([page for page in pages if not lease or lease in page.leases])
         keys: list[bytes] = []
         for number, (block, places) in enumerate(self._found(low, high, lease), 1):
-            keys += map(self._opener.names(block.names)[0].__getitem__, places)
+            keys += map(self._cache.names(block.names)[0].__getitem__, places)
             self._drop(block, places)
             if number % _PAUSE_BLOCKS == 0:
                 pause()
@@ -217,7 +219,7 @@ class PackedKeys:
 
     def _drop(self, block: PackedBlock, places: Sequence[int]) -> None:
         """Mark rows of a current block as gone."""
-        self._count_leases(map(self._opener.names(block.names)[1].__getitem__, places), -1)
+        self._count_leases(map(self._cache.names(block.names)[1].__getitem__, places), -1)
         at_page, at = self._locate(block.last)
         page = self.pages[at_page]
         assert page.blocks[at] is block, "the block is current"
@@ -225,9 +227,9 @@ class PackedKeys:
         if len(places) < block.count:
             gone = block.gone | sum([1 << place for place in places])
             left = [replace(block, count=block.count - len(places), gone=gone)]
-            self._worn[block.last] = None
+            self._dirty[block.last] = None
         else:
-            self._worn.pop(block.last, None)
+            self._dirty.pop(block.last, None)
         self._account([block], -1)
         self._account(left, 1)
         blocks = page.blocks.copy()
@@ -259,13 +261,13 @@ class PackedKeys:
         return len(rows)
 
     @property
-    def is_worn(self) -> bool:
-        """Whether `mend` has something to do."""
-        return bool(self._worn)
+    def is_dirty(self) -> bool:
+        """Whether `rewrite_dirty` has something to do."""
+        return bool(self._dirty)
 
-    def mend(self, block_keys: int) -> None:
+    def rewrite_dirty(self, block_keys: int) -> None:
         """Rewrite a block from which keys are gone, so that their values take no more space."""
-        at_page, at = self._locate(self._worn.popitem()[0])
+        at_page, at = self._locate(self._dirty.popitem()[0])
         self._rewrite(at_page, at, at + 1, [], block_keys)
 
     def _rewrite(
@@ -281,10 +283,11 @@ class PackedKeys:
         both = merged(rows, added)
         assert len(both) == len(rows) + len(added), "a key is packed only once"
         if stop < len(blocks):  # in equal parts, so that the next key finds room in each
-            block_keys = -(-len(both) // -(-len(both) // block_keys))
+            block_count = ceil(len(both) / block_keys)
+            block_keys = ceil(len(both) / block_count)
         new = list(map(pack_block, _divided(both, block_keys)))
         for block in old:
-            self._worn.pop(block.last, None)
+            self._dirty.pop(block.last, None)
         self._account(old, -1)
         self._account(new, 1)
         self.pages[at_page : at_page + 1] = pages_of([*blocks[:start], *new, *blocks[stop:]])

@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from coord.certificates.automatic import automatic_files
-from coord.certificates.reading import read_certificate
+from coord.certificates.certificate import read_certificate
 from coord.config import NodeConfig
 from coord.node.server.links import links_of
 

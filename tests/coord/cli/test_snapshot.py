@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from coord.config import cluster_id
 from coord.errors import ErrorCode, error_from
-from coord.node.data_folder.restoring import begin_log
-from coord.node.data_folder.starting import identity_of
+from coord.node.data_folder.restore import begin_log
+from coord.node.data_folder.startup import identity_of
 from coord.protocol.frames import Batch, WriteFrame
 from coord.protocol.requests import MemberStatus, Put, SnapshotPartReply, StatusReply
 from coord.raft.messages import Member

@@ -30,7 +30,7 @@ def test_a_renewal_passes_writes_that_wait(op: WriteOp, count: int) -> None:
     works = [work_of(frame.ops) for _, frame in bench.writes()]
     assert max(works) <= limits.FRAME_OPS_MAX
     assert sum(works) < writes.FLIGHT_OPS_MAX + limits.FRAME_OPS_MAX
-    bench.core.keep(7, 300, bench.now_ms, lambda: None)
+    bench.core.start_renewing(7, 300, bench.now_ms, lambda: None)
     bench.pass_ms(150)
     assert [frame.ops for _, frame in bench.writes()] == [(LeaseKeepAlive(7),)]
     bench.pass_ms(400)

@@ -65,7 +65,7 @@ def test_who_looks_after_a_standstill_is_told_before_the_loop_has_seen_to_anythi
 def test_a_late_answer_does_not_revive_a_lease_that_was_said_to_be_over() -> None:
     lost: list[int] = []
     keeper = LeaseKeeper(lambda *_: None)
-    keeper.keep(7, 1_000.0, 0.0, lambda: lost.append(7))
+    keeper.start_renewing(7, 1_000.0, 0.0, lambda: lost.append(7))
     keeper.tick(400.0)
     kept = keeper._kept[7]
     assert not keeper.has_ended(7, 999.0)

@@ -34,7 +34,7 @@ def keeping(*leases: int) -> tuple[Bench, list[Loss]]:
     losses = []
     for lease in leases:
         losses.append(Loss(bench))
-        bench.core.keep(lease, TTL_MS, bench.now_ms, losses[-1])
+        bench.core.start_renewing(lease, TTL_MS, bench.now_ms, losses[-1])
     return bench, losses
 
 
@@ -72,7 +72,7 @@ def test_leases_due_together_share_one_frame() -> None:
 def test_a_lease_due_a_little_later_goes_along() -> None:
     bench, losses = keeping(1)
     bench.pass_ms(100)
-    bench.core.keep(2, TTL_MS, bench.now_ms, losses[0])
+    bench.core.start_renewing(2, TTL_MS, bench.now_ms, losses[0])
     bench.pass_ms(TTL_MS / 3 - 100)
     ((_, frame),) = renewals(bench)
     assert frame.ops == (LeaseKeepAlive(1), LeaseKeepAlive(2))

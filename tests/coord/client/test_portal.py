@@ -15,7 +15,7 @@ from types import FrameType
 import pytest
 
 from coord.client.event_loop import new_event_loop, run
-from coord.client.portal import Portal, _Errand
+from coord.client.portal import Portal, _PortalTask
 from coord.errors import CoordError, Misuse
 
 PATIENCE_S = 60.0
@@ -45,7 +45,7 @@ def test_what_a_coroutine_returns_or_raises_comes_back(portal: Portal) -> None:
 
 def test_what_is_told_is_done_on_the_loops_thread(portal: Portal) -> None:
     done_by: list[int] = []
-    portal.tell(lambda: done_by.append(threading.get_ident()))
+    portal.call_soon(lambda: done_by.append(threading.get_ident()))
     portal.run(_double(1))
     assert done_by
     assert done_by != [threading.get_ident()]
@@ -102,7 +102,7 @@ def test_who_is_interrupted_leaves_nothing_running(portal: Portal) -> None:
 def test_what_was_interrupted_before_it_began_is_dropped_without_a_word() -> None:
     loop = new_event_loop()
     work = _double(1)
-    errand = _Errand(work, loop)
+    errand = _PortalTask(work, loop)
     errand.begin()
     errand.cancel()
     loop.run_until_complete(asyncio.sleep(0))
@@ -186,7 +186,7 @@ def test_threads_that_call_while_it_stops_are_all_answered_or_told(
             try:
                 assert portal.run(_double(2)) == 4
             except (CoordError, Misuse) as error:
-                portal.tell(lambda: None)  # ignored
+                portal.call_soon(lambda: None)  # ignored
                 return str(error)
 
     with ThreadPoolExecutor(4) as threads:

@@ -12,7 +12,7 @@ from socketserver import TCPServer
 
 import pytest
 
-from coord.certificates import making
+from coord.certificates import issuer
 from coord.certificates.folder import CertificateFolder
 from coord.monitoring import server
 from coord.monitoring.address import host_and_port
@@ -167,10 +167,10 @@ def test_a_taken_address_is_named(served: HttpServer) -> None:
 def test_https_answers_those_who_show_a_certificate_and_no_others(tmp_path: Path) -> None:
     now = datetime.now(UTC)
     folder = CertificateFolder(tmp_path)
-    authority = making.make_authority(now, 9)
+    authority = issuer.make_authority(now, 9)
     folder.add("ca", authority)
-    folder.add("n1", making.issue_member(authority, "n1", ["127.0.0.1"], now, 9))
-    folder.add("ann", making.issue_client(authority, "ann", now, 9))
+    folder.add("n1", issuer.issue_member(authority, "n1", ["127.0.0.1"], now, 9))
+    folder.add("ann", issuer.issue_client(authority, "ann", now, 9))
     ca = str(folder.certificate_file("ca"))
     files = TlsFiles(
         cert_file=str(folder.certificate_file("n1")),

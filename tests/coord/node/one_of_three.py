@@ -3,10 +3,10 @@
 from coord.node.driver import Node
 from coord.node.peers import (
     FEATURE_LEVEL,
+    Degradation,
     Forward,
     Introduce,
     PeerFrame,
-    Trouble,
     peer_frames,
 )
 from coord.node.settings import NodeSettings
@@ -28,7 +28,7 @@ from coord.raft.messages import (
 )
 from coord.simulation.cluster.harness.listener import RecordingListener
 from coord.simulation.cluster.harness.lone_node import InstantStorage
-from coord.store.packing import Packing
+from coord.store.packer import PackingSettings
 from coord.version import VERSION
 
 ROUTE = b"route"
@@ -63,7 +63,7 @@ class OneOfThree:
     """Node 1 of three."""
 
     def __init__(
-        self, packing: Packing | None = None, storage: InstantStorage | None = None
+        self, packing: PackingSettings | None = None, storage: InstantStorage | None = None
     ) -> None:
         members = {number: (f"n{number}", f"tcp://h:{number}") for number in (1, 2, 3)}
         self.settings = NodeSettings(
@@ -72,7 +72,7 @@ class OneOfThree:
             name="n1",
             client_address="tcp://h:9",
             members=members,
-            packing=packing or Packing(),
+            packing=packing or PackingSettings(),
         )
         self.peers, self.clients, self.clock = RecordingPeers(), RecordingListener(), ManualClock()
         self.storage = storage or InstantStorage()
@@ -114,12 +114,12 @@ class Follower(OneOfThree):
 class Leader(OneOfThree):
     """Leads; the others answer everything, but new entries only while `accepts` is set."""
 
-    def __init__(self, packing: Packing | None = None) -> None:
+    def __init__(self, packing: PackingSettings | None = None) -> None:
         super().__init__(packing)
         self.accepts = True
         self.silent: set[int] = set()
         """Members that answer nothing."""
-        self.troubles: dict[int, Trouble] = {}
+        self.troubles: dict[int, Degradation] = {}
         """What the others report."""
         self.level = FEATURE_LEVEL
         self._unanswered: list[Append] = []

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from coord.errors import ErrorCode
-from coord.node.state.chores import internal_frame
+from coord.node.state.maintenance import internal_frame
 from coord.protocol import limits
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import (

@@ -17,7 +17,7 @@ from coord.raft.messages import (
     Propose,
     Role,
     SnapshotMeta,
-    Standing,
+    SoftState,
     Tick,
     Written,
 )
@@ -89,10 +89,10 @@ def test_a_step_without_consequences_asks_for_nothing() -> None:
 def test_standing_is_told_exactly_when_it_changes() -> None:
     lone = LoneCore()
     told = [lone.step(Tick()).standing for _ in range(ELECTION_TICKS + 1)]
-    asking = Standing(Role.PRE_CANDIDATE, NodeId(0), Term(0))
+    asking = SoftState(Role.PRE_CANDIDATE, NodeId(0), Term(0))
     assert [standing for standing in told if standing is not None] == [asking]
     following = lone.receive(Heartbeat, 0, 0, term=3).standing
-    assert following == Standing(Role.FOLLOWER, NodeId(2), Term(3))
+    assert following == SoftState(Role.FOLLOWER, NodeId(2), Term(3))
     assert lone.receive(Heartbeat, 0, 0).standing is None
 
 

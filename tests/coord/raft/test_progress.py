@@ -9,16 +9,16 @@ from hypothesis import strategies as st
 from coord.raft.messages import Membership, SnapshotMeta
 from coord.raft.progress import (
     TRANSITIONS,
+    Inflights,
     Progress,
     ProgressEvent,
     ProgressState,
-    Shipment,
-    Window,
+    SnapshotTransfer,
 )
 
 
 def make(next_index: int = 5) -> Progress:
-    return Progress(2, next_index, Window(4, 100))
+    return Progress(2, next_index, Inflights(4, 100))
 
 
 @pytest.mark.parametrize(("state", "event"), list(product(ProgressState, ProgressEvent)))
@@ -40,14 +40,14 @@ def test_a_new_state_starts_with_an_empty_window_and_no_shipment() -> None:
     progress.change(ProgressEvent.ACCEPTED)
     progress.window.add(5, 10)
     progress.change(ProgressEvent.COMPACTED)
-    progress.shipment = Shipment(SnapshotMeta(1, 1, Membership((1,))), 10)
+    progress.shipment = SnapshotTransfer(SnapshotMeta(1, 1, Membership((1,))), 10)
     assert len(progress.window) == 0
     progress.change(ProgressEvent.ABANDONED)
     assert progress.shipment is None
 
 
 def test_the_window_is_full_by_messages_or_by_bytes() -> None:
-    window = Window(2, 100)
+    window = Inflights(2, 100)
     window.add(1, 10)
     seen = [window.is_full]
     window.add(2, 10)

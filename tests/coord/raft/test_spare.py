@@ -5,15 +5,15 @@ from random import Random
 from coord.protocol.ids import NodeId
 from coord.raft.messages import (
     AppendReply,
+    DeferCampaign,
     Heartbeat,
     Membership,
+    PauseReplication,
     PreVote,
     ProposeMembership,
     ReadIndex,
     ReadIndexReply,
     Role,
-    Spare,
-    StandBack,
     TimeoutNow,
     Transfer,
 )
@@ -25,7 +25,7 @@ def _sparing() -> CoreGroup:
     """Node 1 leads and spares node 3."""
     group = CoreGroup()
     group.elect(1)
-    group.step(1, Spare(frozenset({3})))
+    group.step(1, PauseReplication(frozenset({3})))
     return group
 
 
@@ -46,7 +46,7 @@ def test_a_follower_no_longer_spared_catches_up_by_itself() -> None:
     for number in range(5):
         group.propose(1, b"%d" % number)
         group.run(1)
-    group.step(1, Spare(frozenset()))
+    group.step(1, PauseReplication(frozenset()))
     group.run(40)
     group.check_converged()
 
@@ -59,7 +59,7 @@ def test_a_follower_spared_for_long_gets_a_snapshot_afterwards() -> None:
     group.compact(1)
     group.run(40)
     assert group.checks.installs == 0
-    group.step(1, Spare(frozenset()))
+    group.step(1, PauseReplication(frozenset()))
     group.run(80)
     group.check_converged()
     assert group.checks.installs == 1
@@ -79,10 +79,10 @@ def test_a_snapshot_under_way_is_given_up_for_a_follower_to_spare() -> None:
             group.tick(node)
         while group.network:
             group.deliver()
-    group.step(1, Spare(frozenset({3})))
+    group.step(1, PauseReplication(frozenset({3})))
     group.run(80)
     assert group.checks.installs == 0
-    group.step(1, Spare(frozenset()))
+    group.step(1, PauseReplication(frozenset()))
     group.run(80)
     group.check_converged()
 
@@ -93,7 +93,7 @@ def test_a_spared_follower_counts_where_it_is_needed_after_all() -> None:
     group.propose(1, b"a")
     group.run(10)
     assert group.cores[1].commit < group.cores[1].last_index
-    group.step(1, Spare(frozenset()))
+    group.step(1, PauseReplication(frozenset()))
     group.run(40)
     assert group.cores[1].commit == group.cores[1].last_index
 
@@ -104,7 +104,7 @@ def test_a_spared_follower_cannot_get_the_leadership_nor_a_read_index() -> None:
     lone.write()
     for sender in (2, 3):
         lone.receive(AppendReply, 0, 1, sender=sender)
-    lone.step(Spare(frozenset({3})))
+    lone.step(PauseReplication(frozenset({3})))
     assert lone.step(Transfer(NodeId(3))).messages == ()
     assert [type(m) for m in lone.step(Transfer(NodeId(0))).messages] == [TimeoutNow]
     assert lone.core.transferee == 2
@@ -125,7 +125,7 @@ def test_who_stands_back_is_a_candidate_two_timeouts_later_and_forgets_its_leade
     lone = LoneCore()
     lone.receive(Heartbeat, 0, 0, term=1)
     lone.write()
-    lone.step(StandBack(True))
+    lone.step(DeferCampaign(True))
     lone.tick(ELECTION_TICKS)
     assert (lone.core.role, lone.core.leader) == (Role.FOLLOWER, 0)
     assert not any(isinstance(sent, PreVote) for sent in lone.tick(2 * ELECTION_TICKS - 1))
@@ -136,7 +136,7 @@ def test_others_are_elected_before_who_stands_back() -> None:
     for seed in range(1, 20):
         group = CoreGroup(3, draw=Random(seed).randint)
         group.elect(1)
-        group.step(2, StandBack(True))
+        group.step(2, DeferCampaign(True))
         group.isolate(1)
         group.run(200, (2, 3))
         assert 3 in group.leaders

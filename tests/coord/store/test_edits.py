@@ -19,10 +19,10 @@ from coord.protocol.requests import (
     Txn,
 )
 from coord.simulation.cluster.harness.feed import Feed
+from coord.store.dedup import INTERNAL_WRITER
 from coord.store.history import Record
 from coord.store.keyspace import PORTION_KEYS, RUN_KEYS
 from coord.store.machine import Store
-from coord.store.once import INTERNAL_WRITER
 
 
 def get(feed: Feed, key: bytes) -> KeyValue | None:

@@ -24,9 +24,9 @@ from coord.protocol.requests import (
     Range,
 )
 from coord.simulation.cluster.harness.feed import Feed
+from coord.store.dedup import INTERNAL_WRITER
 from coord.store.history import Record
 from coord.store.keyspace import PORTION_KEYS
-from coord.store.once import INTERNAL_WRITER
 
 
 def alive(feed: Feed) -> tuple[int, ...]:

@@ -11,9 +11,9 @@ from coord.protocol import limits
 from coord.protocol.requests import Compact, LeaseGrant, Put, Range, SortOrder, SortTarget
 from coord.simulation.cluster.harness.feed import Feed, load
 from coord.simulation.cluster.harness.store_ops import PREFIXES, Draws
-from coord.store import by_number, footprint, keyspace, leases, packing, ranges, reads
+from coord.store import by_number, footprint, keyspace, leases, packer, ranges, reads
 from coord.store.packed import page
-from coord.store.packing import Packing
+from coord.store.packer import PackingSettings
 from coord.store.restore import SnapshotLoader
 from tests.coord.store.test_machine_twin import Twins
 
@@ -56,9 +56,11 @@ class Triplets(Twins):
             self.write(Put(key, b"%d" % random.randrange(14), random.choice([0, draws.lease()])))
         self.write(Compact(self.twin.revision - random.randrange(4)))
 
-    def draw_packing(self) -> Packing:
+    def draw_packing(self) -> PackingSettings:
         random = self.random
-        return Packing(random.choice([1, 1, 5]), 0, random.choice([0, 0, 50]), random.randint(1, 5))
+        return PackingSettings(
+            random.choice([1, 1, 5]), 0, random.choice([0, 0, 50]), random.randint(1, 5)
+        )
 
     def pack(self) -> None:
         store = self.feed.store
@@ -117,8 +119,8 @@ class Triplets(Twins):
 @pytest.fixture(autouse=True)
 def small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(page, "PAGE_BLOCKS", 2)
-    monkeypatch.setattr(packing, "_LOOKED_AT_KEYS", 16)
-    monkeypatch.setattr(packing, "_UNPACKED_BLOCKS", 2)
+    monkeypatch.setattr(packer, "_SCANNED_KEYS", 16)
+    monkeypatch.setattr(packer, "_UNPACKED_BLOCKS", 2)
     monkeypatch.setattr("coord.store.snapshot._SLICE_ROWS", 3)
     monkeypatch.setattr("coord.store.content._SLICE_KEYS", 6)
     monkeypatch.setattr(keyspace, "PORTION_KEYS", 3)

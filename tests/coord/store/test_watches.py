@@ -9,7 +9,7 @@ from coord.protocol.requests import Put, Txn
 from coord.simulation.cluster.harness.feed import Feed
 from coord.simulation.cluster.reference_store import covers
 from coord.store.spans import prefix_end
-from coord.store.watches import Sighting, WatchIndex, WatchSpec, select
+from coord.store.watches import EventBatch, WatchIndex, WatchSpec, select
 
 OLD = KeyValue(b"old", b"", 1, 1, 1)
 
@@ -98,7 +98,7 @@ def test_matching_agrees_with_asking_every_watcher() -> None:
         specs[watcher] = WatchSpec(key, range_end, *flags)
         index.add(watcher, specs[watcher])
     events = [random.choice((put, delete))(random.choice(names), at) for at in range(50)]
-    found: dict[int, Sighting] = {}
+    found: dict[int, EventBatch] = {}
     for sighting in index.match(events):
         for watcher in sighting.watchers:
             assert watcher not in found

@@ -8,15 +8,15 @@ from urllib.request import urlopen
 import pytest
 from click.testing import CliRunner
 
-from coord.certificates import making
+from coord.certificates import issuer
 from coord.cli.jobs.console import console
 from coord.errors import Misuse
 from tests.workers.console.served import serving
 
 
-def write(folder: Path, authority: making.Pair) -> list[str]:
+def write(folder: Path, authority: issuer.Pair) -> list[str]:
     """Write a new certificate for this machine, and return the options for it."""
-    made = making.issue_member(authority, "console", ["127.0.0.1"], datetime.now(UTC), 9)
+    made = issuer.issue_member(authority, "console", ["127.0.0.1"], datetime.now(UTC), 9)
     certificate, key = folder / "console.crt", folder / "console.key"
     key.touch(mode=0o600)
     key.write_bytes(made.key)
@@ -26,7 +26,7 @@ def write(folder: Path, authority: making.Pair) -> list[str]:
 
 @pytest.mark.integration
 def test_a_renewed_certificate_is_used_without_a_restart(endpoints: str, tmp_path: Path) -> None:
-    authority = making.make_authority(datetime.now(UTC), 9)
+    authority = issuer.make_authority(datetime.now(UTC), 9)
     trusting = ssl.create_default_context(cadata=authority.certificate.decode())
     options = write(tmp_path, authority)
     with serving(endpoints, tmp_path, options=options) as served:

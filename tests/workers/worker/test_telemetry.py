@@ -70,10 +70,10 @@ def test_nobody_waits_for_a_reader_that_stands_still(monkeypatch: pytest.MonkeyP
     monkeypatch.setattr("sys.stderr", Stderr(slow))
     echo = Echo()
     for _ in range(2 * PIECES_MAX):
-        echo.say(b"piece")
+        echo.write(b"piece")
     slow.let_go.set()
     while not slow.has_all.wait(0.01):
-        echo.say(b"last")
+        echo.write(b"last")
     dropped = [data for data in slow.taken if b"dropped" in data]
     assert dropped
     assert PIECES_MAX <= slow.taken.count(b"piece") <= PIECES_MAX + 2

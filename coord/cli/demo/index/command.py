@@ -17,7 +17,7 @@ from coord.cli.demo.index.director import QUERIES, VICTIMS, DemoSettings, Direct
 from coord.cli.demo.index.display import make_display
 from coord.cli.demo.index.full_text import has_full_text
 from coord.cli.demo.index.keys import Root
-from coord.cli.demo.index.summary import Summary, in_words
+from coord.cli.demo.index.summary import Summary, summary_lines
 from coord.cli.exits import ExitCode
 
 
@@ -139,7 +139,7 @@ def index(
     if form == "json":
         click.echo(msgspec.json.encode(summary))
     else:
-        for line in in_words(summary):
+        for line in summary_lines(summary):
             click.echo(line)
         if keep is not None:
             click.echo(f"kept: {keep}; search it by: coord demo search {keep} WORDS")

@@ -28,7 +28,7 @@ from coord.cli.demo.index.processes import Node, Processes, node_programs, worke
 from coord.cli.demo.index.search import search
 from coord.cli.demo.index.summary import Answer, Summary
 from coord.cli.demo.index.view import Build, View, admitted, view_of
-from coord.client.racing import first_of, unless
+from coord.client.tasks import first_of, unless
 from coord.errors import CoordError
 from coord.recipes.mirror import Mirror
 from coord.workers.jobs.job import Job
@@ -130,7 +130,7 @@ class Director:
                 checks = await self._check(self._view, await counting)
                 answers = self._ask(self._view)
             if self._console is not None and self._settings.linger is not None:
-                self._display.say(f"console at {self._console.address}; Enter ends everything")
+                self._display.log(f"console at {self._console.address}; Enter ends everything")
                 await self._settings.linger()
         finally:
             counting.cancel()
@@ -156,7 +156,7 @@ class Director:
             self._trouble = str(error)
 
     async def _start_and_follow(self, roots: list[keys.Root]) -> None:
-        say, settings = self._display.say, self._settings
+        say, settings = self._display.log, self._settings
         for node in self._nodes:
             await self._processes.start(node.program)
         endpoints = ",".join(node.client for node in self._nodes)
@@ -184,7 +184,7 @@ class Director:
         """Limit the queue, start the first build, and create a schedule for later ones."""
         limits = LimitStore(client, app.places)
         await limits.set(f"queue.{keys.QUEUE}", self._limit)
-        self._display.say(f"queue {keys.QUEUE}: {self._limit}; the merge waits until it is drained")
+        self._display.log(f"queue {keys.QUEUE}: {self._limit}; the merge waits until it is drained")
         schedules = ScheduleStore(client, app.places)
         await schedules.set(self._schedule(roots, Cron("0 3 * * *")), by="demo", why="nightly")
         pipeline = index_pipeline(roots, str(self._settings.directory))
@@ -195,7 +195,7 @@ class Director:
         soon = Once(time.time_ns() // 1_000_000 + FIRE_AFTER_MS)
         schedules = ScheduleStore(client, app.places)
         await schedules.set(self._schedule(roots, soon), by="demo", why="the corpus has changed")
-        self._display.say(f"schedule {keys.SCHEDULE} edited: due in {FIRE_AFTER_MS} ms")
+        self._display.log(f"schedule {keys.SCHEDULE} edited: due in {FIRE_AFTER_MS} ms")
 
     def _schedule(self, roots: list[keys.Root], rule: Cron | Once) -> Schedule:
         args = {"roots": msgspec.to_builtins(roots), "directory": str(self._settings.directory)}
@@ -220,15 +220,15 @@ class Director:
         async def look() -> None:
             while not self._is_over(view := view_of(mirror.keys), number):
                 changed.clear()
-                self._look(view)
+                self._record_state(view)
                 if number == 2 and len(view.builds) == 2:
                     await self._kill(client, view, view.builds[1])
                 await changed.wait()
-            self._look(view)
+            self._record_state(view)
 
         await first_of(keep_current(), look())
 
-    def _look(self, view: View) -> None:
+    def _record_state(self, view: View) -> None:
         """Record the current state."""
         self._view = view
         self._display.show(view)
@@ -285,7 +285,7 @@ class Director:
             for worker in self._survivors:
                 self._processes.thaw(worker)
         role = "builder and worker" if builder_wanted else "worker"
-        self._display.say(f"killed -9: {role} {name}, after {view.builds[1].parsed} batches")
+        self._display.log(f"killed -9: {role} {name}, after {view.builds[1].parsed} batches")
 
     async def _kill_leader(self, client: aio.Client) -> None:
         """Kill the leader once, and restart it."""
@@ -298,9 +298,9 @@ class Director:
             return
         self._losses.node = node
         await self._processes.kill(node.name)
-        self._display.say(f"killed -9: node {node.name}, which led in term {status.term}")
+        self._display.log(f"killed -9: node {node.name}, which led in term {status.term}")
         await self._processes.start(node.program)
-        self._display.say(f"node {node.name} is started again")
+        self._display.log(f"node {node.name} is started again")
 
     async def _await_restarted(self, client: aio.Client) -> None:
         """Wait until the killed node has caught up with everything that the build wrote."""
@@ -315,7 +315,7 @@ class Director:
                         break
                     await asyncio.sleep(LOOK_AGAIN_S)
             self._losses.caught_up = True
-            self._display.say(f"node {node.name} has caught up at revision {wanted}")
+            self._display.log(f"node {node.name} has caught up at revision {wanted}")
 
     async def _revision_of(self, client: aio.Client, node: Node) -> int:
         """Return the revision of one node; 0 if it does not answer."""

@@ -25,7 +25,7 @@ class Display(Protocol):
         trace: TracebackType | None,
     ) -> None: ...
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         """Show an event."""
         ...
 
@@ -62,7 +62,7 @@ class Bars:
     ) -> None:
         self._bars.__exit__(kind, error, trace)
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         """Print above the bars."""
         self._console.print(text, highlight=False, markup=False)
 
@@ -112,7 +112,7 @@ class Lines:
     ) -> None:
         return None
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         """Print a line."""
         click.echo(text, err=True)
 
@@ -120,7 +120,7 @@ class Lines:
         """Print a line if there is news."""
         if view.builder and view.builder != self._builder:
             self._builder = view.builder
-            self.say(f"builder: {view.builder} is elected")
+            self.log(f"builder: {view.builder} is elected")
         for number, build in enumerate(view.builds, start=1):
             if not build.batches:
                 continue
@@ -132,13 +132,13 @@ class Lines:
                     for report in view.progress.values()
                     if report.message
                 )
-                self.say(f"build {number}: {build.parsed} of {build.batches} batches   {holding}")
+                self.log(f"build {number}: {build.parsed} of {build.batches} batches   {holding}")
         for report in view.progress.values():
             if report.message == "merging" and report.total:
                 halves = 2 * report.done // report.total
                 if halves != self._merge:
                     self._merge = halves
-                    self.say(f"merge: {report.done} of {report.total} partials by {report.by}")
+                    self.log(f"merge: {report.done} of {report.total} partials by {report.by}")
 
 
 def make_display(bars: bool) -> Display:

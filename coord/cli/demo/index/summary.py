@@ -62,7 +62,7 @@ class Summary(msgspec.Struct, frozen=True):
     left_out: Sequence[LeftOut] = ()
 
 
-def in_words(summary: Summary) -> Iterator[str]:
+def summary_lines(summary: Summary) -> Iterator[str]:
     """Yield the summary as lines of text."""
     for answer in summary.answers:
         found = ", ".join(f"{hit.path} ({hit.score:.2f})" for hit in answer.hits)

@@ -4,8 +4,8 @@ from typing import Any
 
 from coord.protocol.frames import Batch, WriteFrame
 from coord.protocol.requests import ErrorReply, Reply, WriteOp
+from coord.store.dedup import INTERNAL_WRITER
 from coord.store.machine import Applied, Store
-from coord.store.once import INTERNAL_WRITER
 from coord.store.restore import SnapshotLoader
 
 

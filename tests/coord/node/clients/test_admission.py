@@ -2,7 +2,7 @@
 
 from coord.errors import ErrorCode
 from coord.node.clients.admission import Admission
-from coord.node.clients.writes import OWN, Drain
+from coord.node.clients.writes import OWN, WriteBatch
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import WriteFrame, WriteRejected, WriteReply
 from coord.protocol.requests import LeaseKeepAlive, Put, Txn
@@ -43,7 +43,7 @@ def test_a_leader_that_is_replaced_refuses_what_waits() -> None:
 
 
 def test_what_waits_is_bounded_and_does_not_shut_out_small_writes() -> None:
-    drain = Drain()
+    drain = WriteBatch()
     for writer in (2, 3, 4, 5):
         frame = WriteFrame(writer, 0, 1, puts(1) if writer == 5 else BULK)
         drain.add(client_frames.encode(frame), frame, OWN)

@@ -22,8 +22,8 @@ from coord.protocol.model import Event
 from coord.protocol.requests import Compact, DeleteRange, Put, Txn, WriteOp
 from coord.simulation.cluster.harness.listener import RecordingListener
 from coord.store.changes_by_key import ChangesByKey
+from coord.store.dedup import INTERNAL_WRITER
 from coord.store.machine import Store
-from coord.store.once import INTERNAL_WRITER
 from coord.transport.base import SendResult
 
 _A, _B = b"route-a", b"route-b"
@@ -207,8 +207,8 @@ def test_a_silent_client_is_let_go_with_notice_and_a_heard_one_stays() -> None:
     world = _World(watch_silence_ms=100)
     world.watch(_A, WatchCreate(1, b"k"))
     world.watch(_B, WatchCreate(1, b"k"))
-    world.streams.heard(_B, 90.0)
-    world.streams.let_go_silent(150.0)
+    world.streams.mark_active(_B, 90.0)
+    world.streams.expire_silent(150.0)
     assert world.streams.count == 1
     canceled = world.clients.take(_A)[-1]
     assert isinstance(canceled, WatchCanceled)
@@ -220,7 +220,7 @@ def test_a_silent_client_whose_queue_is_full_gets_its_notice_once_there_is_room(
     world.watch(_A, WatchCreate(1, b"k"))
     world.clients.take(_A)
     world.clients.results[_A] = SendResult.BUSY
-    world.streams.let_go_silent(150.0)
+    world.streams.expire_silent(150.0)
     assert world.clients.take(_A) == []
     del world.clients.results[_A]
     world.pump()
@@ -235,8 +235,8 @@ def test_progress_is_told_to_live_watches_that_asked_for_it() -> None:
     world.watch(_A, WatchCreate(2, b"k"))
     world.write(Put(b"other"))
     world.clients.take(_A)
-    world.streams.tell_progress(world.store, 60.0)
-    world.streams.tell_progress(world.store, 70.0)
+    world.streams.send_progress(world.store, 60.0)
+    world.streams.send_progress(world.store, 70.0)
     assert world.clients.take(_A) == [WatchProgress((1,), 2)]
 
 
@@ -246,7 +246,7 @@ def test_progress_is_told_on_request_but_not_to_watches_that_catch_up() -> None:
     world.watch(_A, WatchCreate(1, b"k"))
     world.streams.create(_A, WatchCreate(2, b"k", start_revision=1), world.store, 0.0)
     world.clients.take(_A)
-    world.streams.tell_progress_of(_A, (1, 2, 3), world.store)
+    world.streams.send_progress_of(_A, (1, 2, 3), world.store)
     assert world.clients.take(_A) == [WatchProgress((1,), 2)]
 
 

@@ -2,7 +2,7 @@
 
 from coord.errors import ErrorCode
 from coord.node.clients.outbox import Outbox
-from coord.node.clients.writes import Drain, Writes
+from coord.node.clients.writes import WriteBatch, Writes
 from coord.protocol import limits
 from coord.protocol.frames import WriteFrame, WriteReply
 from coord.protocol.model import KeyValue
@@ -58,7 +58,7 @@ def test_answers_that_fit_are_given_whole() -> None:
 
 def test_a_drain_is_one_part_unless_it_is_too_large_for_an_entry() -> None:
     frame = WriteFrame(WRITER, 1, 1, (Put(b"k"),))
-    drain = Drain()
+    drain = WriteBatch()
     for _ in range(5):
         drain.add(b"x" * limits.DRAIN_BYTES_MAX, frame, (2, 7))
     assert [part is drain for part in drain.parts()] == [True]

@@ -17,13 +17,13 @@ from coord.raft.messages import (
     Message,
     ReadIndexReply,
     Role,
-    Standing,
+    SoftState,
     Tick,
 )
 from tests.coord.node.one_of_three import Follower
 
 CLUSTER, OWN, TERM = 9, 1, 3
-LEADING = Standing(Role.LEADER, NodeId(OWN), Term(TERM))
+LEADING = SoftState(Role.LEADER, NodeId(OWN), Term(TERM))
 
 
 class Core:
@@ -48,7 +48,7 @@ class Leader:
     def send(self, node: int, payload: bytes) -> None:
         self.sent.append((node, type(peer_frames.decode(payload))))
 
-    def step(self, *messages: Message, standing: Standing | None = None) -> None:
+    def step(self, *messages: Message, standing: SoftState | None = None) -> None:
         self.core.effects = Effects(messages=messages, standing=standing)
         self.consensus.step(Tick())
 
@@ -71,24 +71,24 @@ def leader() -> Leader:
 
 
 def test_followers_with_waiting_clients_are_told_at_once_and_others_at_the_next_tick(leader):
-    leader.consensus.send_news()
+    leader.consensus.send_commits()
     assert leader.told() == [(2, Commit)]
-    leader.consensus.send_news()
+    leader.consensus.send_commits()
     assert leader.told() == []
-    leader.consensus.send_news(to_all=True)
+    leader.consensus.send_commits(to_all=True)
     assert leader.told() == [(3, Commit)]
 
 
 def test_new_entries_carry_the_commit_index(leader):
     entry = Entry(8, TERM, EntryKind.NORMAL, b"x")
     leader.step(*(Append(CLUSTER, to, OWN, TERM, 7, TERM, 7, (entry,)) for to in (2, 3)))
-    leader.consensus.send_news(to_all=True)
+    leader.consensus.send_commits(to_all=True)
     assert leader.told() == [(2, Append), (3, Append)]
 
 
 def test_a_probe_without_entries_may_be_about_an_older_index(leader):
     leader.step(Append(CLUSTER, 3, OWN, TERM, 2, TERM, 7))
-    leader.consensus.send_news(to_all=True)
+    leader.consensus.send_commits(to_all=True)
     assert leader.told() == [(3, Append), (2, Commit), (3, Commit)]
 
 
@@ -98,8 +98,8 @@ def test_a_read_of_a_follower_finds_what_is_committed(leader):
 
 
 def test_a_leader_that_steps_down_tells_everybody_first(leader):
-    leader.step(standing=Standing(Role.FOLLOWER, NodeId(0), Term(TERM)))
-    leader.consensus.send_news()
+    leader.step(standing=SoftState(Role.FOLLOWER, NodeId(0), Term(TERM)))
+    leader.consensus.send_commits()
     assert leader.told() == [(2, Commit), (3, Commit)]
 
 

@@ -1,7 +1,7 @@
 """Changes of members: what the leader says of them before and after they are committed."""
 
 from coord.errors import ErrorCode
-from coord.node.peers import Knock, KnockAnswer, KnockReply, peer_frames
+from coord.node.peers import JoinDecision, JoinReply, JoinRequest, peer_frames
 from coord.protocol.frames import HelloReply, ReadFrame, ReadReply
 from coord.protocol.requests import ChangeMembers, ErrorReply, ListMembers, MemberAct, MembersReply
 from tests.coord.node.one_of_three import ROUTE, Leader, OneOfThree
@@ -68,20 +68,22 @@ def test_each_client_waits_anew_for_word_of_a_member_that_it_wants_replaced() ->
     assert refusal(b"first") == ErrorCode.MEMBER_IS_ALIVE
 
 
-def _knock(node: OneOfThree, name: str, sender: int = 99) -> KnockReply:
+def _knock(node: OneOfThree, name: str, sender: int = 99) -> JoinReply:
     """Let a node with a new folder ask to join; return the answer."""
-    node.peers.arrived.append(peer_frames.encode(Knock(0, 0, sender, 0, name, "tcp://new:1", "")))
+    node.peers.arrived.append(
+        peer_frames.encode(JoinRequest(0, 0, sender, 0, name, "tcp://new:1", ""))
+    )
     node.node.turn()
-    return [sent for sent in node.peers.sent if isinstance(sent, KnockReply)][-1]
+    return [sent for sent in node.peers.sent if isinstance(sent, JoinReply)][-1]
 
 
 def test_a_new_node_with_the_name_of_a_running_member_is_told_who_has_it() -> None:
     """The advice to replace the member would end one that is well."""
     leader = Leader()
-    assert _knock(leader, "n2").verdict == KnockAnswer.WAIT  # n2 may have stopped just now
+    assert _knock(leader, "n2").verdict == JoinDecision.WAIT  # n2 may have stopped just now
     leader.pass_ms(3000)
     reply = _knock(leader, "n2")
-    assert reply.verdict == KnockAnswer.REFUSED
+    assert reply.verdict == JoinDecision.REFUSED
     assert "the name n2 is in use" in reply.detail
     assert "tcp://h:2" in reply.detail
     assert "replace" not in reply.detail
@@ -90,31 +92,31 @@ def test_a_new_node_with_the_name_of_a_running_member_is_told_who_has_it() -> No
 def test_each_new_node_waits_anew_for_word_of_its_namesake() -> None:
     leader = Leader()
     leader.pass_ms(3000)
-    assert _knock(leader, "n2").verdict == KnockAnswer.WAIT
+    assert _knock(leader, "n2").verdict == JoinDecision.WAIT
     leader.pass_ms(3000)
-    assert _knock(leader, "n2", sender=98).verdict == KnockAnswer.WAIT
-    assert _knock(leader, "n2").verdict == KnockAnswer.REFUSED
+    assert _knock(leader, "n2", sender=98).verdict == JoinDecision.WAIT
+    assert _knock(leader, "n2").verdict == JoinDecision.REFUSED
 
 
 def test_a_new_node_with_the_name_of_the_leader_is_refused_at_once() -> None:
     reply = _knock(Leader(), "n1")
-    assert reply.verdict == KnockAnswer.REFUSED
+    assert reply.verdict == JoinDecision.REFUSED
     assert "the name n1 is in use" in reply.detail
 
 
 def test_a_member_that_returns_without_its_data_is_told_to_be_replaced() -> None:
     leader = Leader()
     leader.silent.add(2)
-    assert _knock(leader, "n2").verdict == KnockAnswer.WAIT
+    assert _knock(leader, "n2").verdict == JoinDecision.WAIT
     leader.pass_ms(3000)
     reply = _knock(leader, "n2")
-    assert reply.verdict == KnockAnswer.REFUSED
+    assert reply.verdict == JoinDecision.REFUSED
     assert "coord member replace n2" in reply.detail
 
 
 def test_without_a_leader_a_member_still_knows_that_its_own_name_is_in_use() -> None:
     alone = OneOfThree()
     reply = _knock(alone, "n1")
-    assert reply.verdict == KnockAnswer.DOUBTED
+    assert reply.verdict == JoinDecision.DOUBTED
     assert "the name n1 is in use" in reply.detail
     assert "coord member replace n2" in _knock(alone, "n2").detail

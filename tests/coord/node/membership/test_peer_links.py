@@ -32,23 +32,23 @@ def _share(links: PeerLinks, now_ms: float) -> float:
 
 def test_the_share_of_packets_sent_again_is_that_of_the_last_half_minute() -> None:
     links = _links(_up(1_000, 0))
-    links.note(0)
+    links.sample(0)
     links.read = lambda: {2: _up(1_200, 40)}
     assert _share(links, 1_000) == 0.2
-    links.note(2_000)
-    links.note(WINDOW_MS + 2_000)
+    links.sample(2_000)
+    links.sample(WINDOW_MS + 2_000)
     assert _share(links, WINDOW_MS + 2_000) == 0, "nothing was sent since"
 
 
 def test_a_few_packets_sent_again_mean_nothing() -> None:
     links = _links(_up())
-    links.note(0)
+    links.sample(0)
     links.read = lambda: {2: _up(6, 4)}
     assert _share(links, 1_000) == 0
 
 
 def test_another_address_starts_new_counts() -> None:
     links = _links(_up(1_000, 500))
-    links.note(0)
+    links.sample(0)
     links.read = lambda: {2: _up(10, 9)}
     assert _share(links, 1_000) == 0

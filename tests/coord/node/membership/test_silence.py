@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from coord.node.membership.silence import Silence
+from coord.node.membership.silence import SilenceLog
 from coord.raft.messages import Member
 
 MEMBERS = {node: Member(node, f"n{node}", f"tcp://n{node}:1") for node in (1, 2, 3)}
@@ -16,7 +16,7 @@ class Listening:
         self.now_ms = 1_000.0
         self.spoke_ms: dict[int, float] = {}
         self.said: list[tuple[str, object]] = []
-        self._silence = Silence(1, TICK_MS, self._report)
+        self._silence = SilenceLog(1, TICK_MS, self._report)
 
     def _report(self, event: str, fields: Mapping[str, object]) -> None:
         self.said.append((event, fields["member"]))
@@ -26,7 +26,7 @@ class Listening:
             self.now_ms += 100.0
             if self.now_ms % 1_000 == 0:
                 self.spoke_ms |= dict.fromkeys(speaking, self.now_ms)
-            self._silence.look(MEMBERS, self.spoke_ms, self.now_ms)
+            self._silence.check(MEMBERS, self.spoke_ms, self.now_ms)
 
 
 def test_a_member_that_is_gone_is_named_once_within_ten_seconds_and_when_it_is_back() -> None:

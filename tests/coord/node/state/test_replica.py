@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.node.state.chores import internal_frame
+from coord.node.state.maintenance import internal_frame
 from coord.protocol import limits
 from coord.protocol.codec import client_frames, encode_batch
 from coord.protocol.requests import Put

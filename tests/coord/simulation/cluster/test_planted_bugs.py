@@ -20,8 +20,8 @@ import coord.raft.reads
 import coord.raft.state
 import coord.simulation.cluster.disk
 import coord.simulation.cluster.storage
+import coord.store.dedup
 import coord.store.leases
-import coord.store.once
 from coord.protocol.ids import LogIndex
 from coord.raft.messages import Membership, Message, Written
 from coord.simulation.cluster.campaign import Outcome, run_seed
@@ -86,13 +86,13 @@ def test_a_sync_left_out_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_repeated_write_applied_again_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(coord.store.once.Writer, "answer", lambda _self, _number: None)
+    monkeypatch.setattr(coord.store.dedup.Writer, "answer", lambda _self, _number: None)
     assert _first_failure(_whole, 20)
 
 
 def test_a_snapshot_that_forgets_writers_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    restored = coord.store.once.Writers.restored
-    monkeypatch.setattr(coord.store.once.Writers, "restored", lambda _states: restored([]))
+    restored = coord.store.dedup.Writers.restored
+    monkeypatch.setattr(coord.store.dedup.Writers, "restored", lambda _states: restored([]))
     assert _first_failure(_whole, 20)
 
 

@@ -43,7 +43,7 @@ def test_the_majority_goes_on_where_nothing_is_planted(blow):
 @pytest.mark.parametrize("harm", [Harm.CUT, Harm.ZEROED, Harm.OLDER])
 def test_a_start_that_ignores_the_high_water_mark_is_noticed(monkeypatch, harm):
     damaged(harm, 1)
-    monkeypatch.setattr("coord.wal.reading._check_end", lambda *_: None)
+    monkeypatch.setattr("coord.wal.reader._check_end", lambda *_: None)
     with pytest.raises(Violation, match="recovered"):
         damaged(harm, 10)
 
@@ -60,7 +60,9 @@ def test_a_high_water_mark_ahead_of_the_log_is_noticed(monkeypatch):
 
 
 def test_an_alarm_for_one_full_disk_is_noticed(monkeypatch):
-    monkeypatch.setattr("coord.node.membership.duties.has_quorum", lambda _, nodes: len(nodes) == 3)
+    monkeypatch.setattr(
+        "coord.node.membership.health_policy.has_quorum", lambda _, nodes: len(nodes) == 3
+    )
     with pytest.raises(Violation, match="though a majority has space"):
         sick(_FULL, 3)
 

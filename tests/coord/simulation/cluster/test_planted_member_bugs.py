@@ -15,7 +15,7 @@ import coord.raft.leader
 import coord.raft.quorum
 import coord.simulation.cluster.world
 from coord.config import member_id
-from coord.node.membership.arrival import Arrival
+from coord.node.membership.bootstrap import Bootstrap
 from coord.raft.membership import all_nodes
 from coord.raft.messages import Member, Membership
 from coord.simulation.cluster.disk import SimulatedDisk
@@ -100,7 +100,7 @@ def test_a_cluster_made_by_a_majority_of_its_first_members_is_noticed(
         if 2 * len(members) > len(first) and members[0].name == self._me.name:
             self._begin(self._draw(1, 2**62), True, tuple(members), self._drawn.lineage)
 
-    monkeypatch.setattr(Arrival, "_found", found)
+    monkeypatch.setattr(Bootstrap, "_found", found)
     assert _is_noticed("", 20, _WIPES)
 
 

@@ -9,7 +9,7 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World
 from coord.store.keyspace import Keyspace
 from coord.store.packed.table import PackedKeys
-from coord.store.packing import Packing
+from coord.store.packer import PackingSettings
 
 _FORGETFUL = Swarm(
     fault_ms=2_500.0, history_revisions=8, snapshot_log_bytes=6 * 1024, think_ms=8.0, packs=True
@@ -57,11 +57,11 @@ def test_a_snapshot_that_forgets_packed_keys_is_noticed(monkeypatch: pytest.Monk
 
 @pytest.mark.slow
 def test_packing_keys_of_the_history_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    test = Packing.test
+    test = PackingSettings.test
 
-    def hasty(self: Packing, leases: Any, claimed: Any, *numbers: int) -> Any:
+    def hasty(self: PackingSettings, leases: Any, claimed: Any, *numbers: int) -> Any:
         return test(self, leases, claimed, 1 << 60, 1 << 60, numbers[-1])
 
-    monkeypatch.setattr(Packing, "test", hasty)
+    monkeypatch.setattr(PackingSettings, "test", hasty)
     with pytest.raises(Exception, match=r"store|snapshot|read"):
         _run_worlds()

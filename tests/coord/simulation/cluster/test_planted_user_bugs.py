@@ -3,8 +3,8 @@
 import pytest
 
 import coord.node.clients.guard
-import coord.node.clients.screening
 import coord.node.clients.streams
+import coord.node.clients.write_authorizer
 from coord.simulation.cluster.campaign import draw_run, run_seed
 
 
@@ -21,7 +21,7 @@ def _first_failure(word: str, seeds: int = 60) -> str:
 def test_writes_judged_by_rights_that_are_about_to_change_are_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(coord.node.clients.screening, "touches_system", lambda _op: False)
+    monkeypatch.setattr(coord.node.clients.write_authorizer, "touches_system", lambda _op: False)
     assert "was carried out without" in _first_failure("users: ")
 
 

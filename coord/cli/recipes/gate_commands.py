@@ -1,0 +1,149 @@
+"""`coord items gate`: close an item queue until a condition is met; show what is missing."""
+
+from datetime import datetime
+from typing import Any
+
+import click
+import msgspec
+
+from coord.cli.arguments import BYTES, SECONDS
+from coord.cli.output import Format, print_json, print_table, write_out
+from coord.cli.recipes.connection import with_aio_client
+from coord.cli.recipes.queue_gate import SIGNAL, QueueGate
+from coord.cli.recipes.queue_items import folder, prefixed
+from coord.recipes.gates.conditions import (
+    AllOf,
+    AnyOf,
+    Condition,
+    ConditionState,
+    Leaf,
+    Present,
+    Signal,
+    Size,
+    Time,
+)
+from coord.recipes.gates.records import Explanation
+from coord.recipes.parts.interfaces import SessionStore
+
+
+@click.command(name="gate")
+@click.argument("name")
+@click.option(
+    "--size", "target", type=click.IntRange(1), help="Wait until this many items are in the queue."
+)
+@click.option("--item", help="Wait for this item, which is then taken first.")
+@click.option("--signal", is_flag=True, help="Wait for a signal from --send.")
+@click.option("--after", "after_ms", type=SECONDS, help="Wait this many seconds.")
+@click.option("--at", help="Wait until this time: 2026-11-22T18:00, with +01:00 or in local time.")
+@click.option(
+    "--any", "is_any", is_flag=True, help="Open when one of the conditions is met, instead of all."
+)
+@click.option(
+    "--send", "message", type=BYTES, metavar="MESSAGE", help="Send the signal, with a message."
+)
+@click.option("--open", "opened_by", metavar="WHO", help="Open the gate by hand; WHO is recorded.")
+@click.option("--remove", is_flag=True, help="Remove the gate.")
+@click.option("--wait", is_flag=True, help="Wait until the gate is open.")
+@prefixed
+@write_out()
+@with_aio_client
+async def gate(
+    client: SessionStore,
+    form: Format,
+    name: str,
+    is_any: bool,
+    message: bytes | None,
+    opened_by: str | None,
+    remove: bool,
+    wait: bool,
+    prefix: str,
+    **wanted: Any,
+) -> None:
+    """Close the queue NAME until a condition is met. Without options, show its conditions.
+
+    While it is closed, `coord items take` takes nothing. A waiting `take`, or --wait here, opens it
+    permanently once all conditions are met, or with --any one of them. New conditions replace
+    earlier ones.
+
+    \b
+    Example:
+        coord items gate mail --size 100 --signal
+        coord items gate mail
+        coord items gate mail --send 'checked by ann'
+    """
+    start = folder(prefix, name)
+    gate = QueueGate(client, start.encode())
+    condition = _condition(start, is_any=is_any, **wanted)
+    asked = [condition is not None, message is not None, opened_by is not None, remove]
+    if sum(asked) > 1:
+        raise click.UsageError("conditions, --send, --open and --remove are mutually exclusive")
+    if condition is not None:
+        await gate.set(condition)
+    elif message is not None:
+        await client.put(_signal_key(start), message)
+    elif opened_by is not None and not await gate.force(opened_by):
+        raise click.ClickException(f"{name} has no gate")
+    elif remove:
+        await gate.remove()
+    if wait:
+        await gate.wait()
+    _print(name, await gate.explain(), form)
+
+
+def _condition(
+    start: str,
+    *,
+    target: int | None,
+    item: str | None,
+    signal: bool,
+    after_ms: int | None,
+    at: str | None,
+    is_any: bool,
+) -> Condition | None:
+    parts: list[Leaf] = []
+    if target is not None:
+        parts.append(Size(f"{start}ready/", target))
+    if item is not None:
+        parts.append(Present(start, item))
+    if signal:
+        parts.append(Signal(_signal_key(start)))
+    if after_ms is not None:
+        parts.append(Time(after_ms=after_ms))
+    if at is not None:
+        parts.append(Time(at_unix_ms=_unix_ms(at)))
+    if not parts:
+        if is_any:
+            raise click.UsageError("--any needs at least one condition")
+        return None
+    if len(parts) == 1:
+        return parts[0]
+    return AnyOf(tuple(parts)) if is_any else AllOf(tuple(parts))
+
+
+def _signal_key(start: str) -> str:
+    return f"{start}gate{SIGNAL.decode()}"
+
+
+def _unix_ms(at: str) -> int:
+    try:
+        return round(datetime.fromisoformat(at).timestamp() * 1000)
+    except (ValueError, OverflowError) as error:
+        raise click.BadParameter(f"{at!r} is not a time: {error}", param_hint="--at") from None
+
+
+def _print(name: str, explanation: Explanation | None, form: Format) -> None:
+    if form is Format.JSON:
+        fields = {} if explanation is None else msgspec.to_builtins(explanation)
+        print_json({"queue": name, "is_open": explanation is None or explanation.is_open, **fields})
+    elif explanation is None:
+        click.echo(f"{name} has no gate")
+    elif form is Format.TABLE:
+        print_table(("condition", "value", "target", "met by"), _rows(explanation.verdict))
+    else:
+        click.echo(explanation)
+
+
+def _rows(verdict: ConditionState, depth: int = 0) -> list[tuple[str, int, int, str]]:
+    met = "" if verdict.met is None else verdict.met.by or f"revision {verdict.met.revision}"
+    row = (2 * depth * " " + verdict.condition, verdict.value, verdict.target, met)
+    return [row, *(each for part in verdict.of for each in _rows(part, depth + 1))]

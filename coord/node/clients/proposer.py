@@ -1,0 +1,234 @@
+"""Sends collected writes to the log if this node is the leader, else to the leader.
+
+If there is no leader, the frame is rejected at once, to the client or to the forwarding peer. A
+rejected frame had no effect, so the client can send it again with the same numbers.
+"""
+
+from coord.auth.places import whose
+from coord.auth.policy import Identity
+from coord.errors import ErrorCode, ProtocolError
+from coord.node.clients.admission import Admission
+from coord.node.clients.guard import STRANGER, Guard
+from coord.node.clients.write_authorizer import WriteAuthorizer
+from coord.node.clients.writes import OWN, Origin, WriteBatch, Writes
+from coord.node.log.cluster_time import ClusterTime
+from coord.node.log.consensus import Consensus
+from coord.node.membership.directory import Directory
+from coord.node.peers import USERS_LEVEL, Forward, ForwardRejected, peer_frames
+from coord.node.report import Report
+from coord.node.settings import NodeSettings
+from coord.node.state.applier import Applier
+from coord.protocol.codec import client_frames
+from coord.protocol.frames import WriteFrame
+from coord.protocol.ids import LogIndex, NodeId
+from coord.protocol.requests import DeleteRange, Put, Txn
+from coord.raft.messages import Propose, Role
+from coord.transport.base import PeerTransport
+
+_WINDOW_SLICES = 2  # bulk writes in the log: one slice to apply while the next is replicated
+_SEEN_MAX = 4096  # number of remembered forwards, to recognize duplicates
+
+
+class Proposer:
+    """Proposes or forwards the writes of each loop iteration."""
+
+    def __init__(
+        self,
+        settings: NodeSettings,
+        consensus: Consensus,
+        writes: Writes,
+        time: ClusterTime,
+        peers: PeerTransport,
+        report: Report,
+        first_forward: int,
+        guard: Guard,
+        applying: Applier,
+        directory: Directory,
+    ) -> None:
+        self._settings = settings
+        self._consensus = consensus
+        self._writes = writes
+        self._time = time
+        self._peers = peers
+        self._report = report
+        self._last_forward = first_forward
+        self._seen: dict[Origin, None] = {}
+        self._guard = guard
+        self._applier = applying
+        self._directory = directory
+        self.screening = WriteAuthorizer(guard)
+        window_ops = _WINDOW_SLICES * settings.apply_slice_ops
+        self._admission = Admission(window_ops, settings.proposals_bytes_max)
+        self._admitting_term = 0
+        self._unscreened = WriteBatch()  # admitted frames that cannot be checked yet
+
+    @property
+    def can_go_on(self) -> bool:
+        """Whether send() can now go on with frames that had to wait."""
+        applied = self._applier.index
+        is_due = bool(self._writes.drain.frames or self._unscreened.frames) or (
+            self._admission.waiting_bytes > 0 and self._admission.has_room(applied)
+        )
+        return is_due and self._consensus.serves and self.screening.is_open(applied)
+
+    def send(self, now_ms: float) -> None:
+        """Propose the collected writes, normally as one entry, or forward them to the leader."""
+        soft_state = self._consensus.soft_state
+        term = soft_state.term if self._consensus.serves else 0
+        if term != self._admitting_term:
+            self._admitting_term = term
+            self._reject(self._unscreened, ErrorCode.NOT_LEADER)
+            self._reject(self._admission.give_up(), ErrorCode.NOT_LEADER)
+            self._unscreened = WriteBatch()
+        waiting_bytes = self._admission.waiting_bytes + self._unscreened.size_bytes
+        if not self._writes.drain.frames and not waiting_bytes:
+            return
+        if term:
+            self._admit(now_ms)
+        elif soft_state.role is Role.LEADER:
+            # Just elected, and the first entry is not applied yet: wait briefly, within limits.
+            if self._writes.drain.size_bytes > self._settings.drain_bytes_max:
+                self._reject(self._writes.empty_drain(), ErrorCode.TOO_MANY_REQUESTS)
+        elif soft_state.leader in (0, self._directory.spared_by):
+            # Without entries, this node would not learn what came of a write.
+            self._reject(self._writes.empty_drain(), ErrorCode.NO_LEADER)
+        else:
+            self._forward(self._writes.empty_drain(), soft_state.leader)
+
+    def _admit(self, now_ms: float) -> None:
+        applied = self._applier.index
+        drain, refused = self._admission.admit(self._writes.empty_drain(), applied)
+        if refused is not None:
+            self._reject(refused, ErrorCode.TOO_MANY_REQUESTS)
+        if self._unscreened.frames:
+            self._unscreened.extend(drain)
+            drain, self._unscreened = self._unscreened, WriteBatch()
+        if not drain.frames:
+            return
+        if self.screening.is_needed(drain, applied):
+            self._screen(drain, now_ms)
+        else:
+            for part in drain.parts():
+                self.propose(part, now_ms)
+        self._admission.proposed(self._consensus.core.last_index)
+
+    def _screen(self, drain: WriteBatch, now_ms: float) -> None:
+        """Propose the permitted writes; those that cannot be checked yet wait, within limits."""
+        applying = self._applier
+        for part in drain.parts():
+            if self._unscreened.frames:  # later frames must wait too
+                self._unscreened.extend(part)
+                continue
+            outdated = self._directory.explain_outdated(self._directory.outdated(USERS_LEVEL))
+            screened = self.screening.screen(part, applying.store, applying.index, outdated)
+            self._reject(screened.strangers, ErrorCode.LOG_IN_NEEDED, STRANGER)
+            index = self.propose(screened.allowed, now_ms) if screened.allowed.frames else 0
+            if index and self.screening.changes_users:
+                self._log_auth_changes(screened.allowed)
+            self.screening.proposed(index)
+            self._unscreened = screened.held
+        if self._unscreened.size_bytes > self._settings.proposals_bytes_max:
+            self._reject(self._unscreened, ErrorCode.TOO_MANY_REQUESTS)
+            self._unscreened = WriteBatch()
+
+    def _log_auth_changes(self, drain: WriteBatch) -> None:
+        """Log changes of users and roles, which are in the last frame."""
+        identity, ops = drain.identities[-1], drain.frames[-1].ops
+        edits = [each for op in ops if isinstance(op, Txn) for each in op.success]
+        names = [whose(each.key) for each in edits if isinstance(each, Put | DeleteRange)]
+        changed = ", ".join(filter(None, names)) or "whether log-ins are required"
+        self._report("users change", {"user": identity.name, "changed": changed})
+
+    def propose(self, drain: WriteBatch, now_ms: float) -> LogIndex:
+        """Propose a batch of frames, possibly empty, as one entry with a timestamp.
+
+        Returns:
+            Its index in the log; 0: it was not accepted, and its frames were rejected.
+        """
+        time_ms = self._time.reckon_ms(now_ms)
+        payload = self._writes.payload(drain, time_ms)
+        proposed = self._consensus.step(Propose((payload,)))
+        if proposed is None or proposed.first_index == 0:
+            is_leaving = self._consensus.core.transferee != 0
+            self._reject(drain, ErrorCode.NO_LEADER if is_leaving else ErrorCode.TOO_MANY_REQUESTS)
+            return LogIndex(0)
+        index = LogIndex(proposed.first_index)
+        self._writes.remember(index, proposed.term, time_ms, drain)
+        return index
+
+    def take_forwarded(self, forward: Forward) -> None:
+        """Collect frames forwarded by a peer; they are checked like those of clients."""
+        origin = (forward.sender, forward.number)
+        if origin in self._seen:
+            return  # a duplicate: the sender is informed about the first copy
+        self._seen[origin] = None
+        if len(self._seen) > _SEEN_MAX:
+            del self._seen[next(iter(self._seen))]
+        users = forward.users or ((("", 0),) * len(forward.frames))
+        for encoded, user in zip(forward.frames, users, strict=False):
+            try:
+                frame = client_frames.decode(encoded)
+            except ProtocolError as error:
+                self._report("forwarded frame refused", {"reason": str(error)})
+                continue
+            if isinstance(frame, WriteFrame):
+                self._writes.take_forwarded(encoded, frame, origin, Identity(*user))
+
+    def take_rejected(self, rejected: ForwardRejected) -> None:
+        """Pass a peer's rejection on to the waiting client."""
+        self._writes.reject_forwarded(rejected, self._consensus.soft_state.leader)
+
+    def _forward(self, drain: WriteBatch, leader: NodeId) -> None:
+        """Forward the frames of own clients to the leader, but not those from peers."""
+        own = [
+            (encoded, frame, (identity.name, identity.edition))
+            for encoded, frame, origin, identity in drain.items()
+            if origin == OWN
+        ]
+        if own:
+            self._last_forward += 1
+            for _, frame, _ in own:
+                self._writes.forwarded(frame, self._last_forward)
+            forward = Forward(
+                self._settings.cluster,
+                leader,
+                self._settings.node,
+                self._consensus.soft_state.term,
+                tuple(encoded for encoded, _, _ in own),
+                self._last_forward,
+                tuple(user for _, _, user in own) if self._guard.policy.exists else (),
+            )
+            # If the message is lost, the client repeats the frame with the same numbers. If it
+            # could not be sent, as after the death of a leader, the client is told at once.
+            if not self._peers.send(leader, peer_frames.encode(forward)):
+                for _, frame, _ in own:
+                    self._writes.reject(frame, 0, ErrorCode.NO_LEADER)
+        self._reject_foreign(drain, ErrorCode.NOT_LEADER)
+
+    def _reject(self, drain: WriteBatch, code: ErrorCode, detail: str = "") -> None:
+        leader = self._consensus.soft_state.leader
+        for frame, origin in zip(drain.frames, drain.origins, strict=True):
+            if origin == OWN:
+                self._writes.reject(frame, leader, code, detail)
+        self._reject_foreign(drain, code, detail)
+
+    def _reject_foreign(self, drain: WriteBatch, code: ErrorCode, detail: str = "") -> None:
+        """Inform forwarding peers that their frames were not proposed."""
+        term = self._consensus.soft_state.term
+        for frame, origin in zip(drain.frames, drain.origins, strict=True):
+            if origin == OWN:
+                continue
+            peer, number = origin
+            rejected = ForwardRejected(
+                self._settings.cluster,
+                peer,
+                self._settings.node,
+                term,
+                frame.writer,
+                frame.first_seq,
+                len(frame.ops),
+                number,
+                code,
+                detail,
+            )
+            self._peers.send(peer, peer_frames.encode(rejected))

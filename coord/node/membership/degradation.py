@@ -1,0 +1,91 @@
+"""Notices what keeps this member from some of its work: its disk, links, connections, memory.
+
+Each trouble ends later than it begins, so that a value near its limit does not move the leadership
+to and fro.
+"""
+
+from collections.abc import Set
+
+from coord.node.peers import Degradation
+from coord.node.settings import NodeSettings
+from coord.protocol.member_warnings import MEMORY_SHARE
+from coord.raft.membership import all_voters
+from coord.raft.messages import Membership
+from coord.raft.quorum import has_quorum
+
+_LATE_STEP_MS = 100.0  # counted at most for one look: the process itself may have been paused
+_LATE_TIMEOUTS = 1.5  # so much delay makes a disk slow...
+_CALM_TIMEOUTS = 50  # ...until there is none for this time: half a minute
+_CROWDED_MS = 10_000.0
+
+
+class DegradationDetector:
+    """The present troubles of this member, in `now`."""
+
+    def __init__(self, settings: NodeSettings) -> None:
+        self.now = Degradation(0)
+        self._reserve_bytes = settings.disk_reserve_bytes
+        timeout_ms = settings.election_ticks * settings.tick_ms
+        self._patience_ms = timeout_ms / 2
+        """How long a write may take. A member that needs longer for its vote delays elections."""
+        self._late_ms_max = _LATE_TIMEOUTS * timeout_ms
+        self._calm_ms = _CALM_TIMEOUTS * timeout_ms
+        self._awaited, self._awaited_since_ms = 0, 0.0
+        self._late_ms, self._late_at_ms = 0.0, 0.0
+        self._checked_ms = 0.0
+        self._crowded_at_ms = -_CROWDED_MS
+        self._lossy_at_ms: float = -self._calm_ms
+
+    def check_space(self, free_bytes: int) -> None:
+        """Compare the free disk space with the reserve.
+
+        It is low below twice the reserve, and exhausted below the reserve. Either ends when there
+        is one more reserve.
+        """
+        reserve = self._reserve_bytes
+        is_low, is_full = Degradation.LOW_SPACE in self.now, Degradation.NO_SPACE in self.now
+        self._set(Degradation.LOW_SPACE, free_bytes < (3 if is_low else 2) * reserve)
+        self._set(Degradation.NO_SPACE, free_bytes < (2 if is_full else 1) * reserve)
+
+    def check_writes(self, requested: int, durable: int, now_ms: float) -> None:
+        """Note the progress of the log; called every few ticks.
+
+        Args:
+            requested: number of the last requested write.
+            durable: number of the last durable one.
+            now_ms: the node's clock.
+        """
+        if self._awaited > durable:
+            late_ms = now_ms - max(self._awaited_since_ms + self._patience_ms, self._checked_ms)
+            if late_ms > 0:
+                self._late_ms += min(late_ms, _LATE_STEP_MS)
+                self._late_at_ms = now_ms
+        else:
+            self._awaited = durable + 1 if requested > durable else 0
+            self._awaited_since_ms = now_ms
+        self._checked_ms = now_ms
+        if self._late_ms and now_ms - self._late_at_ms >= self._calm_ms:
+            self._late_ms = 0.0
+        is_slow = Degradation.SLOW_DISK in self.now
+        self._set(Degradation.SLOW_DISK, self._late_ms >= (1.0 if is_slow else self._late_ms_max))
+
+    def check_connections(self, accepts: bool, now_ms: float) -> None:
+        """Note whether the system lets this process accept connections."""
+        if not accepts:
+            self._crowded_at_ms = now_ms
+        self._set(Degradation.CROWDED, now_ms - self._crowded_at_ms < _CROWDED_MS)
+
+    def check_links(self, members: Membership, lossy: Set[int], now_ms: float) -> None:
+        """Note to whom packets are lost. If the rest is a quorum, the trouble is theirs."""
+        if lossy and not has_quorum(members, set(all_voters(members)) - lossy):
+            self._lossy_at_ms = now_ms
+        self._set(Degradation.LOSSY_LINKS, now_ms - self._lossy_at_ms < self._calm_ms)
+
+    def check_memory(self, used_bytes: int, left_bytes: int) -> None:
+        """Compare the memory that this process can still get (-1: unknown) with what it uses."""
+        share = MEMORY_SHARE * (2 if Degradation.LOW_MEMORY in self.now else 1)
+        self._set(Degradation.LOW_MEMORY, 0 <= left_bytes < share * used_bytes)
+
+    def _set(self, trouble: Degradation, is_present: bool) -> None:
+        if is_present != (trouble in self.now):  # the operators of flags are slow for each tick
+            self.now ^= trouble

@@ -1,0 +1,203 @@
+"""Keeps work away from members that cannot do it, so that a sick minority harms only itself.
+
+- A member in trouble hands over its leadership, and lets others stand for election first.
+- A member with a full disk gets no entries while the others are a quorum, and catches up later.
+- A member that does not keep up, for whatever reason, is told to send its clients to others.
+- Only if too few voters have space, the leader raises space alarms, and the store refuses to grow.
+
+The troubles are reported by each member itself (coord.node.membership.degradation).
+"""
+
+from collections.abc import Mapping, Set
+
+from coord.node.log.consensus import Consensus
+from coord.node.membership.directory import Directory
+from coord.node.peers import Degradation
+from coord.node.report import Report
+from coord.node.settings import NodeSettings
+from coord.protocol.ids import NodeId
+from coord.raft.leader import is_caught_up
+from coord.raft.membership import all_nodes, all_voters
+from coord.raft.messages import DeferCampaign, Membership, PauseReplication, Transfer
+from coord.raft.quorum import has_quorum
+
+_PAUSE_MS = 2_000.0  # between attempts to hand over, doubled each time: writes wait meanwhile
+_PAUSE_MS_MAX = 120_000.0
+# While members are only silent, those with full disks fill in for them this long without an alarm:
+# they may just be restarting. The log's own reserve is enough for this time.
+_ALARM_DELAY_MS = 3_000.0
+_STALL_TIMEOUTS = 3
+_DELAYING = Degradation.SLOW_DISK | Degradation.LOSSY_LINKS
+
+
+class HealthPolicy:
+    """Decides who leads, who gets entries, and whose alarm is due."""
+
+    def __init__(
+        self, settings: NodeSettings, consensus: Consensus, directory: Directory, report: Report
+    ) -> None:
+        self.spared: frozenset[int] = frozenset()
+        """The followers to which this leader sends no entries."""
+        self.lagging: frozenset[int] = frozenset()
+        """The followers whose clients would wait: those spared, and others that do not keep up."""
+        self._awaited: dict[int, tuple[int, float]] = {}  # by follower: a commit index, its time
+        self.short_of_space: frozenset[int] = frozenset()
+        """The members that must have a space alarm, as far as this leader knows."""
+        self._own = int(settings.node)
+        self._consensus = consensus
+        self._directory = directory
+        self._report = report
+        self._patience_ms = settings.election_ticks * settings.tick_ms
+        self._silence_ms = 5 * self._patience_ms
+        self._heard_ms: dict[int, float] = {}
+        self._last_leader = 0
+        self._stands_back = False
+        self._lacking_since_ms: float | None = None
+        self._pause_ms = _PAUSE_MS
+        self._hand_over_from_ms = 0.0
+
+    def evaluate(self, own: Degradation, now_ms: float) -> None:
+        """Act on the present troubles; called every few ticks.
+
+        Args:
+            own: the troubles of this member.
+            now_ms: the node's clock.
+        """
+        troubles = {**self._directory.troubles, self._own: own}
+        if not own:
+            self._pause_ms = _PAUSE_MS
+        if self._consensus.leads:
+            self._lead(troubles, now_ms)
+        else:
+            self.spared = self.lagging = self.short_of_space = frozenset()
+            self._awaited.clear()
+            self._lacking_since_ms = None
+            self._heard_ms.clear()
+        self._last_leader = self._consensus.soft_state.leader or self._last_leader
+        stands_back = bool(own) and self._has_substitute(troubles, now_ms)
+        if stands_back != self._stands_back:
+            self._stands_back = stands_back
+            self._consensus.step(DeferCampaign(stands_back))
+
+    def _has_substitute(self, troubles: Mapping[int, Degradation], now_ms: float) -> bool:
+        """Whether a voter without troubles could lead after the present leader."""
+        heard_ms = self._directory.spoke_ms
+        return any(
+            node not in (self._own, self._last_leader)
+            and not troubles.get(node)
+            and now_ms - heard_ms.get(node, -self._silence_ms) < self._silence_ms
+            for node in all_voters(self._consensus.core.membership)
+        )
+
+    # --- leading ----------------------------------------------------------------------------
+
+    def _lead(self, troubles: Mapping[int, Degradation], now_ms: float) -> None:
+        members = self._consensus.core.membership
+        alive = self._alive(now_ms)
+        full = frozenset(
+            node for node, its in troubles.items() if its and Degradation.NO_SPACE in its
+        )
+        full = full and full.intersection(all_nodes(members))
+        if has_quorum(members, alive - full):
+            self._lacking_since_ms = None
+            spared, self.short_of_space = full, frozenset()
+        else:
+            spared = full.difference(all_voters(members))
+            self._on_space_shortage(members, full - spared, now_ms)
+        self._spare(spared - {self._own})
+        self.lagging = self.spared | self._stalled(now_ms)
+        if not any(troubles.values()):
+            return
+        fit = {node for node in alive if not troubles.get(node)}
+        if has_quorum(members, fit):
+            self.lagging |= {node for node, its in troubles.items() if its & _DELAYING}
+            if troubles[self._own] and now_ms >= self._hand_over_from_ms:
+                self._hand_over(troubles[self._own], fit, now_ms)
+
+    def _stalled(self, now_ms: float) -> set[int]:
+        """Return the followers that have not confirmed what was committed a while ago.
+
+        They cannot know that themselves: heartbeats arrive also if their own messages do not.
+        """
+        core, before = self._consensus.core, self._awaited
+        self._awaited = {}
+        for progress in core.followers:
+            index, since_ms = before.get(progress.node, (0, now_ms))
+            is_there = progress.match >= index
+            self._awaited[progress.node] = (core.commit, now_ms) if is_there else (index, since_ms)
+        late_ms = now_ms - _STALL_TIMEOUTS * self._patience_ms
+        return {node for node, (_, since_ms) in self._awaited.items() if since_ms < late_ms}
+
+    def _alive(self, now_ms: float) -> frozenset[int]:
+        for progress in self._consensus.core.followers:
+            if progress.is_active:
+                self._heard_ms[progress.node] = now_ms
+        since_ms = now_ms - self._patience_ms
+        return frozenset(
+            {self._own, *(node for node, heard in self._heard_ms.items() if heard >= since_ms)}
+        )
+
+    def _on_space_shortage(self, members: Membership, full: frozenset[int], now_ms: float) -> None:
+        """Too few living voters have space: those in `full` need an alarm, at once or soon."""
+        if self._lacking_since_ms is None:
+            self._lacking_since_ms = now_ms
+        is_lasting = now_ms - self._lacking_since_ms >= _ALARM_DELAY_MS
+        if is_lasting or not has_quorum(members, set(all_nodes(members)) - full):
+            self.short_of_space = full
+
+    def _spare(self, spared: frozenset[int]) -> None:
+        if spared == self.spared:
+            return
+        for node, is_spared in [
+            *((node, True) for node in sorted(spared - self.spared)),
+            *((node, False) for node in sorted(self.spared - spared)),
+        ]:
+            event = "sends no entries, as its disk is full" if is_spared else "sends entries again"
+            self._report(event, {"member": self._directory.name_of(node)})
+        self.spared = spared
+        self._consensus.step(PauseReplication(spared))
+
+    def _hand_over(self, own: Degradation, fit: Set[int], now_ms: float) -> None:
+        """Let a voter without troubles lead, if it has all entries."""
+        target = self._best(fit)
+        if not target:
+            return
+        self._hand_over_from_ms = now_ms + self._pause_ms
+        self._pause_ms = min(2 * self._pause_ms, _PAUSE_MS_MAX)
+        fields = {"to": self._directory.name_of(target), "because": describe(own)}
+        self._report("hands over the leadership", fields)
+        self._consensus.step(Transfer(NodeId(target)))
+
+    def successor(self, now_ms: float) -> int:
+        """Return the best voter to lead after this one; 0: none is without troubles."""
+        troubles = self._directory.troubles
+        return self._best({node for node in self._alive(now_ms) if not troubles.get(node)})
+
+    def _best(self, nodes: Set[int]) -> int:
+        """Return the most advanced voter of `nodes` that has caught up; 0 for none."""
+        core = self._consensus.core
+        ready = [
+            (progress.match, progress.node)
+            for progress in core.followers
+            if progress.node in nodes
+            and progress.node in core.membership.voters
+            and is_caught_up(progress, core.commit)
+        ]
+        return max(ready, default=(0, 0))[1]
+
+
+_TEXTS = {
+    Degradation.NO_SPACE: "its disk is full",
+    Degradation.LOW_SPACE: "its disk is nearly full",
+    Degradation.SLOW_DISK: "its disk is slow",
+    Degradation.CROWDED: "it cannot accept connections",
+    Degradation.LOW_MEMORY: "its memory is nearly used up",
+    Degradation.LOSSY_LINKS: "its links lose packets",
+}
+
+
+def describe(troubles: Degradation) -> str:
+    """Return the troubles in words; empty for none."""
+    if Degradation.NO_SPACE in troubles:
+        troubles &= ~Degradation.LOW_SPACE
+    return " and ".join(text for trouble, text in _TEXTS.items() if trouble in troubles)

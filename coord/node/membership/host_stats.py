@@ -1,0 +1,134 @@
+"""The state of a node's machine: wall clock, disk, memory, open files.
+
+coord.node.serve provides the sources. A simulated node has no wall clock and no real disk, and does
+not report them.
+"""
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from itertools import accumulate, pairwise
+
+from msgspec.structs import replace
+
+from coord.monitoring.histogram import Histogram
+from coord.node.membership.peer_links import PeerLinks
+from coord.node.peers import Degradation
+from coord.protocol import limits
+from coord.protocol.requests import MachineStatus
+from coord.store.machine import Store
+
+_SAMPLE_MS = 60_000.0
+_SAMPLES = 11  # ten minutes, to average out the growth and truncation of the log between snapshots
+_TREND_MS = 5 * _SAMPLE_MS  # minimum period for an estimate
+_SYNC_MS = 10_000.0  # log writes of this time tell how fast the disk is now
+
+
+class HostStats:
+    """The state of a machine; updated by the loop about once a second."""
+
+    def __init__(self) -> None:
+        self.unix_ms: Callable[[], int] = lambda: 0
+        """The wall clock; 0 where there is none."""
+        self.syncs: Histogram | None = None
+        """Durations of log writes in seconds."""
+        self.syncing_ms: Callable[[], float] = lambda: 0.0
+        """How long the log write in progress has taken; 0 without one."""
+        self.machine: Callable[[], MachineStatus] = MachineStatus
+        """The resources of the process, as far as the system tells them."""
+        self.report: Callable[[str, Mapping[str, object]], None] = lambda _event, _fields: None
+        """Takes changes for the log."""
+        self.links = PeerLinks()
+        """The connections to the other members."""
+        self.free_bytes = -1
+        """Free disk space; -1 before the first check."""
+        self.slow_since_ms: float | None = None
+        """Since when the disk has been slow; None: it is not."""
+        self.troubles_since_ms: Mapping[Degradation, float] = {}
+        """When each present trouble began."""
+        self._free: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
+        self._key_sizes: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
+        self._store = (0, 0)  # its size in memory, and its unpacked keys
+        self._counts: deque[tuple[float, list[int]]] = deque()
+
+    def sample(self, now_ms: float, free_bytes: int) -> None:
+        """Record the free disk space, and take samples of everything else."""
+        self.free_bytes = free_bytes
+        if not self._free or now_ms - self._free[-1][0] >= _SAMPLE_MS:
+            self._free.append((now_ms, free_bytes))
+        self.links.sample(now_ms)
+        if self.syncs is not None:
+            self._counts.append((now_ms, list(self.syncs.counts)))
+            while now_ms - self._counts[0][0] > _SYNC_MS:
+                self._counts.popleft()
+        self._record_disk_speed(now_ms)
+
+    def record_store(self, store: Store, now_ms: float) -> None:
+        """Record the memory of the store. Its history has a limit, and is no part of the trend."""
+        footprint, sizes = store.footprint, self._key_sizes
+        self._store = (footprint.memory_bytes, store.key_count - store.packed_count)
+        if not sizes or now_ms - sizes[-1][0] >= _SAMPLE_MS:
+            sizes.append((now_ms, self._store[0] - footprint.past_bytes))
+
+    def record_degradation(self, troubles: Degradation, now_ms: float) -> None:
+        """Record a change of the troubles."""
+        before = self.troubles_since_ms
+        self.troubles_since_ms = {each: before.get(each, now_ms) for each in troubles}
+
+    def describe(self, now_ms: float) -> MachineStatus:
+        """Return the state for a status."""
+        slow_ms = 0.0 if self.slow_since_ms is None else max(1.0, now_ms - self.slow_since_ms)
+        since_ms = self.troubles_since_ms.items()
+        troubles = tuple((each.label, round(now_ms - ms)) for each, ms in since_ms)
+        return replace(
+            self.machine(),
+            slow_disk_ms=round(slow_ms),
+            troubles=troubles,
+            store_bytes=self._store[0],
+            keys_grow_bytes_s=round(self._keys_grow_bytes_s(), 3),
+            unpacked_keys=self._store[1],
+        )
+
+    def _keys_grow_bytes_s(self) -> float:
+        """Return the median growth between samples, so that one burst does not count as a trend."""
+        sizes = self._key_sizes
+        if not sizes or sizes[-1][0] - sizes[0][0] < _TREND_MS:
+            return 0.0
+        rates = [(size - was) / (ms - then) for (then, was), (ms, size) in pairwise(sizes)]
+        return max(0.0, 1000 * sorted(rates)[(len(rates) - 1) // 2])
+
+    def _record_disk_speed(self, now_ms: float) -> None:
+        sync_ms, since_ms = self.sync_ms(), self.slow_since_ms
+        if (sync_ms > limits.SLOW_SYNC_MS) == (since_ms is not None):
+            return
+        fields: dict[str, object] = {"data_dir": self.machine().data_dir}
+        if since_ms is None:
+            self.slow_since_ms = now_ms
+            self.report("disk is slow", fields | {"write_ms": round(sync_ms)})
+        else:
+            self.slow_since_ms = None
+            self.report("disk is fast again", fields | {"after_ms": round(now_ms - since_ms)})
+
+    def shrinks_bytes_s(self, now_ms: float) -> float:
+        """Return the decrease of free space per second in ten minutes; 0 if none or unknown."""
+        if not self._free or now_ms - self._free[0][0] < _TREND_MS:
+            return 0.0
+        since_ms, free_bytes = self._free[0]
+        return max(0.0, 1000 * (free_bytes - self.free_bytes) / (now_ms - since_ms))
+
+    def sync_ms(self) -> float:
+        """Return the median duration of the log writes of the last ten seconds; 0 without any.
+
+        A write in progress counts if it has taken longer: a disk that hangs completes none.
+        """
+        return max(self._median_sync_ms(), self.syncing_ms())
+
+    def _median_sync_ms(self) -> float:
+        if self.syncs is None:
+            return 0.0
+        before = self._counts[0][1] if self._counts else [0] * len(self.syncs.counts)
+        counts = [now - then for now, then in zip(self.syncs.counts, before, strict=True)]
+        half = sum(counts) / 2
+        if not half:
+            return 0.0
+        at = next(place for place, count in enumerate(accumulate(counts)) if count >= half)
+        return 1000 * self.syncs.bounds[min(at, len(self.syncs.bounds) - 1)]

@@ -1,0 +1,183 @@
+"""Applies committed entries to the store, in slices, and replaces the store by a snapshot.
+
+Every member applies all entries exactly once and in order. While a received snapshot is being
+loaded, the old store still answers stale reads; then it is replaced as a whole.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import Protocol
+
+from coord.node.log.cluster_time import ClusterTime
+from coord.node.log.consensus import Consensus
+from coord.protocol.codec import decode_batch
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.ids import LogIndex, Revision
+from coord.protocol.requests import Reply
+from coord.raft.membership import decode_membership
+from coord.raft.messages import Entry, EntryKind, SnapshotMeta
+from coord.store.machine import Store
+from coord.store.packer import PackingSettings
+from coord.store.restore import SnapshotLoader
+
+_SLICE_MS = 10.0  # time per loop iteration for applying entries, or for loading a snapshot
+
+
+class Writers(Protocol):
+    """The clients that wait for their writes."""
+
+    def recall(self, entry: Entry) -> Batch | None:
+        """Return the decoded form of an entry that this node proposed."""
+
+    def answer(self, frame: WriteFrame, replies: tuple[Reply, ...], leader: int) -> None:
+        """Take the replies to an applied frame."""
+
+
+class Watches(Protocol):
+    """The clients that wait for changes."""
+
+    def publish(self, store: Store, first: Revision, last: Revision, /) -> None:
+        """Take the revisions of an applied entry."""
+
+    def judge_again(self) -> None:
+        """Check all watches after a change of permissions."""
+
+    def all_fall_behind(self, revision: Revision, /) -> None:
+        """Go on from history: the store is replaced after this revision."""
+
+
+class Permissions(Protocol):
+    """The users and roles, which are keys of the store."""
+
+    def follow(self, store: Store) -> bool:
+        """Read them again if necessary, and return whether they have changed."""
+
+
+class Applier:
+    """The store and its position in the log."""
+
+    def __init__(
+        self,
+        store: Store,
+        meta: SnapshotMeta,
+        consensus: Consensus,
+        writes: Writers,
+        streams: Watches,
+        guard: Permissions,
+    ) -> None:
+        self.store = store
+        self.membership = meta.membership
+        """The member list as of the last applied entry."""
+        self.members_changed = False
+        """Whether a new member list was applied since the last check."""
+        self.term = meta.term
+        """Term of the last applied entry."""
+        self.index = LogIndex(meta.index)
+        """Index of the last applied entry, including empty ones."""
+        self.pause: Callable[[], None] = lambda: None
+        """Called during long operations to handle urgent work; must not access the store."""
+        self.applied_bytes = 0
+        """Payload bytes applied since the log in memory was last compacted."""
+        self.operations = 0
+        """How many this process has applied."""
+        self._consensus = consensus
+        self._writes = writes
+        self._streams = streams
+        self._guard = guard
+        guard.follow(store)
+        self._loading: tuple[SnapshotMeta, SnapshotLoader, Iterator[bytes]] | None = None
+
+    @property
+    def backlog(self) -> bool:
+        """Whether there is more to do without new input."""
+        return bool(self._consensus.committed) or self._loading is not None
+
+    @property
+    def is_loading(self) -> bool:
+        """Whether a snapshot is about to replace the store."""
+        return self._loading is not None
+
+    def apply_slice(
+        self, entries_max: int, ops_max: int, time: ClusterTime, now_ms: Callable[[], float]
+    ) -> float:
+        """Apply committed entries, notify watches and writers, and return the milliseconds taken.
+
+        It also stops by time, because one operation can be a transaction of hundreds of changes.
+
+        Args:
+            entries_max: maximum number of entries to apply now.
+            ops_max: stop after the entry that reaches this number of operations.
+            time: set to each entry's timestamp while this node is a follower.
+            now_ms: the node's clock.
+        """
+        if self._loading is not None:
+            return 0.0
+        committed = self._consensus.committed
+        ops, began_ms, took_ms = 0, now_ms(), 0.0
+        for _ in range(min(entries_max, len(committed))):
+            entry = committed.popleft()
+            assert entry.index == self.index + 1, (entry.index, self.index)
+            if entry.kind is EntryKind.NORMAL:
+                ops += self._apply_batch(entry, time, began_ms)
+            elif entry.kind is EntryKind.CONFIG:
+                # The core also ignored an unreadable list when the entry was appended.
+                self.membership = decode_membership(entry.payload) or self.membership
+                self.members_changed = True
+            self.index = LogIndex(entry.index)
+            self.term = entry.term
+            self.applied_bytes += len(entry.payload)
+            took_ms = now_ms() - began_ms
+            if ops >= ops_max or took_ms >= _SLICE_MS:
+                break
+        self.operations += ops
+        return took_ms
+
+    def _apply_batch(self, entry: Entry, time: ClusterTime, now_ms: float) -> int:
+        """Apply one entry's batch; return its number of operations."""
+        batch: Batch | None = self._writes.recall(entry)
+        if batch is None:
+            batch = decode_batch(entry.payload)
+        applied = self.store.apply(LogIndex(entry.index), batch, self.pause)
+        if not self._consensus.leads:
+            time.restart(self.store.time_ms, now_ms)
+        leader = self._consensus.soft_state.leader
+        ops = 0
+        for frame, replies in zip(batch.frames, applied.replies, strict=True):
+            ops += len(replies)
+            self._writes.answer(frame, replies, leader)
+        if self._guard.follow(self.store):
+            self._streams.judge_again()  # before anyone is notified of this entry
+        self._streams.publish(self.store, applied.first_revision, applied.last_revision)
+        return ops
+
+    def start_loading(
+        self, meta: SnapshotMeta, chunks: Iterator[bytes], packing: PackingSettings | None = None
+    ) -> None:
+        """Start to replace the store by the installed snapshot."""
+        self._loading = (meta, SnapshotLoader(packing), chunks)
+
+    def load_slice(self, now_ms: Callable[[], float]) -> SnapshotMeta | None:
+        """Load for a few milliseconds; return the metadata once the store is replaced."""
+        if self._loading is None:
+            return None
+        meta, loader, chunks = self._loading
+        until_ms = now_ms() + _SLICE_MS
+        for chunk in chunks:
+            loader.feed(chunk)
+            if now_ms() >= until_ms:
+                return None
+        self._replace(meta, loader.finish())
+        return meta
+
+    def _replace(self, meta: SnapshotMeta, store: Store) -> None:
+        self._loading = None
+        assert store.applied_index <= meta.index, (
+            "the snapshot has a newer revision than its metadata"
+        )
+        self._streams.all_fall_behind(Revision(self.store.revision))
+        self.store = store
+        if self._guard.follow(store):
+            self._streams.judge_again()
+        self.index = LogIndex(meta.index)
+        self.term = meta.term
+        self.membership = meta.membership
+        self.members_changed = True

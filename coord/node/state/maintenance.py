@@ -1,0 +1,169 @@
+"""Automatic writes: lease expiry, compaction and space alarms.
+
+Each becomes an ordinary log entry, so all members apply it at the same position.
+"""
+
+from collections.abc import Callable, Mapping, Set
+
+from coord.node.settings import NodeSettings
+from coord.protocol import limits
+from coord.protocol.frames import WriteFrame
+from coord.protocol.requests import Compact, LeaseKeepAlive, SetAlarm, WriteOp
+from coord.store.dedup import INTERNAL_WRITER
+from coord.store.machine import Store
+
+_COMPACTION_SLACK = 4  # compact only when the limit is exceeded by a quarter, not at each entry
+_ALARM_SHARE = 64  # share of the history that is kept while a disk is full
+_BULKY_KEPT_MS = 60_000  # time for watches to read a revision that alone exceeds the history
+_SPACE_CHECK_MS = 1000.0
+_RESEND_MS = 1000.0  # when to repeat an alarm that was not applied yet
+
+NOTHING = LeaseKeepAlive(0)
+"""A write without any effect."""
+
+
+def internal_frame(op: WriteOp) -> WriteFrame:
+    """Encode a write of the node itself."""
+    return WriteFrame(INTERNAL_WRITER, 0, 1, (op,))
+
+
+class Maintenance:
+    """Decides which automatic writes are due; the loop proposes them."""
+
+    def __init__(self, settings: NodeSettings) -> None:
+        self._settings = settings
+        self._compacting_to = 0
+        self._ended_until_ms = -1
+        self._bulky = (0, 0)  # the last such revision, and until when it is kept in cluster time
+        self._space_check_at_ms = 0.0
+        self._alarm_sent_at_ms = -_RESEND_MS
+        self._silent_since_ms: dict[int, float] = {}
+        """Since when this leader has not heard from members with an active alarm."""
+
+    def start_afresh(self) -> None:
+        """Forget earlier proposals, which may never be committed."""
+        self._compacting_to = 0
+        self._ended_until_ms = -1
+        self._silent_since_ms.clear()
+
+    def lease_end_due(self, store: Store, time_ms: int) -> bool:
+        """Whether an entry with the timestamp `time_ms` is needed to end a lease.
+
+        True once per deadline: applying the entry advances the deadline.
+        """
+        deadline_ms = store.next_deadline_ms()
+        if deadline_ms is None or deadline_ms > time_ms or deadline_ms <= self._ended_until_ms:
+            return False
+        self._ended_until_ms = time_ms
+        return True
+
+    def compaction_due(self, store: Store) -> Compact | None:
+        """Return a compaction if the history exceeds its limits.
+
+        There are limits for revisions and bytes. While a disk is full, much less is kept: snapshots
+        contain the history, and must fit before space can be freed.
+        """
+        target = max(self._beyond_revisions(store), self._beyond_bytes(store))
+        if target <= max(store.compact_revision, self._compacting_to):
+            return None
+        self._compacting_to = target
+        return Compact(target)
+
+    def _beyond_revisions(self, store: Store) -> int:
+        keep = self._settings.history_revisions
+        kept = store.revision - max(store.compact_revision, 1)
+        if keep == 0 or kept < keep + keep // _COMPACTION_SLACK:
+            return 0
+        return store.revision - keep
+
+    def _beyond_bytes(self, store: Store) -> int:
+        most = self._settings.history_bytes
+        if store.alarms:
+            most = min(most or limits.HISTORY_BYTES, limits.HISTORY_BYTES) // _ALARM_SHARE
+        if most == 0 or store.footprint.past_bytes <= most:
+            return 0
+        target = store.footprint.compactable_to(most - most // _COMPACTION_SLACK)
+        if store.alarms:
+            return target
+        bulky = store.bulky_revision
+        if bulky <= target <= bulky + 1:
+            if self._bulky[0] != bulky:
+                self._bulky = (bulky, store.time_ms + _BULKY_KEPT_MS)
+            if store.time_ms < self._bulky[1]:
+                return bulky - 1
+        # Always keep the newest revision, for watches that are about to read it.
+        return min(target, store.revision - 1)
+
+    def alarm_to_set(
+        self,
+        store: Store,
+        short_of_space: Set[int],
+        reports_troubles: Callable[[int], bool | None],
+        now_ms: float,
+    ) -> SetAlarm | None:
+        """Return the next alarm that a leader has to raise or clear, if any.
+
+        Args:
+            store: the store with the alarms.
+            short_of_space: the members that must have one.
+            reports_troubles: whether a member leaves its alarm to the leader; those of older
+                versions clear their own.
+            now_ms: the node's clock.
+        """
+        alarms = store.alarms
+        if (not alarms and not short_of_space) or now_ms < self._alarm_sent_at_ms + _RESEND_MS:
+            return None
+        for member in sorted({*alarms, *short_of_space}):
+            wanted = member in short_of_space
+            if wanted != (member in alarms) and (wanted or reports_troubles(member)):
+                self._alarm_sent_at_ms = now_ms
+                return SetAlarm(member, wanted)
+        return None
+
+    def alarm_due(self, store: Store, free_bytes: int, now_ms: float) -> SetAlarm | None:
+        """Return the change of this node's alarm that its disk requires, if any.
+
+        Only for a member whose leader is of an older version, and does not decide about alarms.
+        """
+        reserve = self._settings.disk_reserve_bytes
+        node = int(self._settings.node)
+        raised = node in store.alarms
+        wanted = free_bytes < (2 * reserve if raised else reserve)
+        if wanted == raised or now_ms < self._alarm_sent_at_ms + _RESEND_MS:
+            return None
+        self._alarm_sent_at_ms = now_ms
+        return SetAlarm(node, wanted)
+
+    def alarm_to_lift(
+        self, store: Store, followers: Mapping[int, bool], now_ms: float
+    ) -> SetAlarm | None:
+        """Clear the alarm of a member that was removed or has been silent for a minute.
+
+        Such a member cannot clear it itself. If it returns with a full disk, it raises the alarm
+        again.
+
+        Args:
+            store: the store with the alarms.
+            followers: the other members, and whether each was heard from recently.
+            now_ms: the node's clock.
+        """
+        for member in store.alarms:
+            if member == self._settings.node or followers.get(member):
+                self._silent_since_ms.pop(member, None)
+                continue
+            if member not in followers:
+                return SetAlarm(member, False)
+            silent_ms = now_ms - self._silent_since_ms.setdefault(member, now_ms)
+            if silent_ms >= limits.ALARM_SILENCE_MS:
+                return SetAlarm(member, False)
+        return None
+
+    def space_check_due(self, now_ms: float) -> bool:
+        """Whether to check the free disk space now; at most once a second."""
+        if now_ms < self._space_check_at_ms:
+            return False
+        self._space_check_at_ms = now_ms + _SPACE_CHECK_MS
+        return True
+
+
+assert limits.DISK_RESERVE_BYTES > limits.ENTRY_BYTES_MAX

@@ -1,0 +1,243 @@
+"""Writes snapshots while the store continues to serve requests.
+
+The store returns its state at one revision in slices of one to two milliseconds. Each loop
+iteration passes one slice to the storage, which writes on its own thread. The speed is limited by
+the storage's backlog. A snapshot that only shortens the next start is in no hurry: while the member
+is busy, it takes a few slices per tick. One that keeps compacted history in memory takes a few in
+each iteration.
+
+Packed keys are copied as they are once all members can read that. If one turns out to be older, the
+snapshot is replaced by a plain one; until then, that member refuses the file.
+"""
+
+import math
+from collections.abc import Iterator
+
+from coord.node.settings import NodeSettings
+from coord.node.state.replay_time import BUSY_OPERATIONS_MS, ReplayTime
+from coord.protocol.ids import LogIndex
+from coord.raft.messages import Membership, SnapshotAvailable, SnapshotMeta
+from coord.store.blocks import PACKED_MAGIC
+from coord.store.machine import Store
+from coord.wal.interfaces import SnapshotSaved, Storage
+
+_BACKLOG_BYTES_MAX = 8 * 1024 * 1024  # slices passed to the storage and not yet written
+_WORTHWHILE_BYTES = 8 * 1024 * 1024  # minimum space that a snapshot must free on a full disk
+_ALARM_SHARE = 8  # share of the reserve to keep free beside a snapshot while the disk is full
+_RETRY_LOG_BYTES = 8 * 1024 * 1024  # growth of the log before a failed snapshot is tried again
+_ENTRY_AGAIN_MS = 1_000.0
+_HURRIED_SLICES = 4  # per iteration
+_HURRIED_BYTES = 512 * 1024  # or fewer large ones, behind which requests would wait
+_PATIENT_SLICES = 2  # per tick, which is about a tenth of the time
+
+
+class Snapshotter:
+    """At most one snapshot being written, and the newest one that is durable."""
+
+    def __init__(
+        self, settings: NodeSettings, storage: Storage, newest: SnapshotMeta | None
+    ) -> None:
+        self.is_short_of_space = False
+        """Whether to take snapshots early, because the log they replace takes more space."""
+        self.all_read_packed: bool | None = None
+        """Whether all members can load packed keys; None: not known."""
+        self.replay = ReplayTime(settings.snapshot_replay_ms)
+        self._settings = settings
+        self._storage = storage
+        self._newest = newest
+        self._is_packed = newest is not None and _is_packed(storage)  # the newest
+        self._begun_packed = False
+        self._entry_at_ms = 0.0
+        self._size_bytes = 0  # 0: unknown, as after a restart
+        self._wanted_index = 0
+        self._meta: SnapshotMeta | None = None
+        self._slices: Iterator[bytes] | None = None
+        self._held: bytes | None = None
+        self._slices_left = math.inf  # until the next tick
+        self._slices_at_once = 1
+        self._compact_revision = 0  # when the snapshot began
+        self._yielded_ms = 0
+        self._retry_log_bytes = 0
+        # Expected sizes of the last snapshot, and of one that did not fit.
+        self._begun_bytes = self._refused_bytes = 0
+
+    @property
+    def is_under_way(self) -> bool:
+        """Whether a snapshot is being written, taken from the store or not yet durable."""
+        return self._meta is not None
+
+    @property
+    def busy(self) -> bool:
+        """Whether slices are still to be taken from the store."""
+        return self._slices is not None
+
+    @property
+    def can_go_on(self) -> bool:
+        """Whether it is time for another slice, and the storage has room for it."""
+        is_wanted = self.busy and self._slices_left > 0
+        return is_wanted and self._storage.saving_backlog_bytes < _BACKLOG_BYTES_MAX
+
+    @property
+    def _newest_index(self) -> int:
+        return self._newest.index if self._newest is not None else 0
+
+    @property
+    def _may_pack(self) -> bool:
+        """Whether the next snapshot may have packed keys; a silent member changes nothing."""
+        all_read = self._is_packed if self.all_read_packed is None else self.all_read_packed
+        return all_read and self._settings.packing.unpacked_keys > 0
+
+    @property
+    def _must_be_replaced(self) -> bool:
+        return self._is_packed and not self._may_pack
+
+    def entry_due(self, index: LogIndex, now_ms: float) -> bool:
+        """Whether to write any entry after `index`, because each snapshot needs a new index."""
+        if not self._must_be_replaced or index > self._newest_index or now_ms < self._entry_at_ms:
+            return False
+        self._entry_at_ms = now_ms + _ENTRY_AGAIN_MS
+        return True
+
+    def want(self, min_index: LogIndex) -> SnapshotAvailable | None:
+        """Request a snapshot at least as new as `min_index`, for a peer.
+
+        Returns:
+            The newest durable one if it is new enough; else None, and a new one is started.
+        """
+        is_readable = not (self._is_packed and self.all_read_packed is False)
+        if self._newest is not None and self._newest.index >= min_index and is_readable:
+            return SnapshotAvailable(self._newest, self._size_bytes)
+        self._wanted_index = max(self._wanted_index, min_index)
+        return None
+
+    def maybe_start(self, store: Store, index: LogIndex, term: int, membership: Membership) -> bool:
+        """Start a snapshot if the log is long enough, a peer needs one, or the format must change.
+
+        Args:
+            store: the state to save.
+            index: of the last entry applied.
+            term: of that entry.
+            membership: the member list at that index.
+        """
+        if self._meta is not None or index <= self._newest_index:
+            return False
+        if not self._is_due(store) or not self._fits(store):
+            return False
+        self._meta = SnapshotMeta(index, term, membership)
+        self._begun_bytes = self._bytes_of(store)
+        self._begun_packed = self._may_pack and store.packed_count > 0
+        chunk_bytes = self._settings.snapshot_chunk_bytes
+        self._slices = store.snapshot(chunk_bytes, is_packed=self._begun_packed)
+        self._yielded_ms, self._compact_revision = 0, store.compact_revision
+        self.replay.restart()
+        return True
+
+    def pace(self, store: Store, operations: int) -> None:
+        """Allow the slices of one tick; `operations` were served during the last one."""
+        if self.busy and self._slices_left <= 0:
+            self._yielded_ms += self._settings.tick_ms
+        is_loaded = operations >= BUSY_OPERATIONS_MS * self._settings.tick_ms
+        is_patient = is_loaded and self.busy and not self._is_needed(store)
+        self._slices_left = _PATIENT_SLICES if is_patient else math.inf
+        holds_history = store.compact_revision > self._compact_revision
+        self._slices_at_once = _HURRIED_SLICES if holds_history and not is_patient else 1
+
+    def _bytes_of(self, store: Store) -> int:
+        footprint = store.footprint
+        return footprint.packed_snapshot_bytes if self._may_pack else footprint.snapshot_bytes
+
+    def _is_due(self, store: Store) -> bool:
+        if self._wanted_index > self._newest_index:
+            return True
+        is_early = self._storage.log_bytes < self._retry_log_bytes
+        if is_early and 2 * self._bytes_of(store) > self._refused_bytes:
+            return False
+        return self._is_needed(store) or self.replay.is_due(store.footprint, self._may_pack)
+
+    def _is_needed(self, store: Store) -> bool:
+        """Whether a peer, the disk or the format calls for a snapshot."""
+        log_bytes = self._storage.log_bytes
+        if self._wanted_index > self._newest_index or self._has_wrong_format(store):
+            return True
+        if log_bytes >= self._settings.snapshot_log_bytes:
+            return True
+        if not self.is_short_of_space:
+            return False
+        return log_bytes >= self._bytes_of(store) + _WORTHWHILE_BYTES
+
+    def _has_wrong_format(self, store: Store) -> bool:
+        """Whether the newest snapshot must not be packed, or would load much faster if it were."""
+        if self._is_packed or not self._may_pack:
+            return self._must_be_replaced
+        return store.packed_count > self._settings.packing.unpacked_keys
+
+    def _fits(self, store: Store) -> bool:
+        """Whether there is enough space for a snapshot and the growth of the log meanwhile."""
+        size_bytes = self._bytes_of(store)
+        reserve_bytes = self._settings.disk_reserve_bytes
+        if self.is_short_of_space:
+            reserve_bytes //= _ALARM_SHARE  # the log it replaces is larger
+        # Always try a small one, because the free space may be unknown, as with a quota.
+        free_bytes = self._storage.free_bytes() - reserve_bytes
+        return size_bytes <= max(free_bytes, self._settings.disk_reserve_bytes // _ALARM_SHARE)
+
+    def go_on(self) -> None:
+        """Pass the slices of one iteration from the store to the storage, if that has room."""
+        size_bytes = 0
+        for _ in range(self._slices_at_once):
+            if size_bytes >= _HURRIED_BYTES or not self.can_go_on:
+                break
+            size_bytes += self._pass_slice()
+
+    def _pass_slice(self) -> int:
+        """Take the next slice from the store; return its size."""
+        assert self._slices is not None
+        assert self._meta is not None
+        self._slices_left -= 1
+        # Hold back one slice, so that the last one can be marked.
+        following = next(self._slices, None)
+        if self._held is not None:
+            self._storage.save_chunk(self._meta, self._held, following is None)
+        self._held = following
+        if following is None:
+            self._slices = None
+        return len(following or b"")
+
+    def saved(self, saved: SnapshotSaved) -> None:
+        """Note that a snapshot is durable, or with size 0 that there was no space for it.
+
+        Late reports about an abandoned snapshot are ignored.
+        """
+        if saved.meta != self._meta:
+            return
+        self._meta = None
+        self.replay.ended(self._yielded_ms)
+        if saved.size_bytes == 0:
+            # On a full disk, retry only when the log has grown or the store has shrunk.
+            self._refused_bytes = self._begun_bytes
+            self._retry_log_bytes = self._storage.log_bytes + _RETRY_LOG_BYTES
+            self._wanted_index = 0
+            return
+        self._retry_log_bytes = 0
+        self._newest, self._size_bytes = saved.meta, saved.size_bytes
+        self._is_packed = self._begun_packed
+
+    def abandon(self) -> None:
+        """Abandon the current snapshot, because its store was replaced."""
+        if self._meta is not None:
+            self._storage.abandon_save()
+        self._meta = None
+        self._slices = None
+        self._held = None
+
+    def replaced(self, meta: SnapshotMeta) -> None:
+        """Note that a snapshot from the leader has replaced the state."""
+        self._newest, self._size_bytes = meta, 0
+        self._is_packed = _is_packed(self._storage)
+        self._wanted_index = 0
+        self.replay.restart()
+
+
+def _is_packed(storage: Storage) -> bool:
+    """Whether the newest durable snapshot has packed keys."""
+    return next(storage.open_snapshot(), b"").startswith(PACKED_MAGIC)

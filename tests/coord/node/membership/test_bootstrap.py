@@ -1,0 +1,263 @@
+"""Who comes to a cluster, and who must wait or is turned away, over a network in memory."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+
+from coord.node.membership.bootstrap import Bootstrap, JoinOptions
+from coord.node.peers import FEATURE_LEVEL, Introduce, JoinDecision, JoinReply, peer_frames
+from coord.process.clock import ManualClock
+from coord.raft.messages import Heartbeat, Member
+from coord.wal.origin import Origin
+
+FIRST = {"n1": "a1", "n2": "a2", "n3": "a3"}
+
+
+class Street:
+    """Newcomers at their addresses, and every message they send."""
+
+    def __init__(self) -> None:
+        self.clock = ManualClock(1_000.0)
+        self.houses: dict[str, _Peers] = {}
+        self.arrivals: dict[str, Bootstrap] = {}
+        self.reports: list[str] = []
+        self.numbers = iter(range(100, 200))
+
+    def come(self, name: str, first: Mapping[str, str] = FIRST, **told: Any) -> Bootstrap:
+        """Let somebody with a new folder come; a second time under a name means a lost disk."""
+        address = first.get(name, f"a-{name}")
+        newcomer = JoinOptions(
+            name=name,
+            address=address,
+            token="t",
+            first_members=first,
+            join=told.pop("join", ()),
+            listen_ms=told.pop("listen_ms", 0.0),
+        )
+        origin = Origin(next(self.numbers), name, "t", **told)
+        peers = self.houses[address] = _Peers(self)
+        self.arrivals[name] = Bootstrap(
+            newcomer, origin, peers, self.clock, lambda low, high: 7_000,
+            lambda event, fields: self.reports.append(f"{event} {dict(fields)}"),
+        )  # fmt: skip
+        return self.arrivals[name]
+
+    def pass_ms(self, duration_ms: int) -> None:
+        for _ in range(duration_ms // 10):
+            self.clock.advance(10.0)
+            for arrival in self.arrivals.values():
+                if arrival.origin is None:
+                    arrival.turn()
+
+    def say(self, address: str, frame: Any) -> None:
+        self.houses[address].inbox.append(peer_frames.encode(frame))
+
+
+class _Peers:
+    def __init__(self, street: Street) -> None:
+        self.inbox: list[bytes] = []
+        self.street = street
+        self.addresses: dict[int, str] = {}
+
+    def set_peers(self, addresses: dict[int, str]) -> None:
+        self.addresses = addresses
+
+    def send(self, to: int, payload: bytes) -> bool:
+        house = self.street.houses.get(self.addresses[to])
+        if house is not None:
+            house.inbox.append(payload)
+        return house is not None
+
+    def receive(self, most: int) -> list[bytes]:
+        taken, self.inbox = self.inbox[:most], self.inbox[most:]
+        return taken
+
+    def close(self) -> None:
+        pass
+
+
+def reply(to: int, verdict: JoinDecision, detail: str = "", **more: Any) -> JoinReply:
+    return JoinReply(9, to, 1, 3, verdict, detail, **more)
+
+
+def test_the_first_member_by_name_makes_the_cluster_once_all_are_there() -> None:
+    street = Street()
+    founder, other = street.come("n1"), street.come("n2")
+    street.pass_ms(20_000)
+    assert founder.origin is None
+    assert other.origin is None
+    assert any("n3 at a3" in line for line in street.reports)
+    street.come("n3")
+    street.pass_ms(2_000)
+    assert founder.origin is not None
+    assert founder.origin.is_founder
+    assert founder.origin.cluster == 7_000
+    assert [member.name for member in founder.origin.members] == ["n1", "n2", "n3"]
+    assert other.origin is None  # until the founder, a node by now, answers its knock
+
+
+def test_a_lone_first_member_waits_for_nobody() -> None:
+    founder = Street().come("n1", {"n1": "a1"})
+    assert founder.origin is not None
+
+
+def test_who_was_told_other_members_is_named() -> None:
+    street = Street()
+    street.come("n1", {"n1": "a1", "n2": "a2"})
+    street.come("n2", {"n1": "a1", "n2": "a2", "n3": "a3"})
+    street.pass_ms(5_000)
+    assert street.arrivals["n1"].origin is None
+    assert any(
+        "n2, which has other initial members (n1, n2, n3)" in line for line in street.reports
+    )
+
+
+def test_members_restored_from_different_snapshots_make_no_cluster() -> None:
+    street = Street()
+    street.come("n1", {"n1": "a1", "n2": "a2"}, seed="one")
+    street.come("n2", {"n1": "a1", "n2": "a2"}, seed="two")
+    street.pass_ms(5_000)
+    assert street.arrivals["n1"].origin is None
+    assert any("restored from another snapshot" in line for line in street.reports)
+
+
+def test_an_old_knock_of_somebody_who_is_inside_by_now_counts_for_nothing() -> None:
+    street = Street()
+    two = {"n1": "a1", "n2": "a2"}
+    street.come("n1", two)
+    street.come("n2", two)
+    street.arrivals["n2"].turn()
+    late = list(street.houses["a1"].inbox)
+    del street.arrivals["n2"]
+    founder = street.come("n1", two)  # its disk was replaced
+    street.houses["a1"].inbox += late
+    street.pass_ms(5_000)
+    assert founder.origin is None
+
+
+def test_the_word_of_a_leader_ends_the_waiting() -> None:
+    street = Street()
+    arrival = street.come("n2")
+    members = (Member(5, "n1", "a1"), Member(100, "n2", "a2"))
+    street.say("a2", reply(99, JoinDecision.REFUSED, "for whoever was here before"))
+    street.pass_ms(100)
+    assert not arrival.refusal
+    street.say("a2", reply(100, JoinDecision.WELCOME, members=members))
+    street.pass_ms(100)
+    assert arrival.origin is not None
+    assert (arrival.origin.cluster, arrival.origin.is_founder) == (9, False)
+    assert arrival.origin.members == members
+
+
+def test_a_refusal_says_what_helps() -> None:
+    street = Street()
+    arrival = street.come("n2")
+    street.say("a2", reply(100, JoinDecision.REFUSED, "coord member replace n2"))
+    street.pass_ms(100)
+    assert arrival.refusal == "coord member replace n2"
+
+
+def test_a_doubt_counts_after_a_while_unless_somebody_leads_meanwhile() -> None:
+    street = Street()
+    arrival = street.come("n2")
+    street.say("a2", reply(100, JoinDecision.DOUBTED, "a member already"))
+    street.pass_ms(2_000)
+    assert not arrival.refusal
+    street.say("a2", reply(100, JoinDecision.WAIT))
+    street.pass_ms(5_000)
+    assert not arrival.refusal
+    street.say("a2", reply(100, JoinDecision.DOUBTED, "a member already"))
+    street.pass_ms(3_100)
+    assert arrival.refusal == "a member already"
+
+
+def test_members_of_an_older_version_are_told_from_silence() -> None:
+    street = Street()
+    arrival = street.come("n2")
+    street.say("a2", Heartbeat(9, 2, 1, 3, 0, 0))
+    street.say("a2", Introduce(9, 2, 1, 3, "n1", "c1"))
+    street.pass_ms(3_100)
+    assert "runs an older version" in arrival.refusal
+
+
+def test_a_member_that_is_not_where_it_was_is_asked_where_it_says() -> None:
+    street = Street()
+    arrival = street.come("n2")
+    street.houses["moved"] = _Peers(street)
+    street.say("a2", Introduce(9, 2, 1, 3, "n1", "c1", "moved", FEATURE_LEVEL))
+    street.pass_ms(3_100)
+    assert not arrival.refusal
+    assert street.houses["moved"].inbox
+
+
+def test_a_joiner_learns_of_members_it_was_not_told_of() -> None:
+    street = Street()
+    arrival = street.come("n4", {}, join=("a1",))
+    street.houses["a2"] = _Peers(street)
+    street.say("a-n4", reply(100, JoinDecision.WAIT, members=(Member(2, "n2", "a2"),)))
+    street.pass_ms(200)
+    assert arrival.origin is None
+    assert street.houses["a2"].inbox
+
+
+def test_who_is_to_begin_alone_listens_for_a_cluster_that_has_grown_without_it() -> None:
+    street = Street()
+    street.houses["a2"] = _Peers(street)
+    arrival = street.come("n1", {"n1": "a1"}, listen_ms=2_000.0)
+    street.pass_ms(1_500)
+    assert arrival.origin is None
+    street.say("a1", Introduce(9, 1, 5, 3, "n2", "c2", "a2", FEATURE_LEVEL))
+    street.pass_ms(5_000)
+    assert arrival.origin is None
+    assert street.houses["a2"].inbox  # it knocks where the other says it is
+    street.say("a1", reply(100, JoinDecision.REFUSED, "coord member replace n1"))
+    street.pass_ms(100)
+    assert arrival.refusal == "coord member replace n1"
+
+
+def test_who_is_to_begin_alone_does_so_when_nobody_calls() -> None:
+    street = Street()
+    arrival = street.come("n1", {"n1": "a1"}, listen_ms=2_000.0)
+    street.pass_ms(2_200)
+    assert arrival.origin is not None
+
+
+@pytest.mark.parametrize("hearer", ["a1", "a3"])
+def test_first_members_with_empty_folders_make_no_cluster_beside_one_that_has_grown(
+    hearer: str,
+) -> None:
+    street = Street()
+    founder, *_ = [street.come(name, listen_ms=2_000.0) for name in FIRST]
+    street.pass_ms(1_500)
+    street.say(hearer, Introduce(9, 1, 5, 3, "n4", "c4", "a4", FEATURE_LEVEL))
+    street.pass_ms(20_000)
+    assert founder.origin is None
+    assert any("n4, a member of a running cluster" in line for line in street.reports)
+
+
+def test_later_members_that_an_answer_lists_count_like_those_that_call() -> None:
+    street = Street()
+    founder, *_ = [street.come(name, listen_ms=2_000.0) for name in FIRST]
+    street.say("a1", reply(100, JoinDecision.WAIT, members=(Member(5, "n4", "a4"),)))
+    street.pass_ms(20_000)
+    assert founder.origin is None
+
+
+def test_a_first_member_that_has_called_does_not_count_once_it_is_empty_too() -> None:
+    street = Street()
+    founder = street.come("n1")
+    street.say("a1", Introduce(9, 1, 5, 3, "n2", "c2", "a2", FEATURE_LEVEL))
+    street.pass_ms(100)
+    street.come("n2")
+    street.come("n3")
+    street.pass_ms(1_000)
+    assert founder.origin is not None
+
+
+def test_restored_members_make_their_cluster_even_if_a_later_member_still_runs() -> None:
+    street = Street()
+    founder, *_ = [street.come(name, seed="one", listen_ms=2_000.0) for name in FIRST]
+    street.say("a1", Introduce(9, 1, 5, 3, "n4", "c4", "a4", FEATURE_LEVEL))
+    street.pass_ms(1_000)
+    assert founder.origin is not None

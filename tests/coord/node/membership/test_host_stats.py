@@ -1,0 +1,103 @@
+"""What a node says of its machine: how fast room goes, how slow its disk is."""
+
+from coord.monitoring.histogram import Histogram, doubling
+from coord.node.membership.host_stats import HostStats
+from coord.protocol.member_warnings import machine_warnings
+from coord.protocol.requests import MachineStatus, Put
+from coord.simulation.cluster.harness.feed import Feed
+
+MINUTE_MS = 60_000
+
+
+def test_room_that_goes_is_told_after_five_minutes_and_not_before() -> None:
+    vitals = HostStats()
+    for minute in range(5):
+        vitals.sample(minute * MINUTE_MS, 10_000_000 - 600_000 * minute)
+    assert vitals.shrinks_bytes_s(4 * MINUTE_MS) == 0
+    vitals.sample(5 * MINUTE_MS, 7_000_000)
+    assert vitals.shrinks_bytes_s(5 * MINUTE_MS) == 10_000
+
+
+def test_room_that_comes_back_is_no_trend() -> None:
+    vitals = HostStats()
+    vitals.sample(0, 1_000)
+    vitals.sample(6 * MINUTE_MS, 2_000)
+    assert vitals.shrinks_bytes_s(6 * MINUTE_MS) == 0
+
+
+def _host_stats() -> tuple[HostStats, Histogram]:
+    vitals = HostStats()
+    vitals.syncs = Histogram(doubling(0.001, 14))
+    return vitals, vitals.syncs
+
+
+def test_the_usual_write_is_told_and_only_lately() -> None:
+    vitals, syncs = _host_stats()
+    assert vitals.sync_ms() == 0
+    vitals.sample(0, 0)
+    for _ in range(100):
+        syncs.observe(0.2)
+    assert vitals.sync_ms() == 256
+    vitals.sample(5_000, 0)
+    assert vitals.sync_ms() == 256
+    vitals.sample(11_000, 0)
+    syncs.observe(0.003)
+    syncs.observe(0.003)
+    syncs.observe(0.9)
+    assert vitals.sync_ms() == 4
+
+
+def test_a_disk_that_becomes_slow_is_noticed_in_ten_seconds_and_no_longer_than_it_is() -> None:
+    vitals, syncs = _host_stats()
+    told: list[str] = []
+    vitals.report = lambda event, _fields: told.append(event)
+    slow = []
+    for second in range(60):
+        vitals.sample(1_000 * second, 0)
+        # Thousands of fast writes before must not hide a few slow ones.
+        for took_s in (0.5, 0.5) if 20 <= second < 40 else (0.001,) * 500:
+            syncs.observe(took_s)
+        slow.append(vitals.slow_since_ms is not None)
+    assert 20 < slow.index(True) <= 31
+    assert 40 < len(slow) - slow[::-1].index(True) <= 51
+    assert told == ["disk is slow", "disk is fast again"]
+
+
+def test_a_disk_that_completes_no_write_is_slow() -> None:
+    vitals, _ = _host_stats()
+    vitals.syncing_ms = lambda: 3_000.0
+    vitals.sample(1_000, 0)
+    assert vitals.sync_ms() == 3_000
+    assert vitals.slow_since_ms == 1_000
+
+
+def _grown(megabytes: list[int]) -> MachineStatus:
+    """Return the status after so many megabytes of keys were added in each minute."""
+    vitals, feed, value = HostStats(), Feed(), bytes(1_000_000)
+    for minute, count in enumerate(megabytes):
+        feed.many(*[Put(b"%d/%d" % (minute, number), value) for number in range(count)])
+        vitals.record_store(feed.store, minute * MINUTE_MS)
+    return vitals.describe(len(megabytes) * MINUTE_MS)
+
+
+def test_keys_that_grow_steadily_are_a_trend_and_a_burst_is_not() -> None:
+    assert round(_grown([6] * 8).keys_grow_bytes_s, -3) == 100_000
+    burst = _grown([0, 0, 0, 50, 0, 0, 0, 0])
+    assert (burst.keys_grow_bytes_s, burst.unpacked_keys) == (0, 50)
+    assert burst.store_bytes // 1_000_000 == 50
+
+
+def test_a_lack_of_memory_is_told_before_it_is_there() -> None:
+    def told(left_mib: int, grows_bytes_s: float = 0.0, unpacked_keys: int = 0) -> str:
+        machine = MachineStatus(
+            memory_bytes=800 << 20, memory_left_bytes=left_mib << 20, store_bytes=600 << 20,
+            keys_grow_bytes_s=grows_bytes_s, unpacked_keys=unpacked_keys,
+        )  # fmt: skip
+        return "".join(machine_warnings(machine, 0.0))
+
+    assert told(1_200) == told(1_200, 10_000) == told(-1, 1e9) == ""
+    assert "of the 2,000 MiB of memory it may take: enough for 3" in told(1_200, 100_000)
+    assert "a day would need 9,040 MiB" in told(1_200, 100_000)
+    assert "would need 1,400 MiB to load a snapshot" in told(200)
+    assert "--unpacked-keys (900,000 keys" in told(200, 0, 900_000)
+    assert "the system ends it" in told(50)

@@ -1,0 +1,28 @@
+"""Who is remembered of those that spoke to a node and are no members."""
+
+from coord.node.membership.non_members import NonMembers
+from coord.protocol.requests import Caller
+
+
+def test_a_caller_is_news_once_and_keeps_its_first_time() -> None:
+    callers = NonMembers()
+    stranger = Caller("n3", "tcp://p:3", 9)
+    assert callers.record(stranger, 1_000)
+    assert not callers.record(stranger, 6_000)
+    assert callers.recent(7_000) == (Caller("n3", "tcp://p:3", 9, since_ms=6_000, ago_ms=1_000),)
+
+
+def test_who_was_let_in_or_heard_long_ago_is_forgotten() -> None:
+    callers = NonMembers()
+    callers.record(Caller("n3"), 0)
+    callers.record(Caller("n4"), 0)
+    callers.forget("n3")
+    assert [caller.name for caller in callers.recent(1)] == ["n4"]
+    assert callers.recent(4_000_000) == ()
+
+
+def test_of_very_many_the_last_are_kept() -> None:
+    callers = NonMembers()
+    for number in range(100):
+        callers.record(Caller(f"x{number:02}"), number)
+    assert [caller.name for caller in callers.recent(100)] == [f"x{n}" for n in range(84, 100)]

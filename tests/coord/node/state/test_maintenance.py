@@ -1,0 +1,129 @@
+"""Chores: when history is compacted, and whose alarm is lifted by whom."""
+
+from typing import Any
+
+from coord.node.settings import NodeSettings
+from coord.node.state.maintenance import Maintenance, internal_frame
+from coord.protocol import limits
+from coord.protocol.frames import Batch
+from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.requests import Compact, DeleteRange, Put, SetAlarm
+from coord.simulation.cluster.harness.feed import Feed
+from coord.store.machine import Store
+
+_SECOND_MS = 1000.0
+
+
+def _maintenance(**bounds: Any) -> Maintenance:
+    settings = NodeSettings(
+        cluster=ClusterId(1),
+        node=NodeId(1),
+        name="n1",
+        client_address="tcp://h:1",
+        members={1: ("n1", "tcp://h:2")},
+        **bounds,
+    )
+    return Maintenance(settings)
+
+
+def _most_kept_bytes(chores: Maintenance, feed: Feed, writes: int, value_bytes: int) -> int:
+    """Rewrite one key, compact when it is due; return the most that history ever had."""
+    most = 0
+    for _ in range(writes):
+        feed.do(Put(b"k", bytes(value_bytes)))
+        most = max(most, feed.store.footprint.past_bytes)
+        compaction = chores.compaction_due(feed.store)
+        if compaction is not None:
+            feed.do(compaction)
+    return most
+
+
+def test_history_has_a_bound_in_bytes_however_few_revisions_it_is() -> None:
+    chores = _maintenance(history_bytes=20_000_000)
+    feed = Feed()
+    assert 15_000_000 < _most_kept_bytes(chores, feed, 100, 500_000) < 21_000_000
+    assert feed.store.revision - feed.store.compact_revision > 20
+
+
+def test_a_revision_larger_than_the_bound_stays_until_another_follows() -> None:
+    chores, feed = _maintenance(history_bytes=1_000_000), Feed()
+    feed.many(*(Put(b"k%d" % number, bytes(100_000)) for number in range(30)))
+    feed.do(DeleteRange(b"k", b"l"))
+    large = feed.store.revision
+    compaction = chores.compaction_due(feed.store)
+    assert compaction is not None
+    assert compaction.revision == large - 1
+    feed.do(compaction)
+    assert chores.compaction_due(feed.store) is None
+    assert all(event.prev_kv for event in feed.store.events(large, large)[0])
+    feed.do(Put(b"other"))
+    assert chores.compaction_due(feed.store) == Compact(large)
+
+
+def test_watches_get_a_minute_for_a_removal_larger_than_the_bound() -> None:
+    chores, feed = _maintenance(history_bytes=1_000_000), Feed()
+    feed.many(*(Put(b"k%d" % number, bytes(100)) for number in range(11_000)))
+    large = feed.do(DeleteRange(b"k", b"l")).revision
+    feed.many(Put(b"other"), Put(b"other"))
+    assert not all(feed.store.tidy(1) for _ in range(20))
+    assert chores.compaction_due(feed.store) == Compact(large - 1)
+    feed.at(60_000)
+    assert chores.compaction_due(feed.store) == Compact(large + 1)
+
+
+def test_without_a_bound_in_bytes_only_revisions_count() -> None:
+    feed = Feed()
+    assert _most_kept_bytes(_maintenance(history_bytes=0), feed, 600, 500_000) > 299_000_000
+    assert feed.store.compact_revision == 0
+
+
+def test_while_a_disk_is_full_little_history_is_kept() -> None:
+    chores, feed = _maintenance(), Feed()
+    assert _most_kept_bytes(chores, feed, 100, 500_000) > 49_000_000
+    feed.do(SetAlarm(1, True))
+    compaction = chores.compaction_due(feed.store)
+    assert compaction is not None
+    feed.do(compaction)
+    assert feed.store.footprint.past_bytes < 5_000_000
+
+
+def _alarmed(*members: int) -> Store:
+    store = Store()
+    frames = tuple(internal_frame(SetAlarm(member, True)) for member in members)
+    store.apply(1, Batch(0, frames))
+    return store
+
+
+def _lifted_after_ms(chores: Maintenance, store: Store, followers: dict[int, bool]) -> float | None:
+    """Look every second for two minutes; return when an alarm was to be lifted first."""
+    for second in range(120):
+        lift = chores.alarm_to_lift(store, followers, second * _SECOND_MS)
+        if lift is not None:
+            assert lift == SetAlarm(2, False)
+            return second * _SECOND_MS
+    return None
+
+
+def test_the_alarm_of_a_member_unheard_of_is_lifted_after_a_minute() -> None:
+    assert (
+        _lifted_after_ms(_maintenance(), _alarmed(2), {2: False, 3: True})
+        == limits.ALARM_SILENCE_MS
+    )
+
+
+def test_the_alarm_of_a_member_that_was_removed_is_lifted_at_once() -> None:
+    assert _lifted_after_ms(_maintenance(), _alarmed(2), {3: True}) == 0.0
+
+
+def test_the_alarm_of_a_living_member_and_ones_own_are_not_for_others_to_lift() -> None:
+    assert _lifted_after_ms(_maintenance(), _alarmed(1, 2), {2: True, 3: True}) is None
+
+
+def test_a_sign_of_life_or_a_new_term_begins_the_minute_anew() -> None:
+    chores, store = _maintenance(), _alarmed(2)
+    almost_ms = limits.ALARM_SILENCE_MS - _SECOND_MS
+    assert chores.alarm_to_lift(store, {2: False}, 0.0) is None
+    assert chores.alarm_to_lift(store, {2: True}, almost_ms) is None
+    assert chores.alarm_to_lift(store, {2: False}, limits.ALARM_SILENCE_MS) is None
+    chores.start_afresh()
+    assert chores.alarm_to_lift(store, {2: False}, 3 * limits.ALARM_SILENCE_MS) is None

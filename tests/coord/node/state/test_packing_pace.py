@@ -1,0 +1,108 @@
+"""When a node packs keys, and in which format it saves them."""
+
+from collections.abc import Iterator
+
+import attrs
+import pytest
+
+from coord.node.peers import PACKED_LEVEL
+from coord.node.settings import NodeSettings
+from coord.node.state.packing_pace import PackingPace
+from coord.node.state.snapshotter import Snapshotter
+from coord.protocol.frames import WriteFrame
+from coord.protocol.ids import LogIndex
+from coord.protocol.requests import Compact, Put
+from coord.raft.messages import Membership, SnapshotMeta
+from coord.simulation.cluster.harness.feed import Feed, load
+from coord.simulation.cluster.harness.lone_node import InstantStorage
+from coord.store.blocks import MAGIC, PACKED_MAGIC
+from coord.store.dedup import INTERNAL_WRITER
+from coord.store.packer import PackingSettings
+from tests.coord.node.one_of_three import Leader, OneOfThree
+
+_PUTS = tuple(Put(b"k%04d" % number, b"v") for number in range(2_000))
+_MEMBERS = Membership((1, 2, 3))
+
+
+@pytest.mark.parametrize(
+    ("most", "packed"),
+    [(1_800, [256, 256, 256]), (1_600, [512, 512, 512]), (100, [1_024, 1_998, 1_998])],
+)
+def test_keys_are_packed_only_after_they_have_been_idle_and_a_few_per_tick(
+    most: int, packed: list[int]
+) -> None:
+    feed, pace = Feed(), PackingPace(PackingSettings(unpacked_keys=most, idle_ms=30_000))
+    feed.many(*_PUTS, Compact(len(_PUTS)))
+
+    def tick(now_ms: float) -> int:
+        pace.tick(feed.store, now_ms)
+        while pace.steps:
+            pace.go_on(feed.store, 0)
+        return feed.store.packed_count
+
+    assert [tick(ms) for ms in (0, 29_999, 30_000, 30_020, 30_040)] == [0, 0, *packed]
+
+
+def test_a_step_that_finds_nothing_to_pack_is_the_last_of_its_tick() -> None:
+    feed, pace = Feed(), PackingPace(PackingSettings(unpacked_keys=1, idle_ms=0))
+    feed.many(Put(b"z"), *_PUTS, Compact(3))
+    pace.tick(feed.store, 0)
+    assert pace.steps > 1
+    pace.go_on(feed.store, 0)
+    assert pace.steps == 0
+
+
+def _packing_leader(level: int) -> Leader:
+    leader = Leader(packing=PackingSettings(unpacked_keys=1, idle_ms=0))
+    leader.level = level
+    leader.pass_ms(1_100)
+    leader.node.parts.writes.take_internal(
+        WriteFrame(INTERNAL_WRITER, 0, 1, (*_PUTS, Compact(len(_PUTS))))
+    )
+    leader.pass_ms(500)
+    assert leader.node.store.packed_count == len(_PUTS) - 2
+    return leader
+
+
+def test_packed_keys_are_saved_as_they_are_only_while_all_members_can_read_them() -> None:
+    leader = _packing_leader(PACKED_LEVEL - 1)
+    assert not leader.storage.saved
+    leader.level = PACKED_LEVEL
+    leader.pass_ms(1_100)
+    assert leader.storage.saved[0].startswith(PACKED_MAGIC)
+    revision = leader.node.store.revision
+    leader.level = PACKED_LEVEL - 1  # nobody writes, so the leader has to make an entry itself
+    leader.pass_ms(1_200)
+    assert leader.storage.saved[0].startswith(MAGIC)
+    assert load(b"".join(leader.storage.saved)).digest() == leader.node.store.digest()
+    assert leader.node.store.revision == revision
+
+
+class _PackedStorage(InstantStorage):
+    def open_snapshot(self) -> Iterator[bytes]:
+        return iter([PACKED_MAGIC])
+
+
+def _restarted(settings: NodeSettings) -> Snapshotter:
+    return Snapshotter(settings, _PackedStorage(), SnapshotMeta(5, 1, _MEMBERS))
+
+
+def test_a_packed_snapshot_stays_while_a_member_is_silent_but_is_not_offered_to_an_old_one() -> (
+    None
+):
+    saving = _restarted(OneOfThree().settings)
+    assert saving.want(LogIndex(5)) is not None
+    assert not saving.maybe_start(Feed().store, LogIndex(6), 1, _MEMBERS)
+    saving.all_read_packed = False
+    assert saving.want(LogIndex(5)) is None
+    assert saving.maybe_start(Feed().store, LogIndex(6), 1, _MEMBERS)
+
+
+def test_a_member_that_is_told_not_to_pack_replaces_its_packed_snapshot() -> None:
+    saving = _restarted(
+        attrs.evolve(OneOfThree().settings, packing=PackingSettings(unpacked_keys=0))
+    )
+    saving.all_read_packed = True
+    assert saving.entry_due(LogIndex(5), 0.0)
+    assert not saving.entry_due(LogIndex(5), 10.0)
+    assert saving.maybe_start(Feed().store, LogIndex(6), 1, _MEMBERS)

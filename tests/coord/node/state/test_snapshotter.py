@@ -1,0 +1,185 @@
+"""Tests of snapshots written while the store goes on serving."""
+
+import pytest
+
+from coord.node.settings import NodeSettings
+from coord.node.state.snapshotter import Snapshotter
+from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.ids import ClusterId, LogIndex, NodeId
+from coord.protocol.limits import TICK_MS
+from coord.protocol.requests import Compact, DeleteRange, Put
+from coord.raft.messages import Membership, SnapshotMeta
+from coord.simulation.cluster.harness.feed import Feed
+from coord.simulation.cluster.harness.lone_node import InstantStorage
+from coord.store.dedup import INTERNAL_WRITER
+from coord.store.machine import Store
+from coord.wal.interfaces import SnapshotSaved
+
+_MEMBERS = Membership((1, 2, 3))
+_TERM = 4
+
+
+def _store(keys: int) -> Store:
+    store = Store()
+    ops = tuple(Put(b"k%04d" % number, b"v" * 500) for number in range(keys))
+    store.apply(1, Batch(0, (WriteFrame(INTERNAL_WRITER, 0, 1, ops),)))
+    return store
+
+
+def _snapshotter(storage: InstantStorage, **bounds: int) -> Snapshotter:
+    settings = NodeSettings(
+        cluster=ClusterId(1),
+        node=NodeId(1),
+        name="n1",
+        client_address="tcp://h:1",
+        members={1: ("n1", "tcp://h:2")},
+        snapshot_chunk_bytes=1000,
+        **bounds,  # type: ignore[arg-type]
+    )
+    return Snapshotter(settings, storage, None)
+
+
+def _finish(saving: Snapshotter) -> None:
+    while saving.busy:
+        saving.go_on()
+
+
+def test_late_word_of_a_snapshot_given_up_does_not_disturb_the_next_one() -> None:
+    storage = InstantStorage()
+    saving = _snapshotter(storage)
+    saving.want(LogIndex(5))
+    assert saving.maybe_start(_store(10), LogIndex(5), _TERM, _MEMBERS)
+    _finish(saving)
+    given_up = SnapshotMeta(5, _TERM, _MEMBERS)
+    saving.abandon()
+    saving.replaced(SnapshotMeta(7, _TERM, _MEMBERS))
+    saving.want(LogIndex(9))
+    store = _store(20)
+    assert saving.maybe_start(store, LogIndex(9), _TERM, _MEMBERS)
+    saving.go_on()
+    saving.saved(SnapshotSaved(given_up, 0))  # overtaken by what replaced the store
+    assert not saving.maybe_start(store, LogIndex(9), _TERM, _MEMBERS)
+    _finish(saving)
+    assert b"".join(storage.saved) == b"".join(store.snapshot(1000))
+    saving.saved(SnapshotSaved(SnapshotMeta(9, _TERM, _MEMBERS), 1000))
+    assert saving.want(LogIndex(9)) is not None
+
+
+def _starts(saving: Snapshotter, feed: Feed) -> bool:
+    return saving.maybe_start(feed.store, LogIndex(9), _TERM, _MEMBERS)
+
+
+def test_a_snapshot_that_does_not_fit_beside_the_reserve_is_not_begun() -> None:
+    storage, feed = InstantStorage(), Feed()
+    feed.many(*(Put(b"k%04d" % number, bytes(100_000)) for number in range(300)))
+    saving = _snapshotter(storage, disk_reserve_bytes=10_000_000, snapshot_log_bytes=20_000_000)
+    storage.log_bytes = 30_000_000
+    storage.free = 39_000_000
+    assert not _starts(saving, feed)
+    storage.free = 41_000_000
+    assert _starts(saving, feed)
+
+
+def test_a_full_disk_gets_its_snapshot_once_what_filled_it_is_deleted() -> None:
+    storage, feed = InstantStorage(), Feed()
+    feed.many(*(Put(b"k%04d" % number, bytes(100_000)) for number in range(300)))
+    saving = _snapshotter(storage, disk_reserve_bytes=10_000_000, snapshot_log_bytes=50_000_000)
+    saving.is_short_of_space = True
+    storage.log_bytes, storage.free = 31_000_000, 9_000_000
+    assert not _starts(saving, feed)
+    feed.do(DeleteRange(b"k", b"l"))
+    assert not _starts(saving, feed)  # history has it all
+    feed.do(Compact(feed.store.revision))
+    assert _starts(saving, feed)
+
+
+def test_a_snapshot_refused_for_want_of_room_is_tried_again_when_the_store_has_shrunk() -> None:
+    storage, feed = InstantStorage(), Feed()
+    feed.many(*(Put(b"k%04d" % number, bytes(100_000)) for number in range(300)))
+    saving = _snapshotter(storage, snapshot_log_bytes=20_000_000)
+    storage.log_bytes, storage.free = 30_000_000, 10**9
+    assert _starts(saving, feed)
+    while saving.busy:
+        saving.go_on()
+    storage.log_bytes = 30_000_000
+    saving.saved(SnapshotSaved(SnapshotMeta(9, _TERM, _MEMBERS), 0))
+    assert not _starts(saving, feed)
+    feed.do(DeleteRange(b"k", b"l"))
+    feed.do(Compact(feed.store.revision))
+    assert _starts(saving, feed)
+
+
+def test_a_snapshot_that_a_peer_needs_is_tried_again_at_its_next_wish() -> None:
+    storage, feed = InstantStorage(), Feed()
+    feed.do(Put(b"k", bytes(1000)))
+    saving = _snapshotter(storage)
+    for _ in range(3):
+        saving.want(LogIndex(9))
+        assert _starts(saving, feed)
+        _finish(saving)
+        saving.saved(SnapshotSaved(SnapshotMeta(9, _TERM, _MEMBERS), 0))
+        assert not _starts(saving, feed)
+
+
+def _slices_of_a_tick(saving: Snapshotter, store: Store, operations: int) -> int:
+    saving.pace(store, operations)
+    count = 0
+    while saving.can_go_on:
+        saving.go_on()
+        count += 1
+    return count
+
+
+@pytest.mark.parametrize("hurry", ["few clients", "a peer waits"])
+def test_a_snapshot_that_only_shortens_the_start_yields_to_clients(hurry: str) -> None:
+    storage, store = InstantStorage(), _store(200)
+    saving = _snapshotter(storage)
+    saving.replay.tick(0.0)
+    saving.replay.spent_ms = 5_000
+    saving.replay.tick(10_000.0)
+    assert saving.maybe_start(store, LogIndex(5), _TERM, _MEMBERS)
+    assert [_slices_of_a_tick(saving, store, 1_000) for _ in range(3)] == [2, 2, 2]
+    if hurry == "a peer waits":
+        saving.want(LogIndex(5))
+    assert _slices_of_a_tick(saving, store, 10 if hurry == "few clients" else 1_000) > 2
+    assert b"".join(storage.saved) == b"".join(store.snapshot(1000))
+
+
+@pytest.mark.parametrize(("value_bytes", "slices"), [(1_000, 4), (300_000, 2)])
+def test_a_snapshot_hurries_while_it_keeps_compacted_history_in_memory(
+    value_bytes: int, slices: int
+) -> None:
+    storage, feed = InstantStorage(), Feed()
+    feed.many(*(Put(b"k%04d" % number, bytes(value_bytes)) for number in range(20)))
+    saving, whole = _snapshotter(storage), b"".join(feed.store.snapshot(1000))
+    saving.want(LogIndex(9))
+    assert _starts(saving, feed)
+    saving.go_on()
+
+    def slices_of_an_iteration() -> int:
+        before = len(storage.saved)
+        saving.pace(feed.store, 1_000)
+        saving.go_on()
+        return len(storage.saved) - before
+
+    assert slices_of_an_iteration() == 1
+    feed.do(Compact(10))
+    assert slices_of_an_iteration() == slices
+    _finish(saving)
+    assert b"".join(storage.saved) == whole
+
+
+def test_the_time_that_a_snapshot_yields_is_not_taken_for_a_slow_disk() -> None:
+    store, saving, now_ms = _store(200), _snapshotter(InstantStorage()), 10_000.0
+    saving.replay.tick(0.0)
+    saving.replay.spent_ms = 5_000
+    saving.replay.tick(now_ms)
+    assert saving.maybe_start(store, LogIndex(5), _TERM, _MEMBERS)
+    while saving.busy:
+        saving.replay.tick(now_ms := now_ms + TICK_MS)
+        _slices_of_a_tick(saving, store, 1_000)
+    saving.saved(SnapshotSaved(SnapshotMeta(5, _TERM, _MEMBERS), 100_000))
+    saving.replay.spent_ms = 5_000
+    assert not saving.maybe_start(store, LogIndex(6), _TERM, _MEMBERS), "there is a pause"
+    saving.replay.tick(now_ms + 10 * TICK_MS)
+    assert saving.maybe_start(store, LogIndex(6), _TERM, _MEMBERS)
