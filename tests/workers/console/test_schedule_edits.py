@@ -1,0 +1,198 @@
+"""An edit changes only what was edited: random schedules, one field each, through every path."""
+
+import asyncio
+import contextlib
+import json
+from datetime import date
+from itertools import islice
+from random import Random
+from typing import Any, NamedTuple
+
+import pytest
+from msgspec.structs import replace
+
+from coord.testing.local import LocalCluster
+from coord.workers import Backoff, Calendar, CatchUp, Cron, Every, Job, Once, Overlap, Schedule
+from coord.workers.jobs.store import JobStore
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from coord.workers.schedules.schedule import encode
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.schedules.times import dues
+from tests.coord.cli.jobs.test_schedule import Schedules
+from tests.workers.console.conftest import browse
+
+SECRET = "not-for-viewers"
+ARGS = {
+    "id": 1234567890123456789, "ids": [-(2**63), 2**64 - 1], "ratio": 1.0, "raw": b"\0\xff",
+    "api_key": SECRET, "hosts": [{"name": "a", "password": SECRET}], "zip": "01067", "none": None,
+    "note": 'ü "12345678901234567890"\r\n',
+}  # fmt: skip
+
+
+class Edit(NamedTuple):
+    """A setting with its value, where that belongs in a Schedule, and its field on the page."""
+
+    setting: str
+    value: Any
+    place: str
+    stored: Any
+    field: str = ""
+
+
+EDITS = (
+    Edit("cron", "5 4 * * *", "rule.line", "5 4 * * *", "line"),
+    Edit("every", 7_200, "rule.interval_ms", 7_200_000, "seconds"),
+    Edit("zone", "Asia/Kolkata", "rule.zone", "Asia/Kolkata", "zone"),
+    Edit("last_day", "2150-01-01", "rule.calendar.last_day", date(2150, 1, 1), "last_day"),
+    Edit("args", {"text": "new"}, "job.args.text", "new", "args"),
+    Edit("job", "other", "job.name", "other", "job"),
+    Edit("queue", "other", "queue", "other", "queue"),
+    Edit("overlap", "cancel_old", "overlap", Overlap.CANCEL_OLD, "overlap"),
+    Edit("finish_by", "08:00", "finish_by", "08:00", "finish_by"),
+    Edit("priority", 0, "priority", 0),
+    Edit("max_attempts", 9, "job.attempts_max", 9),
+    Edit("result_ttl", 0, "job.result_ttl_ms", 0),
+    Edit("expires_after", "2m", "expires_ms", 120_000),
+    Edit("jitter", 1.5, "jitter_ms", 1_500),
+    Edit("catch_up_window", 60, "catch_up_ms", 60_000),
+    Edit("keep_runs", 11, "keep_runs", 11),
+)
+
+
+def _draw(luck: Random, edit: Edit) -> Schedule:
+    """Return a random schedule that has the field of an edit."""
+    zone = luck.choice(("UTC", "Europe/Berlin", "Australia/Lord_Howe"))
+    days = luck.choice((None, Calendar(date(2020, 1, 1), exclude=(date(2031, 5, 6),))))
+    rules = {
+        "cron": Cron(luck.choice(("@daily", "30  2 * * FRI-MON", "7 0 9 * * *")), zone, days),
+        "every": Every(luck.randrange(100, 10**9), luck.choice((0, 1_700_000_000_123)), zone, days),
+        "at": Once(4_102_444_800_000 + luck.choice((0, 1_234)), zone, days),
+    }
+    rule: Any = rules.get(edit.setting) or luck.choice([*rules.values()])
+    args: Any = {"text": "old", **dict(luck.sample([*ARGS.items()], luck.randint(5, len(ARGS))))}
+    job = Job(
+        "push", args, ("a",), attempts_max=luck.randint(1, 5), backoff=Backoff(luck.randrange(99)),
+        limits=("provider", "@order.k"), skip_if_dead=luck.random() < 0.5, headers={"h": "1"},
+        hard_limit_ms=luck.randrange(10**6), group=luck.choice(("", "g")),
+    )  # fmt: skip
+    own: Any = {
+        "overlap": luck.choice((Overlap.SKIP, Overlap.QUEUE, Overlap.ALLOW)),
+        "catch_up": luck.choice([*CatchUp]),
+        "jitter_ms": luck.randrange(1_000),
+        "paused": luck.random() < 0.5,
+        "params": luck.choice(({}, {"token": SECRET, "n": 2**60 + 1})),
+        "start_by": luck.choice(("", "90m")),
+    }
+    if edit.place.startswith(("job", "queue", "priority", "expires")) or luck.random() < 0.7:
+        return Schedule(
+            "s", job, rule, "q", luck.randint(1, 9), expires_ms=luck.randrange(99), **own
+        )
+    pipeline = Pipeline("p", (Stage("s", (JobTemplate("f", args),)),))
+    return Schedule.of_pipeline("s", pipeline, rule, **own)
+
+
+def _with(value: Any, place: str, new: object) -> Any:
+    if isinstance(value, dict):
+        return value | {place: new}
+    name, _, rest = place.partition(".")
+    inner = _with(getattr(value, name) or Calendar(), rest, new) if rest else new
+    return replace(value, **{name: inner})
+
+
+def _check(do, make_edit, edits) -> None:
+    """Make each edit to a random schedule; `do` runs a coroutine function with the job store."""
+
+    def call(method, argument):
+        return do(lambda jobs: getattr(ScheduleStore(jobs.client, jobs.places), method)(argument))
+
+    for seed, edit in enumerate(edits):
+        call("forget", "s")
+        call("set", before := _draw(Random(seed), edit))
+        make_edit(edit)
+        after, wanted = call("find", "s").schedule, _with(before, edit.place, edit.stored)
+        unsigned = replace(after, edited_by="", edited_unix_ms=0)
+        assert encode(unsigned) == encode(wanted), (seed, edit)  # as bytes, since 1.0 == 1
+        times = [[*islice(dues(each.rule, 19 * 10**11, 2**63), 3)] for each in (before, after)]
+        assert times[0] == times[1] or edit.setting in ("cron", "every", "zone")
+
+
+def _on(cluster):
+    return lambda work: asyncio.run(work(JobStore(cluster.client())))
+
+
+@pytest.fixture
+def api():
+    cluster = LocalCluster()
+    with browse(lambda *_: contextlib.nullcontext(JobStore(cluster.client())), "coord/") as found:
+        yield found
+
+
+def test_in_python():
+    do = _on(LocalCluster())
+
+    def make(edit):
+        do(lambda jobs: ScheduleStore(jobs.client).edit("s", **{edit.setting: edit.value}))
+
+    _check(do, make, EDITS * 10)
+
+
+def test_by_command():
+    command = Schedules()
+
+    def make(edit):
+        flag = f"--{edit.setting.replace('_', '-')}={edit.value}"
+        command.json("set", "s", "text=new" if edit.setting == "args" else flag)
+
+    _check(_on(command.cluster), make, EDITS * 5)
+
+
+def test_over_http(api):
+    def make(edit):
+        body = {
+            "args": {"args": api.get("/api/schedules/s")["job"]["args"] | {"text": "new"}},
+            "cron": {"rule": {"type": "cron", "line": edit.value}},
+            "every": {"rule": {"type": "every", "interval_ms": edit.stored}},
+        }
+        api.post("/api/schedules/s/set", **body.get(edit.setting, {edit.setting: edit.value}))
+        assert SECRET not in json.dumps(api.get("/api/schedules/s"))
+
+    _check(lambda work: api.call(lambda: work(api.jobs)), make, EDITS * 5)
+
+
+def test_a_request_drops_nothing_in_silence(api):
+    hosts = [{"name": name, "password": name * 2} for name in "ab"]
+    api.post("/api/schedules/s/set", cron="@daily", job="f", args={"hosts": hosts})
+    for body in ({"zoen": "UTC"}, {"rule": {"type": "cron", "line": "@daily", "zoen": "UTC"}}):
+        assert "zoen" in api.post("/api/schedules/s/set", 400, **body)["error"]
+    shown = api.get("/api/schedules/s")["job"]["args"]["hosts"]
+    assert "enter it again" in api.post("/api/schedules/s/set", 400, args={"other": shown})["error"]
+    api.post("/api/schedules/s/set", args={"hosts": shown[1:]})
+    stored = api.call(lambda: ScheduleStore(api.jobs.client).find("s"))
+    assert stored.schedule.job.args == {"hosts": hosts[1:]}
+
+
+@pytest.mark.integration
+def test_on_the_page(served, page):
+    def fill(edit):
+        page.open(f"{served.address}/schedules/s")
+        page.wait_for("form button", "Save")
+        page.run(
+            """const [name, value] = arguments, field = document.querySelector(`[name=${name}]`);
+            field.value = name === "args" ? field.value.replace('"old"', '"new"') : value;
+            field.dispatchEvent(new Event("input"));""",
+            edit.field,
+            edit.value,
+        )
+
+    def make(edit):
+        fill(edit)
+        page.click("form button", "Save")
+        page.wait_for(".history", "2. set")
+
+    _check(served.do, make, [each for each in EDITS if each.field] * 2)
+    fill(EDITS[2])
+    page.click("button", "Run now")
+    page.wait_for("dialog", "not saved, and do not apply")
+    page.run("document.querySelector('dialog').close()")
+    page.click("form button", "Save")
+    page.wait_for(".history", "3. set")

@@ -1,0 +1,177 @@
+"""A program and people share schedules, gates and limits: each changes only what it has changed."""
+
+from datetime import timedelta
+
+import msgspec
+import pytest
+
+from coord.errors import Misuse
+from coord.workers import App, Calendar, Cron, Encryption, Gate, Job, Kit, Limit, Schedule, Signal
+from coord.workers.overview.run_findings import run_findings
+from coord.workers.overview.run_health import read_run_health
+from coord.workers.schedules.settings import settings_of
+
+GATE = Gate("campaign", Signal("approved"), queue="campaigns")
+
+
+class Shop:
+    def __init__(self, **settings):
+        self.app = app = App(**settings)
+
+        @app.job(queue="push", limits=("to.{audience}",))
+        def push(text: str, audience: str, sizes: tuple[int, ...] = ()) -> str:
+            return f"{text}, {audience}"
+
+        @app.job(max_attempts=1)
+        def mail(to: str) -> None: ...
+
+        self.push, self.mail = push, mail
+
+    def start(self, line="0 8 * * *", text="hello", **settings):
+        return self.app.schedule("morning", line, self.push.call(text, "all", (1, 2)), **settings)
+
+    def edit(self, **settings):
+        self.app.schedules.edit("morning", by="operator", **settings)
+
+    def stored(self, *names):
+        found = settings_of(self.app.schedules.find("morning").schedule)
+        return tuple((found | found["args"])[name] for name in names)
+
+    def drift(self):
+        found = self.app.schedules.drift()["morning"]
+        return [each.field for each in found.edits], list(found.conflicts)
+
+    def findings(self):
+        health = self.app.wait(read_run_health(self.app.wait(self.app.store()).site))
+        return [each.text for each in run_findings(health, 0)]
+
+
+@pytest.fixture
+def shop():
+    with Kit((made := Shop()).app):
+        yield made
+
+
+def test_an_edit_outlasts_restarts_and_other_changes_of_the_code(shop):
+    shop.start()
+    shop.edit(cron="0 10 * * *", args={"audience": "testers"})
+    assert shop.start() == shop.start()
+    shop.start(text="hi", jitter=timedelta(seconds=5))
+    assert shop.stored("cron", "audience", "limits") == ("0 10 * * *", "testers", ("to.testers",))
+    assert shop.stored("text", "jitter_ms") == ("hi", 5_000)
+    assert shop.drift() == (["cron", "limits", "args.audience"], [])
+
+
+@pytest.mark.parametrize("ending", ["overwrite", "copy", "take back"])
+def test_a_conflict_keeps_the_edit_and_is_reported_until_both_agree(shop, caplog, ending):
+    shop.start()
+    shop.edit(cron="0 10 * * *", paused=True)
+    for _ in range(2):
+        shop.start("0 9 * * *", "hi")
+    assert shop.stored("cron", "text") == ("0 10 * * *", "hi")
+    assert "have changed cron" in caplog.text
+    assert "have changed cron" in shop.findings()[0]
+    actions = [record.action for _, record in shop.app.schedules.activity.newest()]
+    assert actions.count("conflict") == 1
+    if ending == "take back":
+        shop.edit(cron="0 9 * * *")
+    else:
+        shop.start("0 10 * * *" if ending == "copy" else "0 9 * * *", overwrite=ending != "copy")
+    assert (shop.drift(), shop.findings()) == ((["paused"], []), [])
+
+
+def test_only_the_removal_by_a_person_lasts(shop):
+    shop.start()
+    shop.app.schedules.remove("morning")
+    assert shop.start()
+    shop.app.schedules.remove("morning", by="operator")
+    assert shop.start() == shop.start("0 9 * * *") == 0
+    assert shop.drift() == (["exists"], ["exists"])
+    shop.app.schedules.forget("morning")
+    assert shop.start()
+
+
+def test_the_arguments_of_two_functions_are_not_mixed(shop):
+    shop.start()
+    shop.edit(job="mail", args={"to": "ann"})
+    shop.start("0 9 * * *", "hi")
+    wanted = ("0 9 * * *", {"to": "ann"}, "default", 1, ())
+    assert shop.stored("cron", "args", "queue", "attempts_max", "limits") == wanted
+    assert "job" in shop.drift()[1]
+
+
+def test_changes_that_are_invalid_together_are_a_conflict(shop):
+    shop.start()
+    shop.edit(soft_limit=60)
+    shop.start(hard_limit=30)
+    assert shop.stored("soft_limit_ms", "hard_limit_ms") == (60_000, 0)
+    assert "hard_limit_ms" in shop.drift()[1]
+
+
+def test_an_edit_from_before_the_first_record_is_found_in_the_history(shop):
+    shop.app.schedules.set(Schedule("morning", Job("mail", {"to": "ann"}), Cron("0 8 * * *")))
+    assert shop.stored("attempts_max") == (1,)
+    shop.edit(cron="0 10 * * *")
+    shop.app.schedule("morning", "0 8 * * *", shop.mail.call("ann"))
+    assert shop.stored("cron") == ("0 10 * * *",)
+
+
+def test_encrypted_arguments_are_merged_by_their_meaning():
+    shop = Shop(codecs=[Encryption({1: bytes(range(32))})])
+    with Kit(shop.app):
+        shop.start()
+        shop.edit(args={"audience": "testers"})
+        assert shop.start(text="hi") == shop.start(text="hi")
+        assert shop.drift() == (["limits", "args.audience"], [])
+        assert "testers" not in str(shop.stored("args"))
+        assert shop.app.handle(shop.app.schedules.run("morning")).result() == "hi, testers"
+
+
+def test_an_approval_outlasts_a_restart_but_not_another_condition():
+    with Kit(app := App()) as kit:
+        for again, keep, is_open in (
+            (GATE, None, True),
+            (msgspec.structs.replace(GATE, note="reworded"), None, True),
+            (GATE, False, False),
+            (msgspec.structs.replace(GATE, condition=Signal("signed")), None, False),
+        ):
+            app.gates.set(GATE)
+            app.gates.signal("campaign", "approved")
+            kit.run()
+            app.gates.set(again, keep=keep)
+            kit.run()
+            assert app.gates.list()[0][1].is_open is is_open
+        app.gates.set(GATE, by="operator")
+        app.gates.set(again)
+        assert app.gates.list()[0][0] == GATE
+
+
+def test_a_block_removes_what_has_left_it_unless_that_was_edited(shop):
+    app = shop.app
+    app.schedule("other", "@daily", shop.mail.call("ann"))
+    with app.applying("shop") as changes:
+        shop.start()
+        app.gates.set(GATE)
+        app.limits.set("provider", Limit(3))
+        assert not app.gates.list()
+    assert [each.name for each in changes] == ["provider", "campaign", "morning"]
+    app.schedules.pause("morning")
+    app.limits.set("provider", Limit(1))
+    with app.applying("shop") as changes:
+        pass
+    assert [(each.action, each.drift.conflicts) for each in changes] == [
+        ("remove", ()), ("remove", ()), ("keep", ("exists",)),
+    ]  # fmt: skip
+    assert [each.schedule.name for each in app.schedules.list()] == ["other"]
+    assert shop.mail.options(queue="campaigns").enqueue("ann").result() is None
+
+
+def test_a_block_with_a_fault_changes_nothing(shop):
+    def declare():
+        with shop.app.applying("shop"):
+            shop.app.gates.set(GATE)
+            shop.start("0 8 * * SUN", calendar=Calendar(working_days=True))
+
+    with pytest.raises(Misuse, match="never due"):
+        declare()
+    assert not shop.app.gates.list()
