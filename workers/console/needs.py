@@ -99,7 +99,7 @@ def _need(overview: Overview, runs: RunHealth, about: str, some: list[Finding]) 
 def _run_offers(runs: RunHealth, kind: str, name: str) -> Iterator[Offer]:
     if kind == "pipeline" and name in dict(runs.failed):
         yield Offer("Retry the pipeline", f"/api/pipelines/{name}/retry")
-    if kind != "schedule":
+    if kind != "schedule" or any((each.kind, each.name) == (kind, name) for each in runs.conflicts):
         return
     health = next((each for each in runs.schedules if each.schedule.name == name), None)
     if health and health.backfill and health.backfill.paused:

@@ -51,6 +51,11 @@ class ManifestStore:
         await self.reconciler.diff(source, every)
         return await self.reconciler.apply(source, every)
 
+    async def conflicts(self) -> tuple[Change, ...]:
+        """Return the definitions in which a change of the source has met an edit."""
+        found = [await self.reconciler.conflicts(kind) for kind in self.kinds]
+        return tuple(each for some in found for each in some)
+
     async def stored(self, source: str | None = None) -> list[Definition[Any]]:
         """Return what is stored now, with the edits of people: all, or that of one source."""
         limits = await LimitStore(*self._site).list()

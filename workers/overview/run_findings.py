@@ -7,6 +7,7 @@ from coord.durations import span_text
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.run_info import due_text, local_time
 from coord.workers.overview.run_health import RunHealth, ScheduleHealth, advanced_unix_ms
+from coord.workers.reconcile.reconciler import conflict_text
 from coord.workers.views.run_text import backfill_text
 
 RECENT_MS = 7 * DAY_MS  # for so long, trouble that is over remains a note
@@ -17,6 +18,8 @@ def run_findings(health: RunHealth, now_unix_ms: int) -> Iterator[Finding]:
     """Yield what is wrong with schedules and pipelines."""
     for each in health.schedules:
         yield from _schedule(each, now_unix_ms)
+    for change in health.conflicts:
+        yield warning(f"{change.kind} {change.name}", f"{conflict_text(change)}; see coord diff")
     for pipeline, run in health.failed[:PIPELINES_NAMED]:
         where = f" in stage {', '.join(run.causes)}" if run.causes else ""
         text = f"{run.title} has failed{where}; see coord pipeline show {pipeline}"

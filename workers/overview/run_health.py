@@ -4,14 +4,18 @@ from attrs import frozen
 
 from coord.errors import Misuse
 from coord.recipes.mirror import read_all
+from coord.workers.app.catalog import Catalog
 from coord.workers.errors import UnknownPipeline
 from coord.workers.jobs.job import DAY_MS
 from coord.workers.jobs.site import Site
+from coord.workers.jobs.store import JobStore
+from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.values import SCHEDULES_MAX
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.plan import next_check_unix_ms
 from coord.workers.pipelines.run import Run, RunState, decode_run
 from coord.workers.pipelines.store import PipelineStore
+from coord.workers.reconcile.plan import Change
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.runs import read_firings, read_runs
@@ -58,16 +62,20 @@ class RunHealth:
         schedules: at most SCHEDULES_MAX, those in trouble first.
         failed: failed pipelines by id, newest first, unless their due time has since succeeded.
         stalled: living pipelines that have not advanced for STALLED_MS, and wait for no time.
+        conflicts: schedules, gates and limits in which a change of the source has met an edit.
     """
 
     schedules: tuple[ScheduleHealth, ...] = ()
     failed: tuple[tuple[str, Run], ...] = ()
     stalled: tuple[tuple[str, Run], ...] = ()
+    conflicts: tuple[Change, ...] = ()
 
 
 async def read_run_health(site: Site) -> RunHealth:
     """Return the health of schedules and pipelines."""
-    return RunHealth(await _schedules(site), await _failed(site), await _stalled(site))
+    jobs = JobStore(site.client, site.places, site.timer)
+    conflicts = await ManifestStore(jobs, Catalog()).conflicts()
+    return RunHealth(await _schedules(site), await _failed(site), await _stalled(site), conflicts)
 
 
 def advanced_unix_ms(run: Run) -> int:

@@ -13,6 +13,7 @@ from coord.workers.jobs.transitions import Move
 from coord.workers.reconcile.merge import Fields
 
 T = TypeVar("T")
+WITH_CONFLICTS = b'{"conflicts"'
 
 
 class Kind(ABC, Generic[T]):
@@ -86,7 +87,7 @@ class Definition(Generic[T]):
         )
 
 
-class LastDeclared(msgspec.Struct, frozen=True, omit_defaults=True):
+class LastDeclared(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The record under ``declared/KIND/NAME``.
 
     Attributes:
@@ -96,9 +97,9 @@ class LastDeclared(msgspec.Struct, frozen=True, omit_defaults=True):
         has_left: whether the source no longer has it, and only an edit keeps it.
     """
 
+    conflicts: tuple[str, ...] = ()  # first, so that the store can filter by WITH_CONFLICTS
     value: bytes
     source: str = ""
-    conflicts: tuple[str, ...] = ()
     has_left: bool = False
 
 

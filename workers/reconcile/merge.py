@@ -6,6 +6,8 @@ from typing import Any, TypeAlias
 
 from attrs import frozen
 
+from coord.aliases import alias_of
+
 Fields: TypeAlias = Mapping[str, Any]
 
 
@@ -39,6 +41,11 @@ def differences(stored: Fields, declared: Fields) -> tuple[Difference, ...]:
 def changed_fields(one: Fields, other: Fields) -> set[str]:
     """Return the names of the fields in which two versions differ."""
     return {each.field for each in differences(one, other)}
+
+
+def field_label(field: str) -> str:
+    """Return the name of a field as people write it; that of an argument stays as it is."""
+    return field if "." in field else alias_of(field) or field
 
 
 def same(one: object, other: object) -> bool:

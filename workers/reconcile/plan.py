@@ -68,9 +68,14 @@ def plan(
     known, owner = (record.conflicts, record.source) if record else ((), "")
     drift = drift_of(kind, source or owner, value, declared, {*conflicts, *known})
     if declared is not None and _compare(kind, base, declared):
-        record, known = LastDeclared(kind.encode(declared)), ()
+        record, known = LastDeclared(value=kind.encode(declared)), ()
     if record is not None:
-        record = LastDeclared(record.value, drift.source, drift.conflicts, declared is None)
+        record = LastDeclared(
+            value=record.value,
+            source=drift.source,
+            conflicts=drift.conflicts,
+            has_left=declared is None,
+        )
     changed = _compare(kind, stored, value)
     action: Literal["add", "change", "remove", "keep"] = "change" if changed else "keep"
     if (stored is None) != (value is None):

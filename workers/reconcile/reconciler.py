@@ -22,9 +22,11 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.activity import ActivityLog, is_person
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
 from coord.workers.reconcile.kind import (
+    WITH_CONFLICTS,
     Definition,
     Kind,
     LastDeclared,
@@ -32,8 +34,10 @@ from coord.workers.reconcile.kind import (
     decode_record,
     record_key,
 )
-from coord.workers.reconcile.merge import changed_fields
+from coord.workers.reconcile.merge import changed_fields, field_label
 from coord.workers.reconcile.plan import EXISTS, Change, Drift, Plan, drift_of, plan
+
+CONFLICTS_MAX = 100  # of each kind, in one read
 
 log = logging.getLogger("coord.workers")
 
@@ -147,6 +151,18 @@ class Reconciler:
         found = ((key, decode_record(kvs[key].value)) for key in sorted(kvs))
         return {key.removeprefix(prefix).decode(): each for key, each in found if each}
 
+    async def conflicts(self, kind: Kind[T]) -> list[Change]:
+        """Return the first definitions of a kind that are in conflict with their sources."""
+        prefix, found = record_key(self.places, kind.name), []
+        read = ops.get(prefix, prefix=True, limit=CONFLICTS_MAX, value_prefix=WITH_CONFLICTS)
+        for kv in range_replies(await self.client.txn(success=[read]))[0].kvs:
+            name = kv.key.removeprefix(prefix).decode(errors="replace")
+            if (record := decode_record(kv.value)) and record.conflicts:
+                stored = only(await self.client.get(kind.key(name)))
+                now = drift(kind, kind.decode(stored.value) if stored else None, record)
+                found += [Change(kind.name, name, "keep", (), now)] if now.conflicts else []
+        return found
+
     async def replaced(self, kind: str, name: str, by: str = "") -> None:
         """Note a removal or replacement: a person's is an edit, a program's ends a declaration."""
         if not is_person(by):
@@ -198,12 +214,14 @@ class Reconciler:
         # Programs may add schedules in large numbers, which concerns nobody.
         is_routine = change.action == "add" and not (change.drift.source or is_person(by))
         if change.action != "keep" and not is_routine:
-            fields = ", ".join(each.field for each in change.changed)
+            fields = ", ".join(field_label(each.field) for each in change.changed)
             detail = "; ".join(filter(None, (definition.why, change.drift.source, fields)))
             action = "remove" if change.action == "remove" else "set"
             await self.activity.note(action, change.kind, change.name, detail, by)
         if planned.new_conflicts:
-            await self.activity.note("conflict", change.kind, change.name, _kept(change), by)
+            await self.activity.note(
+                "conflict", change.kind, change.name, conflict_text(change), by
+            )
 
 
 def drift(kind: Kind[T], stored: T | None, record: LastDeclared) -> Drift:
@@ -215,13 +233,16 @@ def drift(kind: Kind[T], stored: T | None, record: LastDeclared) -> Drift:
 def log_drift(change: Change) -> None:
     """Warn of a conflict, and of a declaration that a person has removed."""
     if change.drift.conflicts or any(each.field == EXISTS for each in change.drift.edits):
-        log.warning("%s %s: %s; overwrite=True ends this", change.kind, change.name, _kept(change))
+        log.warning(
+            "%s %s: %s; overwrite=True ends this", change.kind, change.name, conflict_text(change)
+        )
 
 
-def _kept(change: Change) -> str:
+def conflict_text(change: Change) -> str:
+    """Say why a declaration has not taken effect; without values, which may be secret."""
     first = change.drift.edits[0]
     if first.field != EXISTS:
-        fields = ", ".join(change.drift.conflicts)
+        fields = ", ".join(map(field_label, change.drift.conflicts))
         return f"both its source and a person have changed {fields}; the person's edit stays"
     if first.stored:
         return "it has left its source, but stays because a person has edited it"
@@ -235,7 +256,7 @@ async def _inferred(definition: Definition[T], stored: T | None) -> LastDeclared
         fields = kind.fields(declared)
         for version in await kind.versions(definition.name):
             if changed_fields(kind.fields(version), fields) <= definition.unstated:
-                return LastDeclared(kind.encode(declared))
+                return LastDeclared(value=kind.encode(declared))
     return None
 
 

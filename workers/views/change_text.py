@@ -4,11 +4,11 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from coord.aliases import alias_of, unit_of
+from coord.aliases import unit_of
 from coord.durations import exact_text
 from coord.workers.jobs.encoded import described
 from coord.workers.pipelines.spec import Pipeline
-from coord.workers.reconcile.merge import ABSENT, Difference
+from coord.workers.reconcile.merge import ABSENT, Difference, field_label
 from coord.workers.reconcile.plan import EXISTS, Change, Drift
 from coord.workers.schedules.kind import Encoded
 from coord.workers.views.redaction import redacted
@@ -73,7 +73,7 @@ def drift_json(drift: Drift) -> dict[str, Any]:
     return {
         "source": drift.source,
         "edits": [_json(each) for each in drift.edits],
-        "conflicts": [_name(each) for each in drift.conflicts],
+        "conflicts": [field_label(each) for each in drift.conflicts],
         "lines": list(drift_lines(drift)),
     }
 
@@ -83,7 +83,7 @@ def _json(difference: Difference) -> dict[str, Any]:
     shown = {
         side: _shown(difference.field, sides[side]) for side in sides if sides[side] is not ABSENT
     }
-    return {"field": _name(difference.field), **shown}
+    return {"field": field_label(difference.field), **shown}
 
 
 def _texts(difference: Difference) -> dict[str, str]:
@@ -92,10 +92,6 @@ def _texts(difference: Difference) -> dict[str, str]:
         side: json.dumps(shown[side], ensure_ascii=False) if side in shown else ABSENT.value
         for side in ("stored", "declared")
     }
-
-
-def _name(field: str) -> str:
-    return field if "." in field else alias_of(field) or field
 
 
 def _shown(field: str, value: Any) -> Any:
