@@ -177,9 +177,9 @@ def test_the_page_of_jobs_has_every_change_of_state() -> None:
     page = (ROOT / "docs" / "jobs" / "README.md").read_text()
     shown = dict(re.findall(r"^\| (\w+) \|.*\|(.*)\|$", page, re.MULTILINE))
     missing = [
-        (state.value, after.value)
+        (state.label, after.label)
         for (state, _), afters in TRANSITIONS.items()
         for after in afters
-        if after.value not in shown[state.value]
+        if after.label not in shown[state.label]
     ]
     assert missing == []

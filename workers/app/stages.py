@@ -8,13 +8,11 @@ from collections.abc import Callable, Container, Sequence
 from functools import partial
 from typing import Any
 
-import attrs
 import msgspec
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call as AppCall
-from coord.workers.app.call import new_job
 from coord.workers.app.function import JobType
 from coord.workers.app.hooks import Hooks, seeing_calls
 from coord.workers.codecs.chain import Codecs
@@ -134,7 +132,9 @@ def stage_call(name: str, options: JobOptions, args: dict[str, object]) -> JobTe
     if options.delay_ms or options.at is not None:
         detail = f"{name}: a job of a pipeline has no delay or time of its own"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
-    new = new_job(name, attrs.evolve(options, unique=None, order=None, limits=()), args, 0)
-    call = JobTemplate.of(new.queue, new.priority, new.job)
-    call = replace(call, limits=options.limits, order=options.order)
+    job = replace(options.job_template, name=name, args=args, limits=())
+    call = JobTemplate.of(options.queue, options.priority, job)
+    call = replace(
+        call, limits=options.limits, order=options.order, expires_after_ms=options.expires_after_ms
+    )
     return call.with_all_limits(named_early(name, call.all_limits, args))

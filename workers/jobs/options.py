@@ -8,6 +8,7 @@ also a field of the two stored forms, `Job` and a pipeline's `Call`, and is copi
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from functools import cached_property, partial
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Literal, get_args
 
 import attrs
@@ -143,7 +144,6 @@ def _check_unique(unique: object) -> None:
         raise Misuse(f"unique {unique!r:.100}; a Unique or None", ErrorCode.INVALID_OPTION)
 
 
-@aliased
 @attrs.frozen(kw_only=True)
 class JobOptions:
     """The options of a job. A duration of 0 means none."""
@@ -268,7 +268,8 @@ class JobOptions:
         Raises:
             Misuse: an option does not exist, or its value is invalid.
         """
-        return attrs.evolve(self, **resolve_options(changes))
+        values = dict(zip(OPTIONS, _all_values(self), strict=True))
+        return JobOptions(**values | resolve_options(changes))
 
     @cached_property
     def job_template(self) -> Job:
@@ -286,6 +287,7 @@ STORED = tuple(
 """The options that schedules and pipelines pass on to their jobs, as fields of the same name."""
 
 _ALIASES = Aliases(OPTIONS)
+_ALIASES.add_properties(JobOptions)
 _CHECKS = [
     (name, each.default, check)
     for name, each in _FIELDS.items()
@@ -296,6 +298,7 @@ _CHECKS = [
     if callable(check)
 ]
 _BLANK_JOB = Job("")
+_all_values = attrgetter(*OPTIONS)
 
 
 def resolve_options(given: Mapping[str, object]) -> dict[str, Any]:
