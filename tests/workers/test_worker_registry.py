@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+from datetime import timedelta
 from pathlib import Path
 
 import msgspec
@@ -121,7 +122,7 @@ class OutOfReach(LocalClient):
 
     tries = 0
 
-    def session(self, ttl_ms: int = 10_000, **options: object) -> LocalSession:
+    def session(self, ttl_ms: int | timedelta = 10_000, **options: object) -> LocalSession:
         self.tries += 1
         raise Unavailable("nobody there", ErrorCode.TIMED_OUT)
 

@@ -1,6 +1,7 @@
 """A worker that loses its session while the cluster still keeps the lease, as after an outage."""
 
 import asyncio
+from datetime import timedelta
 
 from structlog.testing import capture_logs
 
@@ -29,7 +30,7 @@ class _Kept(LocalSession):
 
 
 class _Client(LocalClient):
-    def session(self, ttl_ms: int = 10_000, **options: object) -> LocalSession:
+    def session(self, ttl_ms: int | timedelta = 10_000, **options: object) -> LocalSession:
         return _Kept(self.cluster, ttl_ms)
 
 
