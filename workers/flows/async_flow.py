@@ -1,15 +1,20 @@
 """AsyncFlow: the context of a durable function that is an `async def`."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from datetime import datetime
 from functools import partial
 from typing import Any, ParamSpec, TypeVar, Unpack, overload
 
 from attrs import frozen
 
+from coord.aliases import Duration
+from coord.workers.app.call import Call
 from coord.workers.app.context import Declaration
-from coord.workers.flows.base import PLAIN, FlowBase, in_step, inspector_here, unix_ms_of
+from coord.workers.app.handle import JobResult
+from coord.workers.flows import deadlines
+from coord.workers.flows.base import PLAIN, Choice, FlowBase, in_step, inspector_here
+from coord.workers.flows.deadlines import TimeLimit
 from coord.workers.flows.errors import Suspended
 from coord.workers.flows.flow import within_limit
 from coord.workers.flows.messages import Answer, Limit, Request, decode_answer
@@ -24,6 +29,7 @@ from coord.workers.flows.replay.effects import (
     Turn,
     Wait,
 )
+from coord.workers.flows.replay.first import Winner
 from coord.workers.flows.replay.signals import NO_DEFAULT
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
 from coord.workers.flows.tasks import Scheduler
@@ -65,6 +71,7 @@ class AsyncFlow(FlowBase):
 
     def sleep(
         self,
+        duration: Duration | None = None,
         *,
         days: float = 0,
         hours: float = 0,
@@ -73,21 +80,22 @@ class AsyncFlow(FlowBase):
         ms: float = 0,
     ) -> Awaited[None]:
         """See `Flow.sleep`."""
-        return self._drive(self._sleep(self._after(days, hours, minutes, seconds, ms)))
+        parts = days, hours, minutes, seconds, ms
+        return self._drive(self._sleep(deadlines.after(self._timer.now_unix_ms(), duration, parts)))
 
     def sleep_until(self, when: datetime) -> Awaited[None]:
         """See `Flow.sleep_until`."""
-        return self._drive(self._sleep(unix_ms_of(when)))
+        return self._drive(self._sleep(deadlines.at(when)))
 
     @overload
-    def wait(self, name: str, kind: type[R], **time_limit: float) -> Awaited[R]: ...
+    def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> Awaited[R]: ...
     @overload
     def wait(
-        self, name: str, kind: type[R], *, default: D, **time_limit: float
+        self, name: str, kind: type[R], *, default: D, **time_limit: TimeLimit
     ) -> Awaited[R | D]: ...
     @overload
     def wait(
-        self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: float
+        self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: TimeLimit
     ) -> Awaited[Any]: ...
     def wait(  # type: ignore[misc]  # the overloads abbreviate the parts of the time limit
         self,
@@ -95,6 +103,8 @@ class AsyncFlow(FlowBase):
         kind: Any = Any,
         *,
         default: object = NO_DEFAULT,
+        timeout: Duration | None = None,
+        until: datetime | None = None,
         days: float | None = None,
         hours: float | None = None,
         minutes: float | None = None,
@@ -102,8 +112,18 @@ class AsyncFlow(FlowBase):
         ms: float | None = None,
     ) -> Awaited[Any]:
         """See `Flow.wait`."""
-        due_unix_ms = self._deadline(days, hours, minutes, seconds, ms)
+        parts = days, hours, minutes, seconds, ms
+        due_unix_ms = deadlines.time_limit(self._timer.now_unix_ms(), timeout, until, parts)
         return self._drive(self._wait(name, kind, due_unix_ms, default))
+
+    def first(self, /, **choices: Choice) -> Awaited[Winner]:
+        """See `Flow.first`."""
+        return self._drive(self._first(choices))
+
+    async def fan_out(self, calls: Iterable[Call[R]], *, concurrency: int) -> list[JobResult[R]]:
+        """See `Flow.fan_out`."""
+        handles = await self._producer.enqueue_many_async(self._bounded(calls, concurrency))
+        return [each async for each in self._producer.results_async(handles)]
 
     async def saved(self, start: R, kind: Any = None) -> R:
         """See `Flow.saved`; only for the function's own task, while no other one uses the flow."""
@@ -120,6 +140,7 @@ class AsyncFlow(FlowBase):
     async def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
         """See DurableContext."""
         self._open(declared, self._hear)
+        self._event_loop = asyncio.get_running_loop()
         self._asked: dict[int, asyncio.Future[Answer]] = {}
         self._writing = 0
         """The number of the write that is under way; 0 if there is none."""
@@ -274,6 +295,10 @@ class AsyncFlow(FlowBase):
             (self._flushing if self._replay.run.journal.has_unsent else self._flushed).append(done)
             self._post()
             await done
+
+    def _on_emitted(self) -> None:
+        if self._link.hear is not None:  # a step in a thread can outlive its run
+            self._event_loop.call_soon_threadsafe(self._send_items)
 
     def _post_urgent(self) -> None:
         if self._replay.run.journal.is_urgent or self._flushing:

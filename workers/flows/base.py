@@ -1,16 +1,21 @@
 """What Flow and AsyncFlow have in common: the calls that never wait, and the link to the worker."""
 
 import itertools
-import math
 import random
+import threading
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from typing import Any, ParamSpec, Protocol, cast
 
+from attrs import evolve
+
+from coord.workers.app.call import Call as JobCall
 from coord.workers.app.context import Declaration, DurableContext, Linked, body_here
+from coord.workers.app.handle import AsyncJobHandle, JobHandle, JobResult
+from coord.workers.flows import deadlines
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.messages import Question, Request, encode
 from coord.workers.flows.records import Kind
@@ -18,18 +23,24 @@ from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import (
     Effects,
 )
+from coord.workers.flows.replay.first import Choices, OnSignal, Winner
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import Step, StepOptions
-from coord.workers.jobs.checks import TIME_MS_MAX, UNIX_MS_MAX
+from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.durable import check_signal_name
+from coord.workers.jobs.order import fan_out_order
+from coord.workers.jobs.published import DEFAULT_STREAM
 
 P = ParamSpec("P")
 PLAIN = StepOptions()
+Choice = OnSignal | JobHandle[Any] | AsyncJobHandle[Any] | timedelta | datetime
+CHOICES_MAX = 100
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 strand_here: ContextVar[Strand] = ContextVar("strand")
 _key_here: ContextVar[str] = ContextVar("key of the step", default="")
+_emitted_here: ContextVar[dict[str, int]] = ContextVar("items of this attempt, by stream")
 
 
 class Inspector(Protocol):
@@ -45,6 +56,15 @@ class Inspector(Protocol):
 
 
 inspector_here: ContextVar[Inspector | None] = ContextVar("inspector", default=None)
+
+
+class _Producer(Protocol):
+    """The methods of App that a fan-out uses."""
+
+    def enqueue_many(self, calls: list[JobCall[Any]]) -> list[Any]: ...
+    async def enqueue_many_async(self, calls: list[JobCall[Any]]) -> list[Any]: ...
+    def results(self, handles: list[Any]) -> Iterator[JobResult[Any]]: ...
+    def results_async(self, handles: list[Any]) -> AsyncIterator[JobResult[Any]]: ...
 
 
 class FlowBase(DurableContext):
@@ -95,17 +115,69 @@ class FlowBase(DurableContext):
         """
         self._undo(Step(function, args, kwargs, PLAIN))
 
+    def on_signal(self, name: str, kind: Any = Any) -> OnSignal:
+        """Return a choice for `first`: the next signal with a name, and of the type `kind`.
+
+        Raises:
+            Misuse: the name is invalid.
+        """
+        return OnSignal(check_signal_name(name), kind)
+
+    def set_state(self, name: str, value: object) -> None:
+        """In the body: publish a value that clients read with `handle.get_state(name)`.
+
+        It is stored before the next step starts or the function waits, and kept as long as the
+        result. Replays do not set it again.
+
+        Raises:
+            Misuse: the name is invalid, or the value cannot be kept in 256 KiB.
+        """
+        self._replay.publisher.set_state(self._strand(), name, value)
+
+    def emit(self, value: object, *, stream: str = DEFAULT_STREAM) -> None:
+        """In a step: add an item to a stream that clients follow with `handle.stream()`.
+
+        It does not wait. All items of a step are stored before its result is. A step that is
+        repeated emits again; see `StreamItem.index`.
+
+        Raises:
+            Misuse: no step is running, the result of the job is not kept, the name is invalid, or
+                the value cannot be kept in 256 KiB.
+            NoRetry: the streams of this job have reached 64 MiB.
+        """
+        if not (key := _key_here.get()):
+            raise misuse("flow.emit belongs to a step; in the body: flow.step(flow.emit, value)")
+        if not self._link.job.result_ttl_ms:
+            raise misuse("flow.emit: a stream is kept with the result, and result_ttl is 0")
+        emitted = _emitted_here.get()
+        with self._emit_lock:
+            index = emitted.get(stream, 0)
+            self._replay.publisher.emit(stream, value, key, index)
+            emitted[stream] = index + 1
+            self._on_emitted()
+
     # --- for both shells ---
 
     def _open(self, declared: Declaration, hear: Callable[[bytes], None]) -> None:
         self.app = declared.app
+        self._producer = cast("_Producer", declared.app)
         self._link = cast("Linked", self._running).link
         self._link.hear = hear
         self._replay = Replay(self._link, declared, self._timer, self.log)
         self._numbers = itertools.count(1)
+        self._emit_lock = threading.Lock()
+
+    def _on_emitted(self) -> None:
+        """See to it that new items of streams are sent; called on the thread of their step."""
+        self._send_items()
+
+    def _send_items(self) -> None:
+        while append := self._replay.publisher.next_append():
+            self._link.send(encode(Question(next(self._numbers), self._replay.run.mark, append)))
 
     def _send(self, request: Request) -> int:
         """Send a request to the worker, and return its number."""
+        self._send_items()  # which must precede the record of their step
         number = next(self._numbers)
         self._link.send(encode(Question(number, self._replay.run.mark, request)))
         return number
@@ -113,7 +185,7 @@ class FlowBase(DurableContext):
     def _leave(self, outcome: BaseException | None) -> None:
         """Send what is left to send. The worker writes it before it acts on the outcome."""
         self._link.hear = None
-        while outcome is not None and (write := self._replay.run.journal.next_write()):
+        while write := self._replay.run.journal.next_write():
             self._send(write)
         self._send(self._replay.leave(outcome))
 
@@ -152,50 +224,53 @@ class FlowBase(DurableContext):
             kind = Any if isinstance(start, _UNTYPED) else type(start)
         return self._replay.loops.saved(self._strand(), start, kind)
 
-    def _after(self, days: float, hours: float, minutes: float, seconds: float, ms: float) -> int:
-        """Return the time after a duration, in Unix milliseconds."""
-        try:
-            all_ms = 1000 * (((days * 24 + hours) * 60 + minutes) * 60 + seconds) + ms
-            is_valid = 0 <= all_ms <= TIME_MS_MAX
-        except TypeError:
-            is_valid = False
-        if not is_valid:
-            raise misuse("a duration is a number of days, hours and so on, from 0 to ten years")
-        return self._timer.now_unix_ms() + math.ceil(all_ms)
+    def _first(self, given: Mapping[str, object]) -> Effects[Winner]:
+        if not 0 < len(given) <= CHOICES_MAX:
+            raise misuse(f"flow.first takes 1 to {CHOICES_MAX} choices, each with a keyword")
+        signals, jobs, times = {}, {}, {}
+        for name, each in given.items():
+            if isinstance(each, OnSignal):
+                signals[name] = each
+            elif isinstance(each, JobHandle | AsyncJobHandle):
+                jobs[name] = each
+            elif isinstance(each, timedelta):
+                times[name] = deadlines.after(self._timer.now_unix_ms(), each)
+            elif isinstance(each, datetime):
+                times[name] = deadlines.at(each)
+            else:
+                allowed = "flow.on_signal(NAME), the handle of a job, a timedelta or a datetime"
+                raise misuse(f"flow.first({name}={each!r:.100}): {allowed}")
+        first, strand, choices = self._replay.first, self._strand(), Choices(signals, jobs, times)
+        return first.winner(first.call(strand, choices), strand, choices)
 
-    def _deadline(self, *duration: float | None) -> int:
-        """Return the end of a time limit given as for `_after`; 0 if none is given."""
-        if all(part is None for part in duration):
-            return 0
-        return self._after(*(part or 0 for part in duration))
+    def _bounded(self, calls: Iterable[JobCall[Any]], concurrency: int) -> list[JobCall[Any]]:
+        """Return calls with an order key of their own, which lets so many be under way at once."""
+        key = self._replay.run.key(self._strand().name("@fan_out"))
+        order, bounded = fan_out_order(key, concurrency), []
+        for call in calls:
+            if not isinstance(call, JobCall) or call.options.order is not None:
+                raise misuse("flow.fan_out takes calls such as job.call(1), without an order key")
+            bounded.append(evolve(call, options=evolve(call.options, order=order)))
+        return bounded
 
     def _results_deadline(self, timeout_s: float | None) -> int:
         """Return the end of a time limit that several calls share; 0 for none."""
         if timeout_s is None:
             return 0
-        return self._now_unix_ms() + min(max(math.ceil(1000 * timeout_s), 0), TIME_MS_MAX)
+        return deadlines.after(self._now_unix_ms(), min(timeout_s, TIME_MS_MAX // 1000))
 
 
 _UNTYPED = (type(None), bool, int, float, str, bytes, list, tuple, dict)
-
-
-def unix_ms_of(when: object) -> int:
-    """Return a time in Unix milliseconds.
-
-    Raises:
-        Misuse: it is no datetime with a time zone.
-    """
-    if not isinstance(when, datetime) or when.tzinfo is None:
-        raise misuse(f"sleep_until({when!r:.100}): a datetime with a time zone")
-    return min(math.ceil(when.timestamp() * 1000), UNIX_MS_MAX)
 
 
 @contextmanager
 def in_step(key: str) -> Iterator[None]:
     """Mark code in a `with` block as a step: it may do anything, except use its flow."""
     body, before = body_here.set(None), _key_here.set(key)
+    emitted = _emitted_here.set({})
     try:
         yield
     finally:
+        _emitted_here.reset(emitted)
         _key_here.reset(before)
         body_here.reset(body)

@@ -2,22 +2,27 @@
 
 import asyncio
 import threading
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import nullcontext
 from datetime import datetime
 from typing import Any, ParamSpec, TypeVar, Unpack, overload
 
 from attrs import frozen
 
+from coord.aliases import Duration
+from coord.workers.app.call import Call
 from coord.workers.app.context import Declaration, body_here
+from coord.workers.app.handle import JobResult
+from coord.workers.flows import deadlines
 from coord.workers.flows.base import (
     PLAIN,
+    Choice,
     FlowBase,
     in_step,
     inspector_here,
     strand_here,
-    unix_ms_of,
 )
+from coord.workers.flows.deadlines import TimeLimit
 from coord.workers.flows.errors import Suspended, misuse
 from coord.workers.flows.messages import Answer, Limit, decode_answer
 from coord.workers.flows.replay.calls import Strand
@@ -32,6 +37,7 @@ from coord.workers.flows.replay.effects import (
     Turn,
     Wait,
 )
+from coord.workers.flows.replay.first import Winner
 from coord.workers.flows.replay.signals import NO_DEFAULT
 from coord.workers.flows.replay.steps import too_long
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
@@ -78,6 +84,7 @@ class Flow(FlowBase):
 
     def sleep(
         self,
+        duration: Duration | None = None,
         *,
         days: float = 0,
         hours: float = 0,
@@ -87,10 +94,13 @@ class Flow(FlowBase):
     ) -> None:
         """Continue after a time of up to ten years, counted from when the function first came here.
 
+        The arguments are added up. If the sum is negative, the time has already come.
+
         Raises:
             Misuse: the duration is invalid.
         """
-        self._drive(self._sleep(self._after(days, hours, minutes, seconds, ms)))
+        parts = days, hours, minutes, seconds, ms
+        self._drive(self._sleep(deadlines.after(self._timer.now_unix_ms(), duration, parts)))
 
     def sleep_until(self, when: datetime) -> None:
         """Continue at the time that was given when the function first came here.
@@ -98,15 +108,15 @@ class Flow(FlowBase):
         Raises:
             Misuse: the time zone is missing.
         """
-        self._drive(self._sleep(unix_ms_of(when)))
+        self._drive(self._sleep(deadlines.at(when)))
 
     @overload
-    def wait(self, name: str, kind: type[R], **time_limit: float) -> R: ...
+    def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> R: ...
     @overload
-    def wait(self, name: str, kind: type[R], *, default: D, **time_limit: float) -> R | D: ...
+    def wait(self, name: str, kind: type[R], *, default: D, **time_limit: TimeLimit) -> R | D: ...
     @overload
     def wait(
-        self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: float
+        self, name: str, kind: Any = Any, *, default: object = ..., **time_limit: TimeLimit
     ) -> Any: ...
     def wait(  # type: ignore[misc]  # the overloads abbreviate the parts of the time limit
         self,
@@ -114,6 +124,8 @@ class Flow(FlowBase):
         kind: Any = Any,
         *,
         default: object = NO_DEFAULT,
+        timeout: Duration | None = None,
+        until: datetime | None = None,
         days: float | None = None,
         hours: float | None = None,
         minutes: float | None = None,
@@ -126,14 +138,49 @@ class Flow(FlowBase):
             name: the name of the signal.
             kind: the type of its value. Signals of another type are dropped, with a note.
             default: returned at the time limit, instead of raising.
-            days, hours, minutes, seconds, ms: the time limit; without any, it waits for ever.
+            timeout: the time limit, which may be negative. Without any, it waits for ever.
+            until: the time limit as a time, which may have passed.
+            days, hours, minutes, seconds, ms: are added to `timeout`.
 
         Raises:
-            TimeoutError: no signal has come in time. A later one is for the next `wait`.
+            TimeoutError: no signal was sent in time. A later one is for the next `wait`.
             Misuse: the name or the time limit is invalid.
         """
-        due_unix_ms = self._deadline(days, hours, minutes, seconds, ms)
+        parts = days, hours, minutes, seconds, ms
+        due_unix_ms = deadlines.time_limit(self._timer.now_unix_ms(), timeout, until, parts)
         return self._drive(self._wait(name, kind, due_unix_ms, default))
+
+    def first(self, /, **choices: Choice) -> Winner:
+        """Wait for the first of several events, and return its keyword and its value.
+
+        The other signals stay for later waits, and the other jobs go on.
+
+        Args:
+            choices: 1 to 100, each `flow.on_signal(...)`, the handle of a job, a timedelta or a
+                datetime.
+
+        Raises:
+            JobFailed: a job has ended first, and has not succeeded.
+            Misuse: a choice is invalid.
+        """
+        return self._drive(self._first(choices))
+
+    def fan_out(self, calls: Iterable[Call[R]], *, concurrency: int) -> list[JobResult[R]]:
+        """Run calls as children, a few at a time, and return their results in the order given.
+
+        The function is replayed once, when all have ended. One that fails does not stop the others:
+        only its own `result()` raises.
+
+        Args:
+            calls: the calls, without an order key or the policy "debounce".
+            concurrency: how many are under way at once, including their retries and waits.
+
+        Raises:
+            Misuse: a call or the concurrency is invalid; nothing was enqueued.
+        """
+        return list(
+            self._producer.results(self._producer.enqueue_many(self._bounded(calls, concurrency)))
+        )
 
     def saved(self, start: R, kind: Any = None) -> R:
         """Begin a loop: return the position that it has last saved, or else `start`.

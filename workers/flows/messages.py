@@ -11,6 +11,9 @@ import msgspec
 from coord.workers.jobs.durable import Mark
 from coord.workers.jobs.job import JournalLine
 
+APPEND_CHANGES_MAX = 200  # an Append takes no more items once it has reached one of these
+APPEND_BYTES_MAX = 64 * 1024
+
 
 class Edit(IntEnum):
     """A kind of change."""
@@ -20,6 +23,7 @@ class Edit(IntEnum):
     DELETE_PREFIX = 2
     TAKE_SIGNAL = 3
     FORGET_CHILDREN = 4  #: their endings are no longer kept for this job
+    PUT_ITEM = 5  #: of a stream
 
 
 class Change(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -35,6 +39,12 @@ class Write(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
     changes: tuple[Change, ...] = ()
     is_progress: bool = False
+
+
+class Append(msgspec.Struct, frozen=True, array_like=True, tag=20):
+    """Add items to streams, in order with the writes. No answer."""
+
+    changes: tuple[Change, ...]
 
 
 class Load(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -118,7 +128,7 @@ class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
     lines: tuple[JournalLine, ...] = ()
 
 
-Request = Write | Load | Peek | Enqueue | Collect | CancelChildren | Limit | Leave
+Request = Write | Append | Load | Peek | Enqueue | Collect | CancelChildren | Limit | Leave
 
 
 class Question(msgspec.Struct, frozen=True, array_like=True):

@@ -25,9 +25,12 @@ from coord.recipes.parts.paging import ask, read_page
 from coord.recipes.parts.waiting import pause_before_retry
 from coord.workers.errors import DuplicateJob, UnknownJob
 from coord.workers.flows.messages import (
+    APPEND_BYTES_MAX,
+    APPEND_CHANGES_MAX,
     NOT_KEPT,
     UNKNOWN,
     Answer,
+    Append,
     CancelChildren,
     Change,
     Collect,
@@ -48,6 +51,7 @@ from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job
 from coord.workers.jobs.job import encode_ending as encode_whole
 from coord.workers.jobs.lookup import Found, find_all
 from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.jobs.run_info import inherit_run
 from coord.workers.jobs.store import JobStore
 from coord.workers.steward.bulk_reads import read_keys
 
@@ -73,6 +77,7 @@ class _Writing:
     ops: Sequence[TxnOp]
     then: Callable[[], None]
     is_alone: bool = False
+    is_append: bool = False
 
     @property
     def size_bytes(self) -> int:
@@ -170,6 +175,8 @@ class Recorder:
         answer = partial(self._answer, held, held.run, Answer(question.number))
         if isinstance(request, Write):
             self._write(held, question.mark, request, answer)
+        elif isinstance(request, Append):
+            self._append(held, question.mark, request)
         elif isinstance(request, Leave):
             conduct.left = request
             job = marked(held.job, question.mark)
@@ -219,7 +226,7 @@ class Recorder:
 
     def _write(self, held: Held, mark: Mark, write: Write, then: Callable[[], None]) -> None:
         keys = self.conduct(held).keys
-        writing = _Writing([_operation(keys, change) for change in write.changes], then)
+        writing = _Writing(_last_puts([_operation(keys, each) for each in write.changes]), then)
         job = marked(held.job, mark)
         if write.is_progress and held.attempt > 1:
             # The store counts claims, and goes on counting if this worker is lost.
@@ -231,6 +238,20 @@ class Recorder:
             else:
                 writing.ops = [*rewriting.ops, *writing.ops]
         self._queue(held, writing)
+
+    def _append(self, held: Held, mark: Mark, append: Append) -> None:
+        """Write items of streams, together with those that wait for an earlier write."""
+        conduct = self.conduct(held)
+        steps = [_operation(conduct.keys, change) for change in append.changes]
+        last = conduct.writes[-1] if len(conduct.writes) > 1 else None
+        has_room = (
+            last and len(last.ops) < APPEND_CHANGES_MAX and last.size_bytes < APPEND_BYTES_MAX
+        )
+        if last and last.is_append and has_room:
+            last.ops = _last_puts([*last.ops, *steps])
+        else:
+            self._write(held, mark, Write(), _nothing)
+            self._queue(held, _Writing(_last_puts(steps), _nothing, is_append=True))
 
     def _rewriting(self, held: Held, job: Job) -> _Writing:
         """Return the write that changes the value of a claimed job, which keeps its claim."""
@@ -392,7 +413,7 @@ class Recorder:
             assert job is not None, "a child encoded it"
             note = notes + b"%d/" % number
             job = replace(
-                job,
+                inherit_run(held.job, job),
                 group=job.group or conduct.keys.family(enqueue.family),
                 result_ttl_ms=job.result_ttl_ms or CHILD_TTL_MS,
             )
@@ -500,10 +521,20 @@ def _operation(keys: FlowKeys, change: Change) -> TxnOp:
             return ops.put(keys.prefix + name, change.value)
         case Edit.DELETE | Edit.DELETE_PREFIX:
             return ops.delete(keys.prefix + name, prefix=change.edit is Edit.DELETE_PREFIX)
+        case Edit.PUT_ITEM:
+            return ops.put(keys.streams + name, change.value)
         case Edit.TAKE_SIGNAL:
             return ops.delete(keys.signals + name)
         case Edit.FORGET_CHILDREN:
             return ops.delete(keys.children + name + b"/" * bool(name), prefix=True)
+
+
+def _last_puts(steps: list[TxnOp]) -> list[TxnOp]:
+    """Return operations with only the last put of each key, as a transaction allows no more."""
+    if len(steps) == 1:
+        return steps
+    last = {op.key: op for op in steps if type(op) is Put}
+    return [op for op in steps if type(op) is not Put or last[op.key] is op]
 
 
 def _named(prefix: bytes, kvs: Sequence[KeyValue]) -> tuple[tuple[str, bytes], ...]:
@@ -516,6 +547,7 @@ def _slim(ending: Ending) -> bytes:
         Ending(
             ending.state, ending.name, attempt=ending.attempt, result=ending.result,
             result_msgpack=ending.result_msgpack, cause=ending.cause[-CAUSE_CHARS_MAX:],
+            ended_unix_ms=ending.ended_unix_ms,
         )
     )  # fmt: skip
 

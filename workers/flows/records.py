@@ -75,6 +75,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         note: what people should know about it.
         is_fatal: whether its error ended the job; replaying the job then forgets it.
         arguments: a summary of the arguments of a step, for people; b"" if there is none.
+        winner: the keyword that has won `flow.first`; while that waits, of its earliest time.
     """
 
     kind: Kind
@@ -93,6 +94,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     note: str = ""
     is_fatal: bool = False
     arguments: bytes = b""
+    winner: str = ""
 
     @property
     def is_final(self) -> bool:

@@ -272,7 +272,7 @@ class Scheduler:
             self._looked_unix_ms = now_unix_ms
         return self._end_waits(
             lambda wait: (
-                0 < wait.due_unix_ms <= now_unix_ms or (looks and bool(wait.signal or wait.jobs))
+                0 < wait.due_unix_ms <= now_unix_ms or (looks and bool(wait.signals or wait.jobs))
             )
         )
 
@@ -291,7 +291,7 @@ class Scheduler:
         """Return when a wait must be looked at, while the function cannot be suspended."""
         waits = self._waits.values()
         times = [wait.due_unix_ms for wait in waits if wait.due_unix_ms]
-        if self.working and any(wait.signal or wait.jobs for wait in waits):
+        if self.working and any(wait.signals or wait.jobs for wait in waits):
             times.append(self._looked_unix_ms + LOOK_MS)
         return min(times, default=None)
 

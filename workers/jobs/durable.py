@@ -19,6 +19,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import FLOW_GROUPS, check_name
 
 RECORDS, NOTES, ACTS, DEAD = "record/", "note/", "act/", "dead"  # under the prefix of a job
+STATES, STREAM_ENDS = "state/", "stream/"  # likewise
 UNDO = "undo/"  # under cancel/, where workers of older versions do not take it for a job
 AT_ONCE = "(without undo) "  # begins the reason of a request that also ends a durable function
 AWAITED_BYTES_MAX = 512 * 1024
@@ -134,6 +135,19 @@ class FlowKeys:
         """Return the prefix of its signals of one name, in order of sending."""
         return self.signals + name.encode() + b"/"
 
+    def state(self, name: str) -> bytes:
+        """Return the key of a value that it publishes.
+
+        Raises:
+            Misuse: the name is invalid.
+        """
+        return self.prefix + (STATES + check_name("state", name)).encode()
+
+    @property
+    def streams(self) -> bytes:
+        """The prefix of the items of its streams, which no replay reads."""
+        return self.places.streams + self.id.encode() + b"/"
+
     @property
     def awaited(self) -> bytes:
         """The key with the jobs that it has last waited for."""
@@ -155,7 +169,7 @@ class FlowKeys:
 
     def forgetting(self) -> tuple[TxnOp, ...]:
         """Return the operations that delete all its keys."""
-        prefixes = (self.prefix, self.signals, self.children)
+        prefixes = (self.prefix, self.signals, self.streams, self.children)
         keys = (self.awaited, self.undo)
         return (*(ops.delete(each, prefix=True) for each in prefixes), *map(ops.delete, keys))
 

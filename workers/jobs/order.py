@@ -4,8 +4,12 @@ An order key is a built-in limit of one job at a time, ``@order.KEY``. Besides w
 for any other, each job has an entry in the line of that limit from its enqueuing to its end, so
 also while it waits for a time or a retry. The steward admits only the first job of a line. A dead
 job stays in line until it is replayed or deleted, unless it is to be skipped.
+
+The children of `flow.fan_out` share an order key with a width: so many jobs at the start of its
+line are admitted. A steward of 0.3.0 admits one.
 """
 
+import re
 from collections.abc import Iterable
 from typing import Literal
 
@@ -23,9 +27,13 @@ from coord.protocol.requests import (
     TxnReply,
 )
 from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import ORDER_LIMITS
+
+WIDTH_MAX = 1_000_000
+_FAN_OUT = re.compile(re.escape(ORDER_LIMITS) + r"@fan_out\.([1-9][0-9]{0,6})\.[0-9a-f]{32}")
 
 
 class Order(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -51,6 +59,22 @@ class Order(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         if str(self.on_dead) not in ("block", "skip"):
             detail = f"on_dead {self.on_dead!r:.100}: 'block' or 'skip'"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
+
+
+def fan_out_order(key: str, concurrency: int) -> Order:
+    """Return the order key for the children of one fan-out, which 32 hexadecimal digits name.
+
+    Raises:
+        Misuse: the concurrency is invalid.
+    """
+    check_whole("concurrency", concurrency, 1, WIDTH_MAX)
+    return Order(f"@fan_out.{concurrency}.{key}", "skip")
+
+
+def width_of(limit: str) -> int:
+    """Return how many jobs a built-in limit allows at a time."""
+    fan_out = _FAN_OUT.fullmatch(limit)
+    return int(fan_out[1]) if fan_out else 1
 
 
 def with_order(limits: tuple[str, ...], order: Order | None) -> tuple[str, ...]:
@@ -134,8 +158,8 @@ def leaving(places: Places, job_id: JobId, job: Job) -> list[DeleteRange]:
 
 
 def nobody_before(places: Places, job_id: JobId, job: Job) -> list[Compare]:
-    """Return the conditions that no older job is in a job's line."""
-    if not (limit := order_limit(job)):
+    """Return the conditions that no older job is in a job's line, unless that has a width."""
+    if not (limit := order_limit(job)) or width_of(limit) > 1:
         return []
     start, own = places.line(limit), line_key(places, limit, job_id)
     return [Compare(start, CompareTarget.CREATE, CompareResult.EQUAL, 0, own)]

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from coord.workers.jobs.job import enqueued_revision
 from coord.workers.jobs.names import BUILT_IN_LIMITS
-from coord.workers.jobs.order import order_limit_in
+from coord.workers.jobs.order import order_limit_in, width_of
 from coord.workers.limits.lanes import STEPS_MAX, Lanes
 from coord.workers.limits.tickets import Ticket, number_of, queue_in
 
@@ -112,13 +112,13 @@ class Backlog:
         del line[at]
         if not line:
             del self._lines[limit]
-        elif at == 0 and line[0] in self._behind:
-            self.add(self._behind[line[0]][0], ())
+        elif at < (width := width_of(limit)) <= len(line) and line[width - 1] in self._behind:
+            self.add(self._behind[line[width - 1]][0], ())
 
     def is_first(self, ticket: Ticket, limits: Iterable[str]) -> bool:
-        """Tell whether no older job has the order key among these limits, if there is one."""
-        line = self._lines.get(order_limit_in(limits)) if self._lines else None
-        return not line or number_of(ticket) <= line[0]
+        """Tell whether it is a job's turn at the order key among these limits, if there is one."""
+        line = self._lines.get(limit := order_limit_in(limits)) if self._lines else None
+        return not line or bisect_left(line, number_of(ticket)) < width_of(limit)
 
     def _unless_withheld(self, ticket: Ticket, limits: Iterable[str]) -> Limits | None:
         """Return all known limits of a job that could start; withhold any other."""

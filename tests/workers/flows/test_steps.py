@@ -280,8 +280,8 @@ def test_a_full_journal_ends_the_job_with_advice(
         (lambda flow: flow.options(retries=1), "no option 'retries'; there are key"),
         (lambda flow: flow.options(attempts_max=0), "attempts_max"),
         (lambda flow: flow.key, "belongs to a step"),
-        (lambda flow: flow.sleep(days=-1), "from 0 to ten years"),
-        (lambda flow: flow.sleep(seconds="1"), "from 0 to ten years"),
+        (lambda flow: flow.sleep(days=1e12), "up to ten years"),
+        (lambda flow: flow.sleep(seconds="1"), "up to ten years"),
         (lambda flow: flow.sleep_until(datetime(2030, 1, 1)), "with a time zone"),  # noqa: DTZ001
         (lambda flow: flow.wait("a/b"), "signal 'a/b'"),
         (lambda flow: flow.save(1), "needs flow.saved before it"),

@@ -1,6 +1,6 @@
 """Child jobs: enqueuing them once, waiting for them, and stopping them."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -27,6 +27,7 @@ from coord.workers.flows.replay.calls import Call, Strand
 from coord.workers.flows.replay.effects import (
     FLUSH,
     Effects,
+    Race,
     Wait,
 )
 from coord.workers.flows.replay.run import Run
@@ -149,8 +150,7 @@ class Children:
             due_unix_ms: when all jobs that have not ended get a TimeoutError; 0 for never.
             is_any: whether to return once at least one job has ended.
         """
-        if behind := sorted(self._behind.intersection(jobs.values())):
-            raise misuse(f"job {behind[0]} has the order key of this one, and runs only after it")
+        self.check_awaitable(jobs.values())
         label = f"@result.{digest_of(list(map(str, jobs.values()))).hex()[:8]}"
         call = self._run.call(strand, Kind.RESULT, label)
 
@@ -159,15 +159,19 @@ class Children:
                 yield from self._run.begin(call, is_lazy=True)
                 record = self._run.pending(call, record, due_unix_ms)
                 is_due = self._run.is_due(record)
-                yield from self._collect(strand, jobs.values())
-                ended = [number for number, job in jobs.items() if job in self._endings]
+                times = yield from self.collect(strand, jobs.values())
+                if is_due:
+                    times = {job: ms for job, ms in times.items() if ms <= record.due_unix_ms}
+                ended = [number for number, job in jobs.items() if job in times]
                 if len(ended) == len(jobs) or (is_any and ended):
+                    yield Race((min if is_any else max)(times.values()))
                     return self._run.finish(
                         call, record, Status.DONE, value=encode_value(ended), note=""
                     )
                 if is_due:
+                    yield Race(record.due_unix_ms)
                     return self._run.finish(call, record, Status.FAILED, value=encode_value(ended))
-                left = tuple(str(job) for job in jobs.values() if job not in self._endings)
+                left = tuple(str(job) for job in jobs.values() if job not in times)
                 note = f"for job {left[0]}" + (f" and {len(left) - 1} more" if left[1:] else "")
                 if record.note != note:
                     record = replace(record, note=note)
@@ -178,15 +182,20 @@ class Children:
         record = yield from self._run.perform(call, work)
         told: dict[int, Ending | CoordError | TimeoutError] = {}
         for number in decode_value(record.value):
-            told[number] = self._ending(call, jobs[number])
+            told[number] = self.ending(call, jobs[number])
         if record.status is Status.FAILED:
             for number in jobs.keys() - told.keys():
                 told[number] = late = TimeoutError(f"job {jobs[number]} has not ended in time")
                 self._run.recorded(late, call.name)
         return sorted(told.items())
 
-    def _collect(self, strand: Strand, jobs: Iterable[JobId]) -> Effects[None]:
-        """Record the endings of those jobs that have ended."""
+    def check_awaitable(self, jobs: Iterable[JobId]) -> None:
+        """Raise Misuse if a wait for one of these jobs could never end."""
+        if behind := sorted(self._behind.intersection(jobs)):
+            raise misuse(f"job {behind[0]} has the order key of this one, and runs only after it")
+
+    def collect(self, strand: Strand, jobs: Collection[JobId]) -> Effects[dict[JobId, int]]:
+        """Record the endings of those jobs that have ended; return when each has, in Unix ms."""
         unknown = [str(job) for job in dict.fromkeys(jobs) if job not in self._endings]
         for first in range(0, len(unknown), CHILDREN_AT_ONCE):
             some, more = unknown[first : first + CHILDREN_AT_ONCE], True
@@ -197,16 +206,24 @@ class Children:
                     if job not in self._endings:
                         name = f"{strand.prefix.partition('/')[0]}/{ENDINGS}{job}"
                         self._endings[job] = name
-                        record = Record(Kind.ENDING, Status.DONE, value=ending)
-                        self._run.journal.keep(name, record, is_lazy=True)
+                        self._run.journal.keep(name, _record_of(ending), is_lazy=True)
+        records, names = self._run.journal.records, self._endings
+        return {job: records[names[job]].ended_unix_ms for job in jobs if job in names}
 
-    def _ending(self, call: Call, job: JobId) -> Ending | CoordError:
+    def ending(self, call: Call, job: JobId) -> Ending | CoordError:
+        """Return the recorded ending of a job for a call, or why it has none."""
         name = self._endings[job]
         self._run.called.add(name)
         stored = self._run.journal.records[name].value
         if not is_done(stored):
             self._run.errors[job] = job, (*self._run.errors.get(job, (job, (name,)))[1], call.name)
         return decode_ending(stored) or (NotKept.of(job) if stored == NOT_KEPT else UnknownJob(job))
+
+
+def _record_of(stored: bytes) -> Record:
+    ending = decode_ending(stored)
+    ended_unix_ms = ending.ended_unix_ms if ending else 0
+    return Record(Kind.ENDING, Status.DONE, ended_unix_ms=ended_unix_ms, value=stored)
 
 
 def _child(new: NewJob) -> Child:

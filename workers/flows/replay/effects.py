@@ -61,7 +61,7 @@ class Wait:
     """Wait, or suspend the function. The result tells whether the call must raise Cancelled."""
 
     due_unix_ms: int = 0
-    signal: str = ""
+    signals: tuple[str, ...] = ()
     jobs: tuple[tuple[str, ...], ...] = ()
 
 

@@ -30,7 +30,9 @@ from coord.workers.flows.replay.effects import (
     Effects,
 )
 from coord.workers.flows.replay.failures import cause_of, chain, has_any, leaves
+from coord.workers.flows.replay.first import First
 from coord.workers.flows.replay.loops import Loops
+from coord.workers.flows.replay.publisher import Publisher
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.replay.signals import Signals
 from coord.workers.flows.replay.steps import StepCalls
@@ -40,6 +42,7 @@ from coord.workers.jobs.durable import (
     DEAD,
     NOTES,
     RECORDS,
+    STREAM_ENDS,
     Mark,
     decode_act,
 )
@@ -55,6 +58,8 @@ class Replay:
         self.timers = Timers(run)
         self.signals = Signals(run)
         self.children = Children(run)
+        self.first = First(run, self.signals, self.children)
+        self.publisher = Publisher(run)
         self.compensation = Compensation(run, self.steps, self.children)
         self.loops = Loops(run, self.children, self.compensation)
 
@@ -76,6 +81,8 @@ class Replay:
     def _restore(self, key: str, value: bytes) -> None:
         if key.startswith(ACTS) and (act := decode_act(value)):
             self.run.journal.acts.append(act.line)
+        elif key.startswith(STREAM_ENDS):
+            self.publisher.restore(key.removeprefix(STREAM_ENDS), value)
         elif key.startswith(RECORDS):
             record = decode_record(value)
             if record is None:

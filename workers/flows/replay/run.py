@@ -271,7 +271,7 @@ class Run:
         due_unix_ms = min((wait.due_unix_ms for wait in waits if wait.due_unix_ms), default=0)
         self.wake_on = Sleep(
             due_unix_ms,
-            tuple(sorted({wait.signal for wait in waits if wait.signal})),
+            tuple(sorted({name for wait in waits for name in wait.signals})),
             tuple(jobs for wait in waits for jobs in wait.jobs),
             knows_cancel=self.cancel is not None,
         )

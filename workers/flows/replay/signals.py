@@ -1,33 +1,35 @@
-"""Waits for signals."""
+"""Waits for signals. The time at which a signal was sent decides, not when a worker sees it."""
 
 from typing import Any
 
+from attrs import frozen
 from msgspec.structs import replace
 
-from coord.workers.flows.messages import (
-    Change,
-    Edit,
-    Peek,
-)
-from coord.workers.flows.records import (
-    Record,
-    Status,
-)
+from coord.errors import CoordError
+from coord.workers.flows.messages import Change, Edit, Peek
+from coord.workers.flows.records import Record, Status
 from coord.workers.flows.replay.calls import Call
-from coord.workers.flows.replay.effects import (
-    Effects,
-    Wait,
-)
+from coord.workers.flows.replay.effects import Effects, Race, Wait
 from coord.workers.flows.replay.run import Run
-from coord.workers.flows.steps import (
-    BadValue,
-    decode_value,
-)
-from coord.workers.jobs.durable import (
-    decode_signal,
-)
+from coord.workers.flows.sealing import unseal
+from coord.workers.flows.steps import BadValue, decode_value
+from coord.workers.jobs.durable import SentSignal, decode_signal
 
 NO_DEFAULT: Any = object()
+
+
+@frozen
+class Head:
+    """The oldest signal of a name that is not consumed; `key` is NAME/SEQUENCE."""
+
+    name: str
+    key: str
+    signal: SentSignal
+
+    @property
+    def race(self) -> Race:
+        """Its place among the events that end waits."""
+        return Race(self.signal.unix_ms, int(self.key.rpartition("/")[2], 16))
 
 
 class Signals:
@@ -35,51 +37,68 @@ class Signals:
 
     def __init__(self, run: Run) -> None:
         self._run = run
-        self._taken: dict[str, str] = {}
-        """For each name, the last signal that was taken."""
+        self._consumed: dict[str, str] = {}
+        """For each name, the last signal that was consumed; the store may still have it."""
 
     def receive(
         self, call: Call, name: str, kind: Any, due_unix_ms: int, default: object
     ) -> Effects[Any]:
         """Return the value of the next signal of a name; `due_unix_ms` is 0 for no time limit."""
+        run = self._run
 
         def work(record: Record) -> Effects[Record]:
             while not record.is_final:
-                yield from self._run.begin(call, is_lazy=True)
-                record = self._run.pending(call, record, due_unix_ms)
-                is_due, after = self._run.is_due(record), self._taken.get(name, "")
-                found = (yield Peek(name, after)).found
-                if after != self._taken.get(name, ""):
-                    continue  # another task was faster
-                if found:
-                    record = self._take(call, record, name, kind, *found[0])
+                yield from run.begin(call, is_lazy=True)
+                record = run.pending(call, record, due_unix_ms)
+                is_due = run.is_due(record)  # before the read, which then has all that are in time
+                head = yield from self.peek(name)
+                if head and not (is_due and head.signal.unix_ms > record.due_unix_ms):
+                    yield head.race
+                    record = self.consume(call, record, head, kind)
                 elif is_due:
-                    record = self._run.finish(
-                        call, record, Status.FAILED, error="no signal in time"
-                    )
+                    yield Race(record.due_unix_ms)
+                    record = run.finish(call, record, Status.FAILED, error="no signal in time")
                 else:
-                    yield from self._run.wait(Wait(record.due_unix_ms, name))
+                    yield from run.wait(Wait(record.due_unix_ms, (name,)))
             return record
 
-        record = yield from self._run.perform(call, work)
+        record = yield from run.perform(call, work)
         if record.status is Status.DONE:
-            return self._run.value(call, record, kind)
+            return run.value(call, record, kind)
         if default is not NO_DEFAULT:
             return default
         late = TimeoutError(f"no signal {name!r} came in time, at {record.line}")
-        raise self._run.recorded(late, call.name)
+        raise run.recorded(late, call.name)
 
-    def _take(
-        self, call: Call, record: Record, name: str, kind: Any, key: str, stored: bytes
-    ) -> Record:
-        self._taken[name] = key
-        taking, signal = Change(Edit.TAKE_SIGNAL, key), decode_signal(stored)
-        try:
-            if signal is None:
-                raise BadValue("it is unreadable")
-            decode_value(signal.value, kind)
-        except BadValue as error:
+    def peek(self, name: str) -> Effects[Head | None]:
+        """Return the next signal of a name, without consuming it; None if there is none."""
+        for key, stored in (yield Peek(name, self._consumed.get(name, ""))).found:
+            return Head(name, key, decode_signal(stored) or SentSignal(b"", "somebody"))
+        return None
+
+    def consume(self, call: Call, record: Record, head: Head, kind: Any, **fields: Any) -> Record:
+        """End a wait with a signal, and return its record with `fields`.
+
+        The record still waits if another task has consumed the signal, or its type is wrong.
+        """
+        if head.key <= self._consumed.get(head.name, ""):
+            return record
+        self._consumed[head.name] = head.key
+        run, signal, taking = self._run, head.signal, Change(Edit.TAKE_SIGNAL, head.key)
+        if fault := self._fault(signal, kind):
             # A mistyped answer must not end the function, which may then undo its work.
-            note = f"refused a signal of {signal.by if signal else 'somebody'}: {error!s:.200}"
-            return self._run.journal.keep(call.name, replace(record, note=note), taking)
-        return self._run.finish(call, record, Status.DONE, taking, value=signal.value, by=signal.by)
+            note = f"refused a signal of {signal.by}: {fault:.200}"
+            run.log.warning("%s %s", call, note)
+            return run.journal.keep(call.name, replace(record, note=note), taking)
+        fields.update(value=signal.value, by=signal.by)
+        return run.finish(call, record, Status.DONE, taking, **fields)
+
+    def _fault(self, signal: SentSignal, kind: Any) -> str:
+        """Return why a signal is not of a type; "" if it is, or if this worker cannot tell."""
+        try:
+            decode_value(unseal(self._run.declared.codecs, signal.value), kind)
+        except BadValue as error:
+            return str(error)
+        except CoordError:  # it is recorded, and waits there for a worker that has its key
+            return ""
+        return ""

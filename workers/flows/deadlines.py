@@ -1,0 +1,57 @@
+"""Turns the durations and times that a function gives into Unix milliseconds.
+
+A time in the past is valid, and so is a negative duration such as `deadline - flow.now()`: the time
+is up. Deadlines are at least 1, because 0 stands for none.
+"""
+
+import math
+from collections.abc import Sequence
+from datetime import datetime
+
+from coord import aliases
+from coord.aliases import Duration
+from coord.workers.flows.errors import misuse
+from coord.workers.jobs.checks import TIME_MS_MAX, UNIX_MS_MAX
+
+TimeLimit = Duration | datetime | None
+Parts = Sequence[float | None]
+"""Days, hours, minutes, seconds and milliseconds; None for each that is not given."""
+
+_PART_MS = (86_400_000, 3_600_000, 60_000, 1_000, 1)
+
+
+def after(now_unix_ms: int, duration: Duration | None, parts: Parts = ()) -> int:
+    """Return the time after the sum of a duration and some parts.
+
+    Raises:
+        Misuse: one is invalid, or the sum is more than ten years.
+    """
+    all_ms: float = 0 if duration is None else aliases.milliseconds("duration", duration)
+    try:
+        all_ms += sum((0.0 + part) * ms for part, ms in zip(parts, _PART_MS, strict=False) if part)
+    except (TypeError, OverflowError):
+        all_ms = math.nan
+    if not -math.inf < all_ms <= TIME_MS_MAX:
+        raise misuse("a duration is a number of days, hours and so on, up to ten years")
+    return max(now_unix_ms + math.ceil(all_ms), 1)
+
+
+def at(when: object) -> int:
+    """Return a time.
+
+    Raises:
+        Misuse: it is no datetime with a time zone.
+    """
+    if not isinstance(when, datetime) or when.tzinfo is None:
+        raise misuse(f"time {when!r:.100}: a datetime with a time zone")
+    return min(max(math.ceil(when.timestamp() * 1000), 1), UNIX_MS_MAX)
+
+
+def time_limit(
+    now_unix_ms: int, timeout: Duration | None, until: datetime | None, parts: Parts
+) -> int:
+    """Return the end of a time limit, the earlier one if both kinds are given; 0 if none is."""
+    ends = [] if until is None else [at(until)]
+    if timeout is not None or any(part is not None for part in parts):
+        ends.append(after(now_unix_ms, timeout, parts))
+    return min(ends, default=0)

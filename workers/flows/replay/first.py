@@ -1,0 +1,125 @@
+"""The wait for the first of several signals, jobs and times: one call with one record."""
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from attrs import frozen
+from msgspec.structs import replace
+
+from coord.workers.app.handle import AsyncJobHandle, JobHandle, results_of
+from coord.workers.flows.records import Kind, Record, Status
+from coord.workers.flows.replay.calls import Call, Strand
+from coord.workers.flows.replay.children import Children
+from coord.workers.flows.replay.effects import Effects, Race, Wait
+from coord.workers.flows.replay.run import Run
+from coord.workers.flows.replay.signals import Head, Signals
+
+
+@frozen
+class OnSignal:
+    """A choice of `Flow.first`: the next signal with a name, whose value has the type `kind`."""
+
+    name: str
+    kind: Any = Any
+
+
+class Winner(NamedTuple):
+    """The result of `Flow.first`.
+
+    Attributes:
+        name: the keyword of the choice that came first.
+        value: the value of the signal, or the result of the job; None for a time.
+    """
+
+    name: str
+    value: Any
+
+
+@frozen
+class Choices:
+    """What a call waits for, by keyword; the times are in Unix milliseconds."""
+
+    signals: Mapping[str, OnSignal]
+    jobs: Mapping[str, JobHandle[Any] | AsyncJobHandle[Any]]
+    times: Mapping[str, int]
+
+    @property
+    def identity(self) -> object:
+        """What tells the call from others; its times differ from replay to replay."""
+        signals = {name: each.name for name, each in self.signals.items()}
+        return signals, {name: str(each.id) for name, each in self.jobs.items()}, sorted(self.times)
+
+
+class First:
+    """The calls of `Flow.first` in one run."""
+
+    def __init__(self, run: Run, signals: Signals, children: Children) -> None:
+        self._run = run
+        self._signals = signals
+        self._children = children
+
+    def call(self, strand: Strand, choices: Choices) -> Call:
+        """Name a call."""
+        self._children.check_awaitable(each.id for each in choices.jobs.values())
+        return self._run.call(strand, Kind.FIRST, "@first", choices.identity)
+
+    def winner(self, call: Call, strand: Strand, choices: Choices) -> Effects[Winner]:
+        """Return the choice whose event was the earliest; the others are left as they are."""
+        record = yield from self._run.perform(
+            call, lambda record: self._decide(call, strand, choices, record)
+        )
+        name = record.winner
+        if signal := choices.signals.get(name):
+            return Winner(name, self._run.value(call, record, signal.kind))
+        if handle := choices.jobs.get(name):
+            (outcome,) = results_of([handle], [(0, self._children.ending(call, handle.id))])
+            return Winner(name, outcome.result())
+        return Winner(name, None)
+
+    def _decide(
+        self, call: Call, strand: Strand, choices: Choices, record: Record
+    ) -> Effects[Record]:
+        run = self._run
+        timer = min(choices.times, key=choices.times.__getitem__, default="")
+        record = replace(record, winner=record.winner or timer)
+        while not record.is_final:
+            yield from run.begin(call, is_lazy=True)
+            record = run.pending(call, record, choices.times.get(timer, 0))
+            is_due = run.is_due(record)
+            event = yield from self._earliest(strand, choices)
+            if event and not (is_due and event[0].unix_ms > record.due_unix_ms):
+                race, name, head = event
+                yield race
+                if head is None:
+                    return run.finish(call, record, Status.DONE, winner=name)
+                kind = choices.signals[name].kind
+                record = self._signals.consume(call, record, head, kind, winner=name)
+            elif is_due:
+                yield Race(record.due_unix_ms)
+                return run.finish(call, record, Status.DONE)
+            else:
+                signals = tuple(each.name for each in choices.signals.values())
+                jobs = tuple((str(each.id),) for each in choices.jobs.values())
+                yield from run.wait(Wait(record.due_unix_ms, signals, jobs))
+        return record
+
+    def _earliest(
+        self, strand: Strand, choices: Choices
+    ) -> Effects[tuple[Race, str, Head | None] | None]:
+        """Return the earliest signal or ending so far, with its keyword."""
+        events: dict[str, tuple[Race, str, Head | None]] = {}
+        # The reads are made one by one, so an event may have come just after its read and before
+        # one that was found. They are repeated until they find nothing new.
+        while True:
+            known = len(events)
+            for name, signal in choices.signals.items():
+                if name not in events and (head := (yield from self._signals.peek(signal.name))):
+                    events[name] = head.race, name, head
+            ended = yield from self._children.collect(strand, [h.id for h in choices.jobs.values()])
+            for name, handle in choices.jobs.items():
+                if handle.id in ended:
+                    events[name] = Race(ended[handle.id]), name, None
+            if len(events) == known:
+                return min(
+                    events.values(), key=lambda e: (e[0].unix_ms, e[0].sequence), default=None
+                )

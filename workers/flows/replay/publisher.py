@@ -1,0 +1,95 @@
+"""What a function publishes for clients: state from its body, and streams from its steps."""
+
+from collections import deque
+
+import msgspec
+
+from coord.workers.app.context import NoRetry
+from coord.workers.flows.errors import misuse
+from coord.workers.flows.messages import APPEND_BYTES_MAX, APPEND_CHANGES_MAX, Append, Change, Edit
+from coord.workers.flows.records import Kind, Record, Status
+from coord.workers.flows.replay.calls import Strand
+from coord.workers.flows.replay.run import Run
+from coord.workers.flows.sealing import seal, unseal
+from coord.workers.flows.steps import BadValue, calling_line, encode_value
+from coord.workers.jobs.durable import STATES, STREAM_ENDS
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.published import StreamItem, item_name
+
+VALUE_BYTES_MAX = 256 * 1024  # of a state, which is also in its record, and of an item
+STREAMS_BYTES_MAX = 64 * 1024 * 1024  # per job; every member keeps them in memory
+ITEM_BYTES = 200  # counted for each item beside its value
+
+
+class Publisher:
+    """The state and the streams of one run."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._changed: set[str] = set()
+        """The states that this run has written."""
+        self._ends: dict[str, tuple[int, int]] = {}
+        """For each stream, its number of items and its size."""
+        self._streams_bytes = 0
+        self._unsent: deque[tuple[Change, Change]] = deque()
+
+    def restore(self, stream: str, end: bytes) -> None:
+        """Note where a stored stream ends."""
+        self._ends[stream] = msgspec.msgpack.decode(end, type=tuple[int, int])
+        self._streams_bytes += self._ends[stream][1]
+
+    def set_state(self, strand: Strand, name: str, value: object) -> None:
+        """Publish a value, unless an earlier run has: readers must not see a replay."""
+        run, codecs = self._run, self._run.declared.codecs
+        packed = _packed(f"state {check_name('state', name)}", value)
+        call = strand.name(f"@state.{name}")
+        run.called.add(call)
+        before = run.journal.records.get(call)
+        # Once a new release has set another value, the later calls must overwrite that.
+        is_replay = before and name not in self._changed and unseal(codecs, before.value) == packed
+        if is_replay or run.is_frozen:
+            return
+        self._changed.add(name)
+        stored, order = seal(codecs, packed), before.order if before else 0
+        record = Record(
+            Kind.STATE, Status.DONE, order, run.now_unix_ms(), line=calling_line(), value=stored
+        )
+        record = record if before else run.journal.numbered(record)
+        run.journal.amend(call, record, Change(Edit.PUT, STATES + name, stored))
+        run.journal.is_urgent = True
+
+    def emit(self, stream: str, value: object, step: str, index: int) -> None:
+        """Add an item to a stream; see StreamItem. Calls from several threads need a lock."""
+        packed = _packed(f"an item of stream {check_name('stream', stream)}", value)
+        stored = seal(self._run.declared.codecs, packed)
+        more_bytes = ITEM_BYTES + len(stored)
+        if self._streams_bytes + more_bytes > STREAMS_BYTES_MAX:
+            raise NoRetry(f"the streams of this job are full: {STREAMS_BYTES_MAX >> 20} MiB")
+        self._streams_bytes += more_bytes
+        offset, size_bytes = self._ends.get(stream, (0, 0))
+        end = self._ends[stream] = offset + 1, size_bytes + more_bytes
+        item = msgspec.msgpack.encode(StreamItem(stored, offset, step, index))
+        adding = Change(Edit.PUT_ITEM, item_name(stream, offset), item)
+        self._unsent.append(
+            (adding, Change(Edit.PUT, STREAM_ENDS + stream, msgspec.msgpack.encode(end)))
+        )
+
+    def next_append(self) -> Append | None:
+        """Return the oldest unsent items, which then count as sent; None if there are none."""
+        changes: list[Change] = []
+        size_bytes = 0
+        while self._unsent and len(changes) < APPEND_CHANGES_MAX and size_bytes < APPEND_BYTES_MAX:
+            item, end = self._unsent.popleft()
+            changes += (item, end)
+            size_bytes += len(item.value)
+        return Append(tuple(changes)) if changes else None
+
+
+def _packed(what: str, value: object) -> bytes:
+    try:
+        packed = encode_value(value)
+    except BadValue as error:
+        raise misuse(f"{what} cannot be kept: {error}") from None
+    if len(packed) > VALUE_BYTES_MAX:
+        raise misuse(f"{what} takes {len(packed)} bytes; {VALUE_BYTES_MAX} are allowed")
+    return packed
