@@ -69,6 +69,7 @@ class Client(NodeCalls):
 
     def __init__(self, settings: Settings) -> None:
         self._driver = Driver(settings)
+        self._endpoints = settings.endpoints
         self._sessions: set[Session] = set()
 
     def __await__(self) -> Generator[object, None, Client]:
@@ -102,6 +103,13 @@ class Client(NodeCalls):
         answer.
         """
         return self._driver.user
+
+    @property
+    def location(self) -> str:
+        """Which store this client uses, for messages."""
+        if self._endpoints:
+            return f"the cluster at {','.join(self._endpoints)}"
+        return "the embedded store of this machine, because COORD_ENDPOINTS is not set"
 
     @property
     def leader(self) -> str:

@@ -18,6 +18,7 @@ from coord.recipes.parts.interfaces import only
 from coord.recipes.progress import Progress
 from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.app.context import body_here, said_to_wait
+from coord.workers.app.timeouts import explain_timeout
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
 from coord.workers.jobs.job import Ending, JobId
@@ -67,7 +68,8 @@ class AsyncJobHandle(Generic[R]):
         limit. The body of a durable function needs neither.
 
         Raises:
-            TimeoutError: the job has not ended; it continues.
+            TimeoutError: the job has not ended; it continues. The message says what it waits for;
+                finding that out can take half a second more.
             UnknownJob: the job is unknown, or no longer known.
             NotKept: the ending of this job is not stored.
         """
@@ -76,11 +78,15 @@ class AsyncJobHandle(Generic[R]):
             return _only([told async for told in body.endings_recorded_async([self.id], timeout_s)])
         store = await self._reached()
         with said_to_wait(str(self.id), timeout_s):
-            async with time_limit(timeout_s, f"job {self.id} has not ended"):
-                try:
+            try:
+                async with time_limit(timeout_s, f"job {self.id} has not ended"):
                     return await store.wait(self.id)
-                except UnknownJob as error:
-                    raise missing(self, error) from None
+            except UnknownJob as error:
+                raise missing(self, error) from None
+            except TimeoutError as error:
+                if type(error) is not TimeoutError:  # another cause, such as the test kit's Stuck
+                    raise
+                raise TimeoutError(f"{error}: {await explain_timeout(store, self.id)}") from None
 
     async def result(
         self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
