@@ -50,6 +50,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.jobs.job": "Backoff Ending Job JobId",
         "coord.workers.jobs.new_job": "NewJob WhenTaken",
         "coord.workers.jobs.options": "Unique",
+        "coord.workers.jobs.events": "EventType LifecycleEvent",
         "coord.workers.jobs.order": "Order",
         "coord.workers.jobs.run_info": "RunInfo",
         "coord.workers.jobs.states": "State",

@@ -68,6 +68,8 @@ from coord.workers.gates.conditions import Waited as Waited
 from coord.workers.gates.gate import Gate as Gate
 from coord.workers.gates.gate import GateState as GateState
 from coord.workers.gates.store import GateStore as GateStore
+from coord.workers.jobs.events import EventType as EventType
+from coord.workers.jobs.events import LifecycleEvent as LifecycleEvent
 from coord.workers.jobs.job import Backoff as Backoff
 from coord.workers.jobs.job import Ending as Ending
 from coord.workers.jobs.job import Job as Job

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from coord.old_names.renamed import add_old_names
+from coord.workers.events.subscription import Subscription
 from coord.workers.jobs.functions import Batching, Parameters
 from coord.workers.jobs.new_job import WhenTaken
 
@@ -126,6 +127,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         hears_losses: whether a hook wants to be told of lost attempts.
         covers_output: whether the output of jobs may only be stored encoded.
         batches: when a call starts, for each batch function.
+        subscriptions: those of its event handlers.
     """
 
     functions: dict[str, str]
@@ -137,6 +139,7 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     hears_losses: bool = False
     covers_output: bool = False
     batches: dict[str, Batching] = {}
+    subscriptions: tuple[Subscription, ...] = ()
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):

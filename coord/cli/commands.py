@@ -22,6 +22,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         "apply": ("jobs.apply:apply", "Set schedules, gates and limits from a file or from code."),
         "diff": ("jobs.apply:diff", "Show what `apply` would change."),
         "export": ("jobs.apply:export", "Write schedules, gates and limits as a file for `apply`."),
+        "subscription": ("jobs.subscription:subscription", "Show the handlers of events."),
         "outbox": ("jobs.outbox:outbox", "Enqueue the jobs that a database has committed."),
         "celery": ("celery:celery", "Show the queues and tasks of Celery applications."),
     },

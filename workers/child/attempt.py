@@ -442,6 +442,7 @@ def loaded(functions: Functions) -> Loaded:
         {name: function.run_in for name, function in found.items()},
         {name: function.parameters for name, function in found.items()},
         hears_losses=handles_losses(getattr(functions, "hooks", ())),
+        subscriptions=getattr(functions, "subscriptions", ()),
         batches={name: batch.batching for name, each in found.items() if (batch := batch_of(each))},
     )
     if isinstance(functions, App):

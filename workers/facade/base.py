@@ -37,6 +37,7 @@ from coord.workers.app.plumbing import HidesPlumbing
 from coord.workers.app.running import Runnable
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.codec import Codec
+from coord.workers.events.subscription import Subscription
 from coord.workers.facade.connections import Connect, Connections
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
@@ -99,6 +100,7 @@ class AppBase(HidesPlumbing):
         self._stores: WeakKeyDictionary[JobStore, dict[object, object]] = WeakKeyDictionary()
         self._jobs: dict[str, JobType[..., Any]] = {}
         self._runnables: dict[str, Runnable] = {}
+        self._subscriptions: dict[str, Subscription] = {}
         self._origins: dict[str, Origin] = {}
 
     def configure(

@@ -1,15 +1,19 @@
 """Sends a transaction that may change the index of errors, also for users who may not write it.
 
 A role that was written by hand need not cover the index. Its changes of jobs then leave the index
-behind, as those of older versions do, until `error_groups` repairs it.
+behind, as those of older versions do, until `error_groups` repairs it. Nor need it cover the
+event log, until somebody subscribes to events.
 """
 
+import logging
 from collections.abc import Sequence
 
 from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import Compare, DeleteRange, Put, Txn, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.keys import Places
+
+log = logging.getLogger("coord.workers")
 
 
 async def send(
@@ -20,22 +24,43 @@ async def send(
     otherwise: Sequence[TxnOp] = (),
 ) -> TxnReply:
     """Send steps under conditions; the replies keep the positions of the steps."""
+    while True:
+        try:
+            return await client.txn(compare, steps, otherwise)
+        except Refused as error:
+            if error.code is not ErrorCode.PERMISSION_DENIED:
+                raise
+            fewer = await _reduced(client, places, tuple(steps))
+            if fewer == tuple(steps):
+                raise
+            steps = fewer
+
+
+async def _reduced(client: KeyStore, places: Places, steps: tuple[TxnOp, ...]) -> tuple[TxnOp, ...]:
+    """Return the steps without events that nobody wants, or else without the index."""
+    unlogged = _without(places.subscriptions, steps)
+    if unlogged != steps and not await _has_subscriptions(client, places):
+        return unlogged
+    return _without(places.errors, steps)
+
+
+async def _has_subscriptions(client: KeyStore, places: Places) -> bool:
     try:
-        return await client.txn(compare, steps, otherwise)
+        return (await client.get(places.subscriptions, prefix=True, count_only=True)).count > 0
     except Refused as error:
         if error.code is not ErrorCode.PERMISSION_DENIED:
             raise
-        unindexed = _without(places.errors, steps)
-        if unindexed == tuple(steps):
-            raise
-    return await client.txn(compare, unindexed, otherwise)
+        log.warning("no event handler is told of this ending: %s", error)
+        return False
 
 
 def _without(prefix: bytes, steps: Sequence[TxnOp]) -> tuple[TxnOp, ...]:
-    """Replace the writes under a prefix by empty transactions."""
+    """Replace the writes under a prefix, and what depends on its keys, by empty transactions."""
 
     def replaced(step: TxnOp) -> TxnOp:
         if isinstance(step, Txn):
+            if any(each.key.startswith(prefix) for each in step.compare):
+                return Txn()
             return Txn(step.compare, _without(prefix, step.success), _without(prefix, step.failure))
         is_under = isinstance(step, Put | DeleteRange) and step.key.startswith(prefix)
         return Txn() if is_under else step

@@ -52,6 +52,8 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     cancel/undo/ID             a request to cancel one, and to undo its work   value: Act
     outbox/ROW/ID              the receipt for a row of an outbox, under a lease for its time
     log/activity/SEQ           a change by a person, under a lease for its time   value: Activity
+    log/event/SEQ              an event that has yet to reach its handlers  value: LifecycleEvent
+    subscription/TYPE/HANDLER  a handler of events of this type           value: Subscription
     statistics/MS/WORKER/START what a worker has run in one period, likewise     value: Report
     progress/ID                progress of a running job, under its worker's lease
     worker/NAME                a living worker, under its lease
@@ -309,6 +311,20 @@ class Places:
     def activity(self) -> bytes:
         """The prefix of the activity log; a log, as all who change jobs may write those."""
         return self.logs + b"activity/"
+
+    @property
+    def events(self) -> bytes:
+        """The prefix of the event log, oldest first."""
+        return self.logs + b"event/"
+
+    @property
+    def subscriptions(self) -> bytes:
+        """The prefix of the subscriptions to events."""
+        return self.space + b"subscription/"
+
+    def subscribers(self, event_type: str) -> bytes:
+        """Return the prefix of the subscriptions to one type of event."""
+        return self.subscriptions + event_type.encode() + b"/"
 
     @property
     def statistics(self) -> bytes:

@@ -26,6 +26,7 @@ from coord.protocol.requests import (
 from coord.workers.jobs import order
 from coord.workers.jobs.durable import FlowKeys, started_anew
 from coord.workers.jobs.error_kinds import error_entry, is_retrying, without_entry
+from coord.workers.jobs.events import emit_job_end
 from coord.workers.jobs.functions import Wanted, wanted_by
 from coord.workers.jobs.job import (
     Attempt,
@@ -623,14 +624,19 @@ def end_steps(
         steps.append(ops.delete(places.unique(job.unique) + name))
     if job.expires_unix_ms:
         steps.append(due_delete(places, job.expires_unix_ms, job_id, DueKind.EXPIRE))
+    if ending.state is not State.DONE:  # workers add that of a success, only if it is wanted
+        steps.append(emit_job_end(places, job_id, job, ending))
     if job.headers:
         steps += record_job_outcome(places, job_id, job, ending)
     if job.is_durable:
         keys = FlowKeys(places, job_id)
         steps += keys.dying() if ending.state is State.DEAD else keys.forgetting()
         job = started_anew(job)  # as its group may keep it
-    if not job.group:
-        return steps
+    return steps + _end_in_group(places, name, job, ending, lease) if job.group else steps
+
+
+def _end_in_group(places: Places, name: bytes, job: Job, ending: Ending, lease: int) -> list[TxnOp]:
+    steps: list[TxnOp] = []
     if job.has_parent:
         # The parent deletes its group when it no longer needs the endings.
         opened = places.group_open(job.group) + name

@@ -19,6 +19,7 @@ from coord.protocol.requests import Compare, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import only
 from coord.workers.gates.condition_reads import Observation
 from coord.workers.jobs.cancellation import cancelled
+from coord.workers.jobs.events import EventType, LifecycleEvent, emit
 from coord.workers.jobs.job import Ending, JobId, decode_job, encode_ending
 from coord.workers.jobs.lookup import Found, find
 from coord.workers.jobs.run_info import record_outcome
@@ -259,12 +260,21 @@ def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
     if after.state not in RUN_ENDED:
         return [ops.put(places.run(pipeline), encode_run(after))]
     standing = places.space.standing(after.schedule) + pipeline.encode()
+    event = LifecycleEvent(
+        EventType(f"pipeline.{after.state.value}"),
+        after.name,
+        subject=pipeline,
+        unix_ms=after.ended_unix_ms,
+        cause=after.cause,
+        schedule=after.schedule,
+    )
     return [
         *([ops.delete(standing)] if after.schedule else []),
         ops.delete(places.run(pipeline), prefix=True),
         ops.delete(places.stops_of(pipeline), prefix=True),
         *record_outcome(places.space, after.info, pipeline, after.outcome),
         *_index_failure(places, pipeline, after),
+        emit(places.space, event, after.info),
         ops.put(places.end(pipeline), encode_run(after)),
         ops.put(places.forget_at(after.ended_unix_ms + after.keep_ms, pipeline)),
     ]

@@ -13,6 +13,7 @@ from coord.workers.app.running import Runnable
 from coord.workers.child.attempt import CancelFlag, JobContext
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import WorkerStopping
+from coord.workers.events.subscription import Subscription
 from coord.workers.facade.app import App
 from coord.workers.flows.base import Inspector, inspector_here
 from coord.workers.jobs.functions import Parameters
@@ -37,6 +38,11 @@ class KitFunctions:
     def hooks(self) -> tuple[Hooks, ...]:
         """The hooks of the application."""
         return self._app.hooks
+
+    @property
+    def subscriptions(self) -> tuple[Subscription, ...]:
+        """The subscriptions of its event handlers."""
+        return self._app.subscriptions
 
     def find(self, name: str) -> "KitFunction | None":
         """Return the function with a name; None if there is none."""

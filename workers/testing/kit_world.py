@@ -9,9 +9,11 @@ from collections.abc import AsyncIterator, Coroutine, Sized
 from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
+from coord.client import ops
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import ReadOp, WriteOp
 from coord.testing.local import LocalClient, LocalCluster
+from coord.workers.events.subscription import subscribe_ops
 from coord.workers.facade.app import App
 from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.states import State
@@ -65,6 +67,8 @@ class KitWorld:
         """
         self.app = app
         self.cluster = LocalCluster()
+        for each in app.subscriptions:  # a test can cancel a job before any worker has started
+            self.cluster.write(ops.txn((), subscribe_ops(app.places, each)))
         self.timer = HandTimer(parse_time(start))
         self.client = _CountingClient(self.cluster)
         self.store = JobStore(self.client, app.places, self.timer)

@@ -23,11 +23,13 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
+from coord.workers.jobs.events import emit_job_end
 from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.functions import Wanted
 from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import RESULT_BYTES_MAX
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     announce_left,
 )
@@ -119,7 +121,10 @@ class Committer:
         timer: Timer,
         owner: CommitterOwner,
         handover: Handover | None = None,
+        *,
+        wants_success: Callable[[str], bool] = lambda _: False,
     ) -> None:
+        self._wants_success = wants_success
         self._handover = handover
         self._client = client
         self._session = session
@@ -351,6 +356,11 @@ class Committer:
         entry.verdict, step = storable(
             self._places, self._worker, held, entry.verdict, lease, now_unix_ms
         )
+        if self._wants_success(held.job.name) and isinstance(entry.verdict, End):
+            ending = entry.verdict.ending
+            if ending.state is State.DONE:
+                event = emit_job_end(self._places, held.id, held.job, ending)
+                return Txn(step.compare, (*step.success, event), step.failure)
         return step
 
     def _refused(self, batch: _Batch, error: CoordError) -> None:

@@ -6,6 +6,7 @@ from functools import partial
 
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
+from coord.workers.events.chore import EventChore
 from coord.workers.flows.waker import WakeChore
 from coord.workers.gates.chore import GateChore
 from coord.workers.interfaces import JobClient
@@ -67,6 +68,7 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
     return (
         DueChore(timer),
         SpawnChore(timer),
+        EventChore(timer),
         AdmissionChore(timer),
         GateChore(timer),
         PipelineChore(timer),

@@ -74,6 +74,7 @@ from coord.workers.worker.registration import Registration
 from coord.workers.worker.settings import WorkerSettings
 from coord.workers.worker.shutdown import Shutdown, Urgency
 from coord.workers.worker.start_reports import StartReports
+from coord.workers.worker.subscriptions import Subscriptions
 from coord.workers.worker.telemetry import WorkerCounters, count_attempt, log_verdict
 from coord.workers.worker.unrunnable_jobs import UnrunnableJobs
 
@@ -119,7 +120,17 @@ class WorkerSession:
         self._reported: set[str] = set()
         self._permits = Requests(client, places.permits)
         handover = Handover(client, places, timer, self._permits.requests)
-        self._committer = Committer(client, session, places, settings.name, timer, self, handover)
+        self._subscriptions = Subscriptions(client, places, lambda: pool.application.subscriptions)
+        self._committer = Committer(
+            client,
+            session,
+            places,
+            settings.name,
+            timer,
+            self,
+            handover,
+            wants_success=self._subscriptions.wants_success,
+        )
         self._reporter = Reporter(client, session, places.progress, by=settings.name)
         self._starts = StartReports(client, places)
         self._recorder = Recorder(JobStore(client, places, timer), pool, self._spawn)
@@ -188,7 +199,14 @@ class WorkerSession:
             SessionLost: the session ended; all jobs it held are back in the queue.
         """
         try:
-            async with self._reporter, self._cancels, self._stops, self._log_feeds, self._permits:
+            async with (
+                self._reporter,
+                self._cancels,
+                self._stops,
+                self._log_feeds,
+                self._permits,
+                self._subscriptions,
+            ):
                 await self._run(shutdown, registration)
         finally:
             self._committer.close()
@@ -222,6 +240,7 @@ class WorkerSession:
         yield self._stops.follow()
         yield self._log_feeds.follow()
         yield self._permits.run()
+        yield self._subscriptions.run()
         yield self._starts.send()
         yield self._gatherer.run()
         yield self._fail_when_lost()

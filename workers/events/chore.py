@@ -1,0 +1,85 @@
+"""The chore for logged events: one transaction deletes an event and enqueues its handlers' jobs."""
+
+from collections.abc import Mapping, Sequence
+
+import msgspec
+import structlog
+
+from coord.client import ops
+from coord.client.tasks import first_of
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import TxnOp
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.timer import Timer
+from coord.workers.events.subscription import Subscription, read_subscriptions
+from coord.workers.jobs.enqueue import limited, placing
+from coord.workers.jobs.events import LifecycleEvent
+from coord.workers.jobs.new_job import NewJob
+from coord.workers.jobs.transitions import Move
+from coord.workers.steward.bulk_reads import read_keys
+from coord.workers.steward.chore import LONG_AGO, EarliestDueWatch, Tenure, make_moves
+
+PAGE_EVENTS = 512
+
+log = structlog.get_logger("steward")
+
+
+class EventChore:
+    """Dispatches events, oldest first."""
+
+    name = "events"
+
+    def __init__(self, timer: Timer) -> None:
+        self._timer = timer
+
+    async def run(self, term: Tenure) -> None:
+        """Dispatch events until cancelled."""
+        news = EarliestDueWatch(term.client, term.places.events, lambda _: LONG_AGO)
+        # Before the first page, so that each event is either read or reported.
+        revision = (await term.client.get(term.places.events)).revision
+        await first_of(news.follow(revision), self._work(term, news))
+
+    async def _work(self, term: Tenure, news: EarliestDueWatch) -> None:
+        while True:
+            news.clear()
+            page = await term.client.get(term.places.events, prefix=True, limit=PAGE_EVENTS)
+            if page.kvs:
+                await self._dispatch(term, page.kvs)
+            else:
+                await news.sleep(None, self._timer)
+
+    async def _dispatch(self, term: Tenure, events: Sequence[KeyValue]) -> None:
+        places, now_unix_ms = term.places, self._timer.now_unix_ms()
+        # Read after the events, so that it has every subscription for which one was logged.
+        subscriptions = await read_subscriptions(term.client, places)
+        queues = sorted({each.queue for each in subscriptions.values()})
+        limits = await read_keys(term.client, [places.queue(queue).limit for queue in queues])
+        has_limit = dict(zip(queues, limits, strict=True))
+        moves = []
+        for kv in events:
+            compare = [ops.exists(kv.key)]
+            steps: list[TxnOp] = [ops.delete(kv.key)]
+            for new in _deliveries(kv, subscriptions, now_unix_ms):
+                move = placing(places, limited(new) if has_limit[new.queue] else new, now_unix_ms)
+                compare += move.compare
+                steps += move.ops
+            moves.append(Move(tuple(compare), tuple(steps)))
+        await make_moves(term, moves)
+
+
+def _deliveries(
+    kv: KeyValue, subscriptions: Mapping[str, Subscription], now_unix_ms: int
+) -> list[NewJob]:
+    try:
+        event = msgspec.json.decode(kv.value, type=LifecycleEvent)
+    except UNREADABLE as error:
+        log.error("deleting an invalid event", key=kv.key, value=kv.value[:1000], error=str(error))
+        return []
+    if event.type.startswith("job.") and event.name in subscriptions:
+        return []  # the end of each delivery would cause the next one
+    event = msgspec.structs.replace(event, id=kv.key.rpartition(b"/")[2].decode(errors="replace"))
+    return [
+        each.delivery(event, now_unix_ms)
+        for each in subscriptions.values()
+        if each.matches(event.type, event.name)
+    ]

@@ -1,0 +1,117 @@
+"""Subscriptions: which events a handler gets, and the options of its jobs.
+
+A subscription is stored once per event type, so that a transaction can ask with one condition
+whether anybody wants its event. It has no lease: jobs can also end while no worker runs.
+"""
+
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+
+import msgspec
+
+from coord.client import ops
+from coord.errors import ErrorCode, Misuse, Refused
+from coord.protocol.model import KeyValue
+from coord.protocol.requests import DeleteReply, TxnOp
+from coord.recipes.mirror import read_all
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.events import EventType, LifecycleEvent
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.keys import Places
+from coord.workers.jobs.new_job import NewJob
+
+
+class Subscription(msgspec.Struct, frozen=True):
+    """The subscription of one handler.
+
+    Attributes:
+        types: the types of its events.
+        names: shell patterns, one of which the name of an event must match.
+        job: the job for an event, without its argument.
+        parameter: the name of that argument.
+        queue, priority: where to enqueue it.
+    """
+
+    types: tuple[str, ...]
+    names: tuple[str, ...]
+    job: Job
+    parameter: str
+    queue: str
+    priority: int
+
+    @property
+    def handler(self) -> str:
+        """The name of the job function."""
+        return self.job.name
+
+    def matches(self, event_type: EventType, name: str) -> bool:
+        """Tell whether the handler gets events with this type and name."""
+        return event_type in self.types and any(fnmatchcase(name, each) for each in self.names)
+
+    def delivery(self, event: LifecycleEvent, now_unix_ms: int) -> NewJob:
+        """Return the job that gives an event to the handler."""
+        args = {self.parameter: msgspec.to_builtins(event)}
+        job = msgspec.structs.replace(
+            self.job, args=args, created_unix_ms=now_unix_ms, needs_hooks=True
+        )
+        return NewJob(self.queue, job, self.priority)
+
+
+def event_types(patterns: Iterable[object]) -> tuple[str, ...]:
+    """Return the types that some shell patterns stand for.
+
+    Raises:
+        Misuse: there is no pattern, or one matches no type.
+    """
+    known = [each.value for each in EventType]
+    found: set[str] = set()
+    for pattern in tuple(patterns) or ("",):
+        matching = [each for each in known if fnmatchcase(each, str(pattern).strip().lower())]
+        if not matching:
+            detail = f"no event type {pattern!r:.100}; name '*' or some of {', '.join(known)}"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        found.update(matching)
+    return tuple(sorted(found))
+
+
+def subscribe_ops(places: Places, subscription: Subscription) -> list[TxnOp]:
+    """Return the operations that store a subscription in place of its handler's earlier one."""
+    value = msgspec.json.encode(subscription)
+    return [
+        ops.put(key, value) if each in subscription.types else ops.delete(key)
+        for each, key in _keys(places, subscription.handler).items()
+    ]
+
+
+async def unsubscribe(client: KeyStore, places: Places, handler: str) -> bool:
+    """Delete the subscription of a handler; return whether it had one."""
+    reply = await client.txn(success=[ops.delete(key) for key in _keys(places, handler).values()])
+    return any(isinstance(each, DeleteReply) and each.deleted for each in reply.replies)
+
+
+async def read_subscriptions(client: KeyStore, places: Places) -> dict[str, Subscription]:
+    """Return all subscriptions by handler.
+
+    Raises:
+        Refused: one is unreadable, so that nobody can tell which events it wants.
+    """
+    stored, _ = await read_all(client, places.subscriptions, prefix=True)
+    found = {}
+    for key in sorted(stored):
+        if (subscription := decode_subscription(stored[key])) is None:
+            raise Refused(f"the subscription at {key!r} is unreadable", ErrorCode.MALFORMED)
+        found[subscription.handler] = subscription
+    return found
+
+
+def decode_subscription(kv: KeyValue) -> Subscription | None:
+    """Return a stored subscription; None if it is unreadable."""
+    try:
+        return msgspec.json.decode(kv.value, type=Subscription)
+    except UNREADABLE:
+        return None
+
+
+def _keys(places: Places, handler: str) -> dict[EventType, bytes]:
+    return {each: places.subscribers(each) + handler.encode() for each in EventType}

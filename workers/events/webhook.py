@@ -1,0 +1,82 @@
+"""Posts events to a URL as JSON, with the headers and signature of Standard Webhooks."""
+
+import base64
+import hmac
+import time
+import urllib.error
+import urllib.parse
+import urllib.request
+from collections.abc import Mapping
+
+import msgspec
+
+from coord.errors import ErrorCode, Misuse
+from coord.version import VERSION
+from coord.workers.jobs.events import LifecycleEvent
+
+_SECRET_PREFIX = "whsec_"
+
+
+class _NoRedirects(urllib.request.HTTPRedirectHandler):
+    """urllib would follow a redirect with a GET, and its success would hide the lost event."""
+
+    def redirect_request(self, *args: object, **kwargs: object) -> None:
+        return None
+
+
+class Webhook:
+    """One receiver. Errors name only its host, because the path of a URL is often a secret."""
+
+    def __init__(
+        self, url: str, secret: str | None, headers: Mapping[str, str], timeout_s: float
+    ) -> None:
+        """Check the settings; see `App.webhook`."""
+        self._url = urllib.parse.quote(url.strip(), safe="%/:=&?~#+!$,;'@()*[]")
+        parts = urllib.parse.urlsplit(self._url)
+        if parts.scheme not in ("http", "https") or not parts.hostname or "@" in parts.netloc:
+            detail = "a webhook needs a URL like https://host/path; credentials go in http_headers"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        self._host = parts.netloc
+        self._key = None if secret is None else _signing_key(secret.strip())
+        self._headers = {name: value.strip() for name, value in headers.items()}
+        self._timeout_s = timeout_s
+
+    def post(self, event: LifecycleEvent) -> None:
+        """Send an event once.
+
+        Raises:
+            ConnectionError: there was no answer with a status of 2xx; it may have arrived anyway.
+        """
+        payload = {"type": event.type, "timestamp": event.time, "text": str(event), "data": event}
+        body, now = msgspec.json.encode(payload), str(int(time.time()))
+        headers = {
+            "content-type": "application/json",
+            "user-agent": f"coord/{VERSION}",
+            "webhook-id": event.id,
+            "webhook-timestamp": now,
+        }
+        if self._key is not None:
+            digest = hmac.digest(self._key, f"{event.id}.{now}.".encode() + body, "sha256")
+            headers["webhook-signature"] = "v1," + base64.b64encode(digest).decode()
+        request = urllib.request.Request(self._url, body, headers | self._headers)
+        try:
+            urllib.request.build_opener(_NoRedirects).open(request, timeout=self._timeout_s).close()
+        except urllib.error.HTTPError as error:
+            error.close()
+            raise ConnectionError(f"{self._host} answered with status {error.code}") from None
+        except OSError as error:
+            raise ConnectionError(f"{self._host} did not answer: {error}") from None
+
+
+def _signing_key(secret: str) -> bytes:
+    key = secret.encode()
+    if secret.startswith(_SECRET_PREFIX):
+        digits = secret.removeprefix(_SECRET_PREFIX).rstrip("=")
+        try:
+            key = base64.b64decode(digits + "=" * (-len(digits) % 4), validate=True)
+        except ValueError:
+            detail = f"the secret of a webhook must be base64 after {_SECRET_PREFIX}"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+    if not key:
+        raise Misuse("the secret of a webhook is empty", ErrorCode.INVALID_OPTION)
+    return key

@@ -1,0 +1,121 @@
+"""Declares the handlers of lifecycle events."""
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Unpack
+
+import msgspec
+
+from coord.aliases import Duration, alias_of, seconds
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.call import new_job
+from coord.workers.app.function import JobType, RunIn
+from coord.workers.events.subscription import Subscription, event_types
+from coord.workers.facade.registry import Registry
+from coord.workers.jobs.events import LifecycleEvent
+from coord.workers.jobs.option_types import OptionChanges
+from coord.workers.jobs.options import STORED, resolve_options
+
+DELIVERY_ATTEMPTS = 25  # with the default backoff, more than two hours
+_OPTIONS = ("queue", "priority", *STORED)
+
+
+class EventHandlers(Registry):
+    """The methods of `App` that subscribe to lifecycle events."""
+
+    def on_event(
+        self,
+        *types: str,
+        only: str | Iterable[str] = "*",
+        name: str | None = None,
+        run_in: RunIn | None = None,
+        **options: Unpack[OptionChanges],
+    ) -> Callable[[Callable[..., Any]], JobType[..., Any]]:
+        """Declare a handler: `@app.on_event("job.dead", "pipeline.*")`.
+
+        It is a job function whose one argument is a `LifecycleEvent`. Each event becomes one job,
+        which runs at least once. The subscription begins when a worker of the application starts,
+        and lasts until `coord subscription remove`.
+
+        Args:
+            types: values of `EventType`, or shell patterns of them.
+            only: names or shell patterns of the functions, pipelines or schedules of interest.
+            name: as for `job`.
+            run_in: as for `job`.
+            options: see JobOptions; `max_attempts` is 25 unless given. Start times, expiry,
+                groups, unique keys and order keys are not possible.
+
+        Raises:
+            Misuse: as for `job`; or a type is unknown, or the function does not take one event.
+        """
+        wanted = event_types(types)
+        names = (only,) if isinstance(only, str) else tuple(only)
+        if not names or not all(isinstance(each, str) for each in names):
+            raise Misuse(f"only {only!r:.100}: names or patterns", ErrorCode.INVALID_OPTION)
+        given: dict[str, Any] = {"attempts_max": DELIVERY_ATTEMPTS} | resolve_options(options)
+        if others := [alias_of(each) or each for each in given if each not in _OPTIONS]:
+            raise Misuse(f"an event handler cannot have {others[0]}", ErrorCode.INVALID_OPTION)
+
+        def declare(function: Callable[..., Any]) -> JobType[..., Any]:
+            handler: JobType[..., Any] = self.job(name=name, run_in=run_in, **given)(function)
+            parameter = _event_parameter(handler)
+            new = new_job(handler.name, handler.default_options, {}, 0)
+            job = msgspec.structs.replace(new.job, checked=True)
+            self._subscriptions[handler.name] = Subscription(
+                wanted, names, job, parameter, new.queue, new.priority
+            )
+            return handler
+
+        return declare
+
+    def webhook(
+        self,
+        url: str,
+        *types: str,
+        secret: str | None = None,
+        http_headers: Mapping[str, str] | None = None,
+        timeout: Duration = 15,
+        only: str | Iterable[str] = "*",
+        name: str = "webhook",
+        **options: Unpack[OptionChanges],
+    ) -> JobType[..., Any]:
+        """Declare a handler that posts each event to a URL, until that answers with 2xx.
+
+        The URL, the secret and the HTTP headers stay in the application; they are not stored.
+
+        Args:
+            url: the receiver, with http or https.
+            types: as for `on_event`.
+            secret: signs each request as Standard Webhooks describes; None for no signature.
+            http_headers: further headers, such as Authorization.
+            timeout: how long the receiver may be silent before an attempt fails.
+            only: as for `on_event`.
+            name: the name of the handler; each webhook of a space needs its own.
+            options: as for `on_event`.
+
+        Raises:
+            Misuse: as for `on_event`; or the URL or the secret is invalid, or the name is taken.
+        """
+        from coord.workers.events.webhook import Webhook  # urllib is slow to import
+
+        if name in self._jobs:
+            detail = f"there is a job {name!r} already; give this webhook another name="
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        receiver = Webhook(url, secret, http_headers or {}, seconds("timeout", timeout))
+
+        def post(event: LifecycleEvent) -> None:
+            receiver.post(event)
+
+        return self.on_event(*types, only=only, name=name, run_in="thread", **options)(post)
+
+    @property
+    def subscriptions(self) -> tuple[Subscription, ...]:
+        """The subscriptions of its event handlers."""
+        return tuple(self._subscriptions.values())
+
+
+def _event_parameter(handler: JobType[..., Any]) -> str:
+    parameters = handler.signature.parameters
+    if [each.annotation for each in parameters] != [LifecycleEvent]:
+        detail = f"event handler {handler.name} must take one argument, `event: LifecycleEvent`"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return parameters[0].name
