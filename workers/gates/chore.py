@@ -22,15 +22,18 @@ from coord.recipes.parts.waiting import until_told
 from coord.workers.gates.evaluation import GateReading, read_gate, watched
 from coord.workers.gates.gate import Gate, GateEvent, GatePlaces, GateState, decode, encode
 from coord.workers.gates.released import (
+    has_members,
     is_held_back,
-    lets_released_pass,
     nothing_arrived,
     pass_released,
 )
+from coord.workers.jobs.features import Feature, all_know
+from coord.workers.jobs.transitions import unchanged_since
 from coord.workers.steward.chore import Tenure
 
 HISTORY_MAX = 100  # events stored per gate
 HISTORY_SLACK = 20  # additional events before old ones are deleted
+RECOUNT_JOBS_PER_S = 2_000  # while a batch is under way; counting the next one reads past its jobs
 
 log = structlog.get_logger("gates")
 
@@ -166,7 +169,7 @@ class Keeper:
         keys = watched(self._places, self.gate)
         follows = [self._follow(key, is_prefix, revision) for key, is_prefix in keys.items()]
         if self.gate.rearm == "empty":
-            follows += [self._follow_deaths(revision), self._pass_released()]
+            follows += [self._follow_deaths(revision), pass_released(self.term, self.gate.queue)]
         await first_of(self._maintain(), *follows)
 
     async def _follow_deaths(self, revision: int) -> None:
@@ -179,19 +182,6 @@ class Keeper:
                 if any(b"/dead/" in event.kv.key for event in (await next_batch(watch)).events):
                     self.news.set()
 
-    async def _pass_released(self) -> None:
-        """While the gate is closed, let the jobs of earlier batches pass."""
-        key = self._places.state(self.gate.name)
-        async with Mirror(self.term.client, key, prefix=False) as states:
-            while True:
-                kv = states.keys.get(key)
-                state = decode(kv.value, GateState) if kv else None
-                if kv and state and not state.is_open and lets_released_pass(self.gate, state):
-                    passing = pass_released(self.term, self.gate.queue, kv.mod_revision)
-                    await first_of(states.change(), passing)
-                else:
-                    await states.change()
-
     async def _follow(self, key: bytes, is_prefix: bool, revision: int) -> None:
         watching = self.term.client.watch(key, prefix=is_prefix, start_revision=revision + 1)
         async with watching as watch:
@@ -200,6 +190,7 @@ class Keeper:
                 self.news.set()
 
     async def _maintain(self) -> None:
+        recount_unix_ms = 0
         while True:
             # Before the read, so that a change during it causes another one.
             self.news.clear()
@@ -208,40 +199,68 @@ class Keeper:
             wake_unix_ms = None
             if kv is not None and state is not None and not self._is_settled(state):
                 now_unix_ms = self.timer.now_unix_ms()
-                reading = await read_gate(
-                    self.term.client, self._places, self.gate, now_unix_ms, state
-                )
-                after = await self._after(state, reading, now_unix_ms)
-                if after is not None:
-                    await self._change(kv, after, reading)
-                wake_unix_ms = reading.wake_unix_ms
+                if now_unix_ms < recount_unix_ms and await self._has_members(state):
+                    wake_unix_ms = recount_unix_ms
+                else:
+                    reading = await self._update(kv, state, now_unix_ms)
+                    wake_unix_ms = reading.wake_unix_ms
+                    pause_s = reading.ready // RECOUNT_JOBS_PER_S
+                    recount_unix_ms = now_unix_ms + 1000 * pause_s if pause_s else 0
             await until_told(self.news, self.timer, wake_unix_ms)
 
     def _is_settled(self, state: GateState) -> bool:
         """Tell whether only a user can still change the state of the gate."""
         return state.is_open and (state.by_hand or self.gate.rearm == "never")
 
+    async def _update(self, kv: KeyValue, state: GateState, now_unix_ms: int) -> GateReading:
+        """Read the condition, and open or close the gate if that is due."""
+        reading = await read_gate(self.term.client, self._places, self.gate, now_unix_ms, state)
+        if (after := await self._after(state, reading, now_unix_ms)) is not None:
+            await self._change(kv, after, reading)
+        return reading
+
     async def _after(
         self, state: GateState, reading: GateReading, now_unix_ms: int
     ) -> GateState | None:
         """Return the new state; None if it does not change."""
         batches = self.gate.rearm == "empty"
-        if not state.is_open:
-            if not reading.verdict.holds or (batches and not await self._is_needed(state, reading)):
-                return None
-            by = reading.verdict.evidence()
-            return GateState(True, now_unix_ms, by, openings=state.openings + 1)
-        if await self._is_needed(state, reading) if batches else reading.verdict.holds:
+        # The next batch does not wait for the last one, of which a job may be parked for days.
+        may_open = reading.verdict.holds and not state.is_open_to_all
+        if may_open and (not batches or await self._is_needed(state, reading)):
+            by, openings = reading.verdict.evidence(), state.openings + 1
+            revision = reading.revision if await self._fixes_members() else 0
+            return GateState(True, now_unix_ms, by, openings=openings, batch_revision=revision)
+        if not state.is_open or await self._stays_open(state, reading):
             return None
         emptied = "no job of its queue waits for it" if reading.ready else "its queue is empty"
         by = (emptied if batches else "its condition does not hold any more",)
         return msgspec.structs.replace(state, is_open=False, since_unix_ms=now_unix_ms, by=by)
 
+    async def _fixes_members(self) -> bool:
+        """Tell whether an opening releases only the jobs that wait at that moment."""
+        if self.gate.rearm != "empty" or self.gate.admit_late:
+            return False
+        return await all_know(self.term.client, self.term.places, Feature.BATCH_MEMBERS)
+
+    async def _stays_open(self, state: GateState, reading: GateReading) -> bool:
+        if self.gate.rearm != "empty":
+            return reading.verdict.holds
+        if state.batch_revision:
+            return await self._has_members(state)
+        return await self._is_needed(state, reading)
+
+    async def _has_members(self, state: GateState) -> bool:
+        if not (state.is_open and state.batch_revision):
+            return False
+        return await has_members(self.term.client, self.term.places, self.gate, state)
+
     async def _is_needed(self, state: GateState, reading: GateReading) -> bool:
         """Tell whether a batch gate has jobs to release."""
-        if not reading.ready or (state.is_open and reading.ready > reading.parked):
+        if not reading.ready or (state.is_open_to_all and reading.ready > reading.parked):
             return reading.ready > 0
-        return await is_held_back(self.term.client, self.term.places, self.gate, state)
+        return await is_held_back(
+            self.term.client, self.term.places, self.gate, state, reading.revision
+        )
 
     async def _change(self, kv: KeyValue, after: GateState, reading: GateReading) -> None:
         places, gate = self._places, self.gate
@@ -250,7 +269,11 @@ class Keeper:
         guards = [self.term.guard(), spec, ops.modified(kv.key, "==", kv.mod_revision)]
         if after.is_open:
             guards += reading.guards
-        elif gate.rearm == "empty":
+            if after.batch_revision:
+                signals = places.signals(gate.name)
+                guards.append(unchanged_since(signals, reading.revision))
+                steps.append(ops.delete(signals, prefix=True))
+        elif gate.rearm == "empty" and not after.batch_revision:
             guards += nothing_arrived(places.space, gate.queue, reading.revision)
             steps.append(ops.delete(places.signals(gate.name), prefix=True))
         steps += await forgetting(self.term.client, places, gate.name)
@@ -268,9 +291,10 @@ def changing(places: GatePlaces, gate: Gate, after: GateState, user: str = "") -
         ops.put(places.state(gate.name), encode(after)),
         noting(places, gate.name, GateEvent(after.since_unix_ms, what, after.by, user)),
     ]
-    if gate.queue:
+    # Writing the key makes all read again what is released, which the end of a batch leaves as is.
+    if gate.queue and (after.is_open or not after.batch_revision):
         shut = places.shut(gate)
-        steps.append(ops.delete(shut) if after.is_open else ops.put(shut, gate.note))
+        steps.append(ops.delete(shut) if after.is_open_to_all else ops.put(shut, gate.note))
     return steps
 
 

@@ -26,6 +26,7 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.relative_time import parse_relative, relative_text
 
 PARTS_MAX = 100  # leaves per condition
+_UNIX_SECONDS = range(10**9, 10**10)  # the years 2001 to 2286; as milliseconds, early 1970
 QueuePlace = Literal["ready", "running", "held", "later", "parked", "dead", "done", "claimable"]
 
 
@@ -50,7 +51,8 @@ class QueueSize(msgspec.Struct, frozen=True, tag="queue", forbid_unknown_fields=
     """At least so many jobs of a queue are in a place.
 
     "ready" counts every job that waits for its turn, including parked ones; "claimable" leaves the
-    parked ones out. The other places are the states of jobs.
+    parked ones out, except for a gate of that queue, which itself keeps them parked.
+    The other places are the states of jobs.
     """
 
     queue: str
@@ -214,10 +216,17 @@ def holds_if(condition: Condition, is_true: Callable[[Leaf], bool]) -> bool:
 
 def with_fixed_times(condition: Condition, resolve: Callable[[str], int]) -> Condition:
     """Return a condition with a `Time` for each `RunTime`; `resolve` gives Unix milliseconds."""
+    return map_leaves(
+        condition, lambda leaf: Time(resolve(leaf.at)) if isinstance(leaf, RunTime) else leaf
+    )
+
+
+def map_leaves(condition: Condition, change: Callable[[Leaf], Leaf]) -> Condition:
+    """Return a condition with each leaf replaced by what `change` returns for it."""
     if isinstance(condition, Combination):
-        parts = tuple(with_fixed_times(part, resolve) for part in condition.of)
+        parts = tuple(map_leaves(part, change) for part in condition.of)
         return msgspec.structs.replace(condition, of=parts)
-    return Time(resolve(condition.at)) if isinstance(condition, RunTime) else condition
+    return change(condition)
 
 
 def is_new(leaf: Leaf) -> bool:
@@ -252,6 +261,17 @@ def check(what: str, condition: Condition, allowed: tuple[type, ...]) -> None:
         _check_leaf(what, leaf)
     for drained in (leaf for leaf in found if isinstance(leaf, Drained)):
         _check_drained(what, condition, drained)
+
+
+def refuse_seconds(what: str, condition: Condition | None) -> None:
+    """Refuse a `Time` that was given in seconds; not in `check`, which stored conditions must pass.
+
+    Raises:
+        Misuse: there is such a time.
+    """
+    for leaf in leaves(condition):
+        if isinstance(leaf, Time) and leaf.at_unix_ms in _UNIX_SECONDS:
+            raise _wrong(what, f"time {leaf.at_unix_ms} is in 1970; give milliseconds, not seconds")
 
 
 def _check_drained(what: str, condition: Condition, drained: Drained) -> None:

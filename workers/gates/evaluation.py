@@ -26,6 +26,7 @@ from coord.workers.gates.conditions import (
     decode_given,
     evaluate,
     leaves,
+    map_leaves,
     next_time,
     signal_names_of,
     signal_state,
@@ -74,12 +75,24 @@ async def read_gate(
 ) -> GateReading:
     """Evaluate a gate's condition at one revision.
 
-    With its state, a closed batch gate is not opened by jobs that it does not hold back. They are
+    With its state, a batch gate is not opened by jobs that it does not hold back. They are
     read only if the condition holds with them, or if at most `exact_up_to` jobs wait.
     """
+    gate = _as_evaluated(gate)
     while True:
         with UntilCompacted():
             return await _read_gate(client, places, gate, now_unix_ms, gate_state, exact_up_to)
+
+
+def _as_evaluated(gate: Gate) -> Gate:
+    """Return a gate that counts its own parked jobs as claimable: it is what keeps them parked."""
+
+    def counted(leaf: Leaf) -> Leaf:
+        if isinstance(leaf, QueueSize) and (leaf.queue, leaf.place) == (gate.queue, "claimable"):
+            return QueueSize(leaf.queue, leaf.at_least)
+        return leaf
+
+    return msgspec.structs.replace(gate, condition=map_leaves(gate.condition, counted))
 
 
 async def _read_gate(
@@ -106,19 +119,11 @@ async def _read_gate(
 
     claimable, parked = (state(leaf).value for leaf in own)
     ready = claimable + parked
-    if parked and gate_state is not None and not gate_state.is_open:
-        by = f"without {parked} parked, which no limit admits while the gate is shut"
-        for leaf in store_leaves(gate.condition):
-            if isinstance(leaf, QueueSize) and (leaf.queue, leaf.place) == (
-                gate.queue,
-                "claimable",
-            ):
-                states[leaf] = msgspec.structs.replace(states[leaf], by=by)
     wakes = [found.wake_unix_ms, next_time(gate.condition, now_unix_ms)]
     verdict = evaluate(gate.condition, state)
     batch = _NextBatch(gate)
     is_counted = verdict.holds or 0 < ready <= exact_up_to
-    if is_counted and batch.leaves and gate_state is not None and not gate_state.is_open:
+    if is_counted and batch.leaves and gate_state is not None and not gate_state.is_open_to_all:
         reading = held_back(client, places.space, gate, gate_state, found.revision)
         async with aclosing(reading) as pages:
             async for jobs, others in pages:
@@ -186,7 +191,7 @@ def watched(places: GatePlaces, gate: Gate) -> dict[bytes, bool]:
     own = [QueueSize(gate.queue, 1)] if gate.rearm == "empty" else []
     return {
         prefix: True
-        for leaf in (*store_leaves(gate.condition), *own)
+        for leaf in (*store_leaves(_as_evaluated(gate).condition), *own)
         for trigger in triggers(places.space, leaf, ceasing=gate.rearm == "unmet")
         for prefix in trigger.prefixes
     }
@@ -232,12 +237,14 @@ class GateExplanation(msgspec.Struct, frozen=True):
             yield f"note: {self.gate.note}"
         if self.gate.queue:
             holds = "lets queue" if self.state.is_open else "holds queue"
+            if self.state.is_open and self.state.batch_revision:
+                holds = "lets one batch of queue"
             end = "pass" if self.state.is_open else "shut"
             parked = f", {self.parked} parked" if self.parked else ""
             counts = f"{self.ready - self.parked} jobs ready{parked}"
             yield f"it {holds} {self.gate.queue} {end}, {counts}"
         is_releasing = self.gate.rearm == "empty" and self.state.is_open and not self.state.by_hand
-        if is_releasing and 0 < self.parked == self.ready:
+        if is_releasing and self.state.is_open_to_all and 0 < self.parked == self.ready:
             yield "only parked jobs keep it open; new jobs pass until those have been claimed"
         for other in self.others:
             yield f"queue {self.gate.queue} is also held shut by {other}"
@@ -252,6 +259,8 @@ class GateExplanation(msgspec.Struct, frozen=True):
             return "it stays open; its condition is now"
         if self.gate.rearm == "unmet":
             return "it stays open while"
+        if self.state.batch_revision:
+            return "it shuts once that batch is claimed; later jobs wait until"
         return "it shuts once no job waits; its condition is now"
 
 

@@ -4,7 +4,7 @@ gate/now/NAME/spec           its definition                               value:
 gate/now/NAME/state          closed or open, since when, why              value: GateState
 gate/now/NAME/signal/SIGNAL  a signal given to it                         value: Given
 gate/history/NAME/SEQ        its history, oldest event first              value: Note
-queue/Q/shut/gate-NAME       exists while the gate keeps queue Q closed
+queue/Q/shut/gate-NAME       exists while the gate keeps queue Q closed to new jobs
 """
 
 from typing import Any, Literal, TypeVar, cast, get_args
@@ -25,6 +25,7 @@ from coord.workers.gates.conditions import (
     Time,
     check,
     leaves,
+    refuse_seconds,
 )
 from coord.workers.jobs.checks import check_types
 from coord.workers.jobs.keys import Places
@@ -32,7 +33,6 @@ from coord.workers.jobs.names import check_name
 
 ALLOWED = (*get_args(StoreLeaf), Signal, Time)
 NOTE_CHARS_MAX = 1000
-_UNIX_SECONDS = range(10**9, 10**10)  # the years 2001 to 2286; as milliseconds, early 1970
 V = TypeVar("V")
 
 
@@ -44,11 +44,13 @@ class Gate(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         condition: the condition that opens it.
         queue: no job is claimed from this queue while the gate is closed; "" for none.
         rearm: when an open gate closes again. "never": it stays open. "empty": it admits one batch.
-            It opens only if jobs wait in its queue, and closes when all have been claimed; its
-            signals are then deleted. "unmet": it closes as soon as its condition does not hold.
+            It opens only if jobs wait in its queue, uses up its signals, and closes when those jobs
+            have been claimed. "unmet": it closes as soon as its condition does not hold.
         note: a text for people.
         hold_returned: with "empty", jobs of a batch that return to the queue after the gate has
             closed, such as retries, wait for the next batch. Otherwise they pass.
+        admit_late: with "empty", jobs that arrive while the gate is open join the batch, and its
+            signals last until it closes. Otherwise they wait for the next batch.
     """
 
     name: str
@@ -57,6 +59,7 @@ class Gate(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     rearm: Literal["never", "empty", "unmet"] = "never"
     note: str = ""
     hold_returned: bool = False
+    admit_late: bool = False
 
 
 class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -68,6 +71,8 @@ class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
         by: what caused this state, as text.
         by_hand: whether a user opened it; it then stays open until a user closes or redefines it.
         openings: how often it has opened.
+        batch_revision: the jobs that were in line at this revision are released, and no others,
+            whether the gate is open or not. 0 if an open gate lets every job pass.
     """
 
     is_open: bool
@@ -75,6 +80,12 @@ class GateState(msgspec.Struct, frozen=True, omit_defaults=True):
     by: tuple[str, ...] = ()
     by_hand: bool = False
     openings: int = 0
+    batch_revision: int = 0
+
+    @property
+    def is_open_to_all(self) -> bool:
+        """Whether it lets every job pass, not only the members of a batch."""
+        return self.is_open and not self.batch_revision
 
     @property
     def word(self) -> str:
@@ -106,10 +117,7 @@ def check_gate(gate: Gate) -> None:
     check_name("gate", gate.name)
     what = f"gate {gate.name!r}"
     check(what, gate.condition, ALLOWED)
-    for leaf in leaves(gate.condition):
-        if isinstance(leaf, Time) and leaf.at_unix_ms in _UNIX_SECONDS:
-            detail = f"{what}: time {leaf.at_unix_ms} is in 1970; give milliseconds, not seconds"
-            raise error_from(ErrorCode.INVALID_OPTION, detail)
+    refuse_seconds(what, gate.condition)
     if gate.queue:
         check_name("queue", gate.queue)
     if Drained(gate.queue) in leaves(gate.condition):
@@ -120,6 +128,9 @@ def check_gate(gate: Gate) -> None:
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if gate.hold_returned and gate.rearm != "empty":
         detail = f"{what}: hold_returned needs rearm 'empty'; other gates hold back every job"
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
+    if gate.admit_late and gate.rearm != "empty":
+        detail = f"{what}: admit_late needs rearm 'empty'; other gates admit every job while open"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     if len(gate.note) > NOTE_CHARS_MAX:
         detail = f"{what}: a note of {len(gate.note)} characters; {NOTE_CHARS_MAX} are allowed"

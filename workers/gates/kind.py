@@ -79,7 +79,7 @@ class GateKind(Kind[Gate]):
 
     async def _check_storable(self, gate: Gate) -> None:
         space, parts = self._places.space, leaves(gate.condition)
-        if gate.hold_returned or any(map(is_new, parts)):
+        if gate.hold_returned or gate.admit_late or any(map(is_new, parts)):
             await Features(self._client, space).require(Feature.CONDITIONS, f"gate {gate.name!r}")
             await check_pipelines_exist(self._client, space, parts)
 
@@ -87,13 +87,12 @@ class GateKind(Kind[Gate]):
         self, old: Gate | None, before: GateState | None, gate: Gate, by: str
     ) -> list[TxnOp]:
         places, now_unix_ms = self._places, self._timer.now_unix_ms()
-        state = GateState(False, now_unix_ms, (), openings=before.openings if before else 0)
+        state = self._state(old, before or GateState(False, now_unix_ms), gate, now_unix_ms)
         gone: list[TxnOp] = [ops.delete(places.signals(gate.name), prefix=True)]
         if old is not None and before is not None and self._keeps(old, before, gate):
             named = signal_names_of(gate.condition)
             unused = (name for name in signal_names_of(old.condition) if name not in named)
             gone = [ops.delete(places.signals(gate.name) + name.encode()) for name in unused]
-            state = before if old.condition == gate.condition else state
         note = GateEvent(
             now_unix_ms, "set", (f"by {by}",) if by else (), await user_of(self._client)
         )
@@ -103,9 +102,20 @@ class GateKind(Kind[Gate]):
             *gone,
             noting(places, gate.name, note),
         ]
-        if gate.queue and not state.is_open:
+        if gate.queue and not state.is_open_to_all:
             steps.append(ops.put(places.shut(gate), gate.note))
         return [*steps, *await forgetting(self._client, places, gate.name)]
+
+    def _state(self, old: Gate | None, state: GateState, gate: Gate, now_unix_ms: int) -> GateState:
+        """Return the state of a gate that is redefined; only a reset takes a release back."""
+        released = 0
+        if old is not None:
+            if (old.queue, old.rearm) == (gate.queue, gate.rearm):
+                released = state.batch_revision if self._keep is not False or old == gate else 0
+            is_kept = self._keeps(old, state, gate) and old.condition == gate.condition
+            if is_kept and released == state.batch_revision:
+                return state
+        return GateState(False, now_unix_ms, openings=state.openings, batch_revision=released)
 
     def _keeps(self, old: Gate, state: GateState, gate: Gate) -> bool:
         if self._keep is None:  # an approval was given for this condition and this queue

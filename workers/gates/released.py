@@ -1,28 +1,29 @@
-"""Jobs that a batch gate has released, and that come back to their queue after it has closed.
+"""The jobs that a batch gate has released, and how they pass while its queue is closed to others.
 
-A batch gate closes only when all jobs of its batch have been claimed. So a waiting job that was
-claimed before belongs to an earlier batch: it was prefetched and returned, lost with its worker, or
-is due for a retry. Such a job passes the closed gate. Workers cannot claim from a closed queue in
-order, so the steward writes an entry for each, and workers claim them one by one like left jobs.
+Released are the members of a batch, which were in line at the revision at which the gate found its
+condition true, and jobs that were claimed before: prefetched and returned, lost with their worker,
+or due for a retry. Workers cannot claim from a closed queue in order, so the steward writes an
+entry for each released job that is ready, and workers claim those like left jobs.
 """
 
 import itertools
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Sequence
 from contextlib import aclosing
 
 from attrs import frozen
 
 from coord.client import ops
+from coord.client.tasks import first_of
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, RangeReply, TxnOp
-from coord.recipes.parts.interfaces import KeyStore, next_batch
+from coord.protocol.requests import Compare, TxnOp
+from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.workers.gates.gate import Gate, GatePlaces, GateState, decode
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import PRIORITY_MAX, Job, decode_job, enqueued_revision
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.order import dead_heads, order_limit
-from coord.workers.jobs.transitions import IN_READY, Move, unchanged_since
+from coord.workers.jobs.transitions import IN_READY, Move, in_line_since, unchanged_since
 from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import Tenure, make_moves
 
@@ -30,16 +31,41 @@ PAGE_JOBS = 256
 FIRST_PAGE_JOBS = 4  # the first job usually decides
 EVERY_REVISION = 2**63
 _GATE = b"gate-"
+_Span = tuple[bytes, bytes]
+_Pages = AsyncGenerator[tuple[list[Job], int], None]
 
 
-def is_released(kv: KeyValue, job: Job) -> bool:
+def is_returned(kv: KeyValue, job: Job) -> bool:
     """Tell whether a waiting job with the key `kv` was claimed since its enqueuing or replay."""
     return kv.claims > 0 or job.was_claimed or job.was_started
 
 
-def lets_released_pass(gate: Gate, state: GateState) -> bool:
-    """Tell whether a gate lets released jobs pass while it is closed."""
-    return gate.rearm == "empty" and not gate.hold_returned and state.openings > 0
+@frozen
+class Release:
+    """Which jobs pass one thing that closes their queue; by default, none.
+
+    Attributes:
+        batch_revision: those that are in line since this revision, or longer.
+        returned: whether those that were claimed before do.
+    """
+
+    batch_revision: int = 0
+    returned: bool = False
+
+    @classmethod
+    def of(cls, gate: Gate, state: GateState) -> "Release":
+        """Return what a gate has released."""
+        if gate.rearm != "empty":
+            return cls()
+        return cls(state.batch_revision, not gate.hold_returned and state.openings > 0)
+
+    def covers(self, kv: KeyValue, job: Job) -> bool:
+        """Tell whether a job in line with the key `kv` passes."""
+        return self.covers_returned(kv, job) or in_line_since(kv, job) <= self.batch_revision
+
+    def covers_returned(self, kv: KeyValue, job: Job) -> bool:
+        """Tell whether a waiting job passes because it was claimed before."""
+        return self.returned and is_returned(kv, job)
 
 
 @frozen
@@ -49,10 +75,12 @@ class Access:
     Attributes:
         revision: when this was read.
         enqueued_before: only jobs enqueued before this revision may; 0 for none at all.
+        releases: one for each thing that closes the queue.
     """
 
     revision: int
     enqueued_before: int
+    releases: tuple[Release, ...] = ()
 
     @property
     def is_open(self) -> bool:
@@ -61,58 +89,89 @@ class Access:
 
     def lets_start(self, kv: KeyValue, job: Job) -> bool:
         """Tell whether a waiting job with the key `kv` may start."""
-        return self.is_open or (self.enqueued_before > 0 and is_released(kv, job))
+        return self.enqueued_before > 0 and all(each.covers(kv, job) for each in self.releases)
 
 
 async def read_access(client: KeyStore, places: Places, queue: str) -> Access:
     """Return which jobs of a queue may start; it holds until a key under `shut` changes."""
     shut = places.queue(queue).shut
     reply = await client.get(shut, prefix=True)
-    for kv in reply.kvs:
-        if not await is_passable(client, places, kv.key.removeprefix(shut)):
-            return Access(reply.revision, 0)
-    since = min((kv.create_revision for kv in reply.kvs), default=EVERY_REVISION)
-    return Access(reply.revision, since)
+    releases = [await read_release(client, places, kv.key.removeprefix(shut)) for kv in reply.kvs]
+    if Release() in releases:
+        return Access(reply.revision, 0)
+    since = min((kv.mod_revision for kv in reply.kvs), default=EVERY_REVISION)
+    return Access(reply.revision, since, tuple(releases))
 
 
-async def is_passable(client: KeyStore, places: Places, reason: bytes) -> bool:
-    """Tell whether released jobs pass what closes a queue, named as under `shut`."""
+async def read_release(client: KeyStore, places: Places, reason: bytes) -> Release:
+    """Return which jobs pass what closes a queue, named as under `shut`."""
     if not reason.startswith(_GATE):
-        return False
+        return Release()
     gates, name = GatePlaces(places), reason.removeprefix(_GATE).decode(errors="replace")
     spec, kept = await read_keys(client, [gates.spec(name), gates.state(name)])
     gate = decode(spec.value, Gate) if spec else None
     state = decode(kept.value, GateState) if kept else None
-    return gate is not None and state is not None and lets_released_pass(gate, state)
+    return Release.of(gate, state) if gate and state else Release()
 
 
 # --- for the steward ------------------------------------------------------------------------------
 
 
-async def held_back(
+def held_back(
     client: KeyStore, places: Places, gate: Gate, state: GateState, revision: int = 0
-) -> AsyncGenerator[tuple[list[Job], int], None]:
+) -> _Pages:
     """Yield page by page the waiting jobs that need a batch gate to be open, and how many do not.
 
     Released jobs do not, as they pass anyway. Nor do jobs behind a dead one of their order key:
     they cannot start until somebody replays that. The jobs are read at `revision`; 0 for now.
     """
-    at, may_pass = places.queue(gate.queue), lets_released_pass(gate, state)
+    at, release = places.queue(gate.queue), Release.of(gate, state)
+    spans = [(place, ops.prefix_end(place)) for place in (at.ready, at.parked)]
+    return _unblocked(client, places, spans, lambda kv, job: not release.covers(kv, job), revision)
+
+
+async def is_held_back(
+    client: KeyStore, places: Places, gate: Gate, state: GateState, revision: int
+) -> bool:
+    """Tell whether `held_back` has any job."""
+    return await _has_any(held_back(client, places, gate, state, revision))
+
+
+async def has_members(client: KeyStore, places: Places, gate: Gate, state: GateState) -> bool:
+    """Tell whether a member of a batch has yet to be claimed, and is not behind a dead job."""
+    at, release = places.queue(gate.queue), Release.of(gate, state)
+
+    def is_member(kv: KeyValue, job: Job) -> bool:
+        return release.covers(kv, job) and not release.covers_returned(kv, job)
+
+    while True:
+        with UntilCompacted():
+            spans, revision = await _spans(client, (at.ready, at.parked), state.batch_revision + 1)
+            return await _has_any(_unblocked(client, places, spans, is_member, revision))
+
+
+async def _unblocked(
+    client: KeyStore,
+    places: Places,
+    spans: Sequence[_Span],
+    is_wanted: Callable[[KeyValue, Job], bool],
+    revision: int,
+) -> _Pages:
+    """Yield the wanted jobs that are not behind a dead one, and the number of all others."""
     is_blocked = {"": False}
-    for place in (at.ready, at.parked):
-        async for kvs in _pages(client, place, ops.prefix_end(place), FIRST_PAGE_JOBS, revision):
+    for start, end in spans:
+        async for kvs in _pages(client, start, end, FIRST_PAGE_JOBS, revision):
             jobs = ((kv, decode_job(kv.value) or Job("")) for kv in kvs)
-            new = [job for kv, job in jobs if not (may_pass and is_released(kv, job))]
-            keys = set(map(order_limit, new)) - is_blocked.keys()
+            wanted = [job for kv, job in jobs if is_wanted(kv, job)]
+            keys = set(map(order_limit, wanted)) - is_blocked.keys()
             blocked = await dead_heads(client, places, keys)
             is_blocked.update({key: key in blocked for key in keys})
-            counted = [job for job in new if not is_blocked[order_limit(job)]]
+            counted = [job for job in wanted if not is_blocked[order_limit(job)]]
             yield counted, len(kvs) - len(counted)
 
 
-async def is_held_back(client: KeyStore, places: Places, gate: Gate, state: GateState) -> bool:
-    """Tell whether `held_back` has any job."""
-    async with aclosing(held_back(client, places, gate, state)) as pages:
+async def _has_any(pages: _Pages) -> bool:
+    async with aclosing(pages):
         async for jobs, _ in pages:
             if jobs:
                 return True
@@ -125,48 +184,59 @@ def nothing_arrived(places: Places, queue: str, revision: int) -> list[Compare]:
     return [unchanged_since(place, revision) for place in (at.ready, at.parked)]
 
 
-async def pass_released(term: Tenure, queue: str, closed_revision: int) -> None:
-    """Write an entry for each released job that is ready in a closed queue, until cancelled.
+async def pass_released(term: Tenure, queue: str) -> None:
+    """Write an entry for each released job that is ready in a closed queue, until cancelled."""
+    client, shut = term.client, term.places.queue(queue).shut
+    while True:
+        access = await read_access(client, term.places, queue)
+        async with client.watch(shut, prefix=True, start_revision=access.revision + 1) as watch:
+            passing = [_pass(term, queue, access)] if access.releases else []
+            await first_of(next_batch(watch), *passing)
 
-    Args:
-        term: the current term of the steward.
-        queue: the name of the queue.
-        closed_revision: a revision since which it is closed.
-    """
+
+async def _pass(term: Tenure, queue: str, access: Access) -> None:
     client, ready = term.client, term.places.queue(queue).ready
-    starts = [ready + b"%d" % rank for rank in range(PRIORITY_MAX + 1)]
-    spans = [(start, start + b"%016x" % closed_revision) for start in starts]
-    counting = [ops.get(start, range_end=end, count_only=True) for start, end in spans]
-    reply = await client.txn(success=counting)
-    for (start, end), counted in zip(spans, reply.replies, strict=True):
-        assert isinstance(counted, RangeReply)
-        if counted.count:
-            async for kvs in _pages(client, start, end, PAGE_JOBS):
-                await _write_entries(term, queue, kvs)
-    after = reply.revision + 1
+    spans, revision = await _spans(client, [ready], access.enqueued_before)
+    for start, end in spans:
+        async for kvs in _pages(client, start, end, PAGE_JOBS):
+            await _write_entries(term, queue, access, kvs)
+    after = revision + 1
     async with client.watch(ready, prefix=True, start_revision=after, no_delete=True) as watch:
         while True:
             arrived = {event.kv.key: event.kv for event in (await next_batch(watch)).events}
             older = (
                 kv
                 for key, kv in arrived.items()
-                if enqueued_revision(key.removeprefix(ready)) < closed_revision
+                if enqueued_revision(key.removeprefix(ready)) < access.enqueued_before
             )
-            await _write_entries(term, queue, older)
+            await _write_entries(term, queue, access, older)
 
 
-async def _write_entries(term: Tenure, queue: str, kvs: Iterable[KeyValue]) -> None:
+async def _write_entries(term: Tenure, queue: str, access: Access, kvs: Iterable[KeyValue]) -> None:
     at = term.places.queue(queue)
+    left = at.left(RELEASED.kind)
     entries = (
-        ops.put(at.left(RELEASED.kind) + kv.key.removeprefix(at.ready), IN_READY)
+        ops.txn([ops.exists(kv.key)], [ops.put(left + kv.key.removeprefix(at.ready), IN_READY)])
         for kv in kvs
-        if (job := decode_job(kv.value)) is not None and is_released(kv, job)
+        if access.lets_start(kv, decode_job(kv.value) or Job(""))
     )
     # Without a value, so that nobody takes it for a function that no worker knows.
     announced = at.wanted + RELEASED.kind.encode()
     announcing: TxnOp = ops.txn([ops.missing(announced)], [ops.put(announced)])
     while some := tuple(itertools.islice(entries, PAGE_JOBS)):
         await make_moves(term, [Move((), (*some, announcing))])
+
+
+async def _spans(
+    client: KeyStore, prefixes: Sequence[bytes], enqueued_before: int
+) -> tuple[list[_Span], int]:
+    """Return the ranges that have jobs enqueued before a revision, and when they were read."""
+    starts = [prefix + b"%d" % rank for prefix in prefixes for rank in range(PRIORITY_MAX + 1)]
+    spans = [(start, start + b"%016x" % enqueued_before) for start in starts]
+    counting = [ops.get(start, range_end=end, count_only=True) for start, end in spans]
+    reply = await client.txn(success=counting)
+    counted = zip(spans, range_replies(reply), strict=True)
+    return [span for span, each in counted if each.count], reply.revision
 
 
 async def _pages(

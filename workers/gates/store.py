@@ -1,7 +1,8 @@
 """GateStore: the operations on gates for programs.
 
 Every change is one transaction. If its answer is lost, the call raises MaybeDone. Repeating it does
-no harm, except that `open` and `shut` are then recorded twice.
+no harm, except that `open` and `shut` are then recorded twice, and that a signal which a batch
+has used up in between counts for the next one.
 """
 
 from datetime import timedelta

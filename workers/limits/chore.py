@@ -312,7 +312,8 @@ class _Round:
         moves: dict[Ticket, Move] = {}
         for ticket, (job_id, kv, job) in jobs.items():
             queue = job_id.queue
-            if not self._access.of(queue).lets_start(kv, job):
+            access = self._access.of(queue)
+            if not access.lets_start(kv, job):
                 self._backlog.withhold(ticket, job.limits)
             elif not self._backlog.is_first(ticket, job.limits):
                 self._backlog.add(ticket, job.limits)
@@ -320,7 +321,8 @@ class _Round:
                 self._backlog.put_back(ticket, chosen[ticket])
                 repairs.append(_under_queue_limit(places, job_id, kv, job))
             elif self._occupy(ticket, chosen[ticket], job.limits):
-                admit = partial(admit_if, places, job_id, kv, job, unchanged(job.limits, queue))
+                guards = unchanged(job.limits, queue)
+                admit = partial(admit_if, places, job_id, kv, job, guards, gated=not access.is_open)
                 if self._metering.is_on and has_rate(job.limits):
                     with suppress(Misuse):  # a job of the maximum size has no room for the mark
                         moves[ticket] = admit(metered=True)
@@ -401,7 +403,10 @@ class _Round:
             limits = (*limits, queue_limit(queue))
         rules = (each for limit in limits for each in self._usage.revisions(limit).items())
         key = self._term.places.rule
-        return (self._fence, *(ops.modified(key(name), "==", revision) for name, revision in rules))
+        guards = [ops.modified(key(name), "==", revision) for name, revision in rules]
+        if queue and self._access.of(queue).is_open:  # or the job would drop out of a new batch
+            guards.append(ops.missing(self._term.places.queue(queue).shut, prefix=True))
+        return (self._fence, *guards)
 
     def _buckets(self, refilled: list[str]) -> list[Move]:
         """Spend the tokens of this round; return moves that store buckets or delete full ones."""

@@ -6,7 +6,7 @@ import msgspec
 
 from coord.workers.errors import UnknownGate, UnknownJob, UnknownPipeline
 from coord.workers.gates.conditions import time_text
-from coord.workers.gates.released import is_passable, is_released
+from coord.workers.gates.released import read_release
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.job import JobId
@@ -162,10 +162,15 @@ async def order_reason(site: Site, found: Found) -> Reason | None:
 
 async def closed_by(site: Site, found: Found, shut: dict[str, str]) -> dict[str, str]:
     """Return those of the reasons why its queue is closed (`shut`) that hold a job back."""
-    if found.job is None or not is_released(found.kv, found.job):
+    if found.job is None:
         return shut
-    passed = {why for why in shut if await is_passable(site.client, site.places, why.encode())}
-    return {why: said for why, said in shut.items() if why not in passed}
+    closed = {}
+    for why, note in shut.items():
+        release = await read_release(site.client, site.places, why.encode())
+        passes = release.covers_returned if found.state is State.LATER else release.covers
+        if not passes(found.kv, found.job):
+            closed[why] = note
+    return closed
 
 
 def _limit(standing: LimitStatus) -> Reason:

@@ -18,7 +18,7 @@ from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Compare, PutReply, RangeReply, TxnOp
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.workers.gates.condition_reads import check_pipelines_exist
-from coord.workers.gates.conditions import with_fixed_times
+from coord.workers.gates.conditions import refuse_seconds, with_fixed_times
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import Places
@@ -74,7 +74,10 @@ async def check_gates(client: KeyStore, places: Places, pipeline: Pipeline) -> N
     Raises:
         Refused: a worker of an older version is running, which could not read the pipeline.
         UnknownPipeline: a gate waits for the id of a pipeline that does not exist.
+        Misuse: a gate has a time in seconds.
     """
+    for stage in pipeline.stages:
+        refuse_seconds(f"stage {stage.name!r}", stage.gate)
     if any(call.order for stage in pipeline.stages for call in stage.calls):
         await Features(client, places).require(Feature.ORDER, "a job with an order key")
     if leaves := pipeline.store_leaves:

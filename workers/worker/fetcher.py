@@ -82,6 +82,8 @@ class QueueFetcher:
         offered: Callable[[], int],
         known: Callable[[], KnownFunctions] = KnownFunctions,
         room_for_left: Callable[[], int] = int,
+        is_outranked: Callable[[], bool] = bool,
+        on_drained: Callable[[], object] = int,
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -95,6 +97,8 @@ class QueueFetcher:
             offered: returns how many slots to offer while waiting in line.
             known: returns the job functions that the worker can run.
             room_for_left: returns how many jobs left by other workers may be claimed.
+            is_outranked: tells whether a queue that comes before this one may have jobs.
+            on_drained: called when no more jobs that a gate has released are found.
         """
         self.queue = queue
         self.is_waiting = False
@@ -120,6 +124,7 @@ class QueueFetcher:
         self.left = LeftJobs(
             client, session, places, queue, worker,
             known=known, room=room_for_left, expected=self._expected,
+            is_outranked=is_outranked, on_drained=on_drained,
         )  # fmt: skip
         self._line = IdleLine(
             client,
@@ -375,7 +380,19 @@ class Fetcher:
             self._offered,
             self._functions,
             self._room_for_left,
+            partial(self._is_outranked, queue),
+            self._on_drained,
         )
+
+    def _is_outranked(self, queue: str) -> bool:
+        own = self._ranks.get(queue, 0)
+        earlier = (self._sources[each] for each, rank in self._ranks.items() if rank < own)
+        have_jobs = (source.left.has_released or not source.is_waiting for source in earlier)
+        return not self._settings.fair and any(have_jobs)
+
+    def _on_drained(self) -> None:
+        self.on_capacity()
+        self._wake()
 
     def open(self, group: asyncio.TaskGroup) -> None:
         """Start; all waiting is done in tasks of this group."""
@@ -501,7 +518,9 @@ class Fetcher:
         ]
         first = 0
         if not self._settings.fair:
-            first = min((self._ranks[source.queue] for source in active), default=0)
+            releasing = (queue for queue in self._ranks if self._sources[queue].left.has_released)
+            queues = (*(source.queue for source in active), *releasing)
+            first = min((self._ranks[queue] for queue in queues), default=0)
             active = [source for source in active if self._ranks[source.queue] == first]
         self._turns[first] += 1
         # Each queue with a share is an operation of the transaction.
@@ -542,6 +561,7 @@ class Fetcher:
             waiting = join(self._group, self._wait_for(source))
             if waiting is not None:
                 self._waits[source] = waiting
+                self.on_capacity()  # it no longer outranks later queues
                 waiting.add_done_callback(partial(self._over, source))
         if self._free() <= 0 and self._full is None:
             # Most jobs end soon. Leaving the line at once would then cost transactions for nothing.

@@ -20,26 +20,27 @@ from coord.client.shield import outlasting
 from coord.client.tasks import join
 from coord.errors import MaybeDone, Unavailable
 from coord.old_names.renamed import add_old_names
+from coord.protocol.limits import REPLY_BYTES_MAX
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Compare, RangeReply
+from coord.protocol.requests import Compare, RangeReply, TxnOp
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.idle import IdleLine, Listen
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
-from coord.workers.gates.released import read_access
+from coord.workers.gates.released import EVERY_REVISION, Access, read_access
 from coord.workers.jobs.functions import RELEASED, KnownFunctions, Wanted, decode_wanted, wanted_by
-from coord.workers.jobs.job import JobId, decode_job
+from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.transitions import (
-    IN_READY,
     LIMITED,
     Move,
     line_up,
     retract_left,
     unchanged_since,
 )
+from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.worker.held_job import HeldJob, Leave, Verdict, dead_letter
 from coord.workers.worker_registry import WorkerFunctions, knowing_workers
 
@@ -124,6 +125,8 @@ class LeftJobs:
         expected: set[bytes],
         guards: Sequence[Compare] | None = None,
         opening: Listen | None = None,
+        is_outranked: Callable[[], bool] = bool,
+        on_drained: Callable[[], object] = int,
     ) -> None:
         """Prepare; nothing is sent.
 
@@ -138,6 +141,8 @@ class LeftJobs:
             expected: the keys of jobs that are being claimed; kept up to date here.
             guards: conditions for every claim; by default, that the queue is open to such jobs.
             opening: waits until those conditions may hold.
+            is_outranked: tells whether released jobs must wait for those of an earlier queue.
+            on_drained: called when `has_released` has become false.
         """
         self._client = client
         self._session = session
@@ -148,6 +153,12 @@ class LeftJobs:
         self._own_opening = opening
         self._guards = (unchanged_since(at.shut, 0),) if guards is None else tuple(guards)
         """That nothing has closed the queue since it was last found open to released jobs."""
+        self._access = Access(0, EVERY_REVISION)
+        """Which jobs may start for as long as the guards hold."""
+        self._is_outranked = is_outranked
+        self._on_drained = on_drained
+        self.has_released = False
+        """Whether the last claim of released jobs has found some, so that there may be more."""
         self._known = known
         self._room = room
         self._expected = expected
@@ -175,6 +186,7 @@ class LeftJobs:
         finally:
             self._group = None
             self._lines.clear()
+            self._drained(RELEASED)
 
     async def quiet(self) -> None:
         """Wait until all that was being claimed when `follow` ended has been passed on."""
@@ -195,22 +207,38 @@ class LeftJobs:
         for key in self._lines.keys() - self._wanted.keys.keys():
             if (line := self._lines.pop(key)) is not None:
                 line.cancel()
+            if key == self._at.wanted + RELEASED.kind.encode():
+                self._drained(RELEASED)
+
+    def _drained(self, wanted: Wanted) -> None:
+        if wanted is RELEASED and self.has_released:
+            self.has_released = False
+            self._on_drained()
 
     async def _wait_for(self, wanted: Wanted) -> None:
         """Claim jobs of one kind, again and again."""
         at, kind = self._at, wanted.kind
         taken = at.taken(kind) + self._worker.encode() + b"/"
         claimer = Claimer(self._client, self._session, at.left(kind), taken, lambda: self._guards)
+
+        def room() -> int:
+            return 0 if wanted is RELEASED and self._is_outranked() else self._room()
+
+        def entering() -> list[TxnOp]:
+            self._drained(wanted)
+            return []
+
         line = IdleLine(
             self._client,
             claimer,
             at.idle_for(kind),
             self._worker.encode(),
             self._own_opening or self._opening,
-            room=self._room,
+            room=room,
+            entering=entering,
         )
         while True:
-            while self._room() <= 0:
+            while room() <= 0:
                 self.has_room.clear()
                 await self.has_room.wait()
             try:
@@ -222,6 +250,7 @@ class LeftJobs:
                 log.warning("cannot claim", worker=self._worker, error=str(error))
                 await asyncio.sleep(RETRY_S)
             else:
+                self.has_released |= wanted is RELEASED and bool(entries)
                 # Jobs that are claimed now must be passed on, even if this task is cancelled.
                 self._taking[kind] = asyncio.ensure_future(self._take_all(wanted, entries))
                 await outlasting(self._taking[kind])
@@ -229,9 +258,10 @@ class LeftJobs:
                     claimer.let_go(entry.key)
 
     async def _opening(self) -> None:
-        """Return when the queue is open to jobs that were claimed before, or may be."""
+        """Return when the queue is open to released jobs, or may be."""
         access = await read_access(self._client, self._places, self._queue)
         if access.enqueued_before:
+            self._access = access
             self._guards = (unchanged_since(self._at.shut, access.revision),)
             return
         shut, start = self._at.shut, access.revision + 1
@@ -246,42 +276,70 @@ class LeftJobs:
 
     async def _take_all(self, wanted: Wanted, entries: Sequence[KeyValue]) -> None:
         with suppress(SessionLost):  # the next claim raises it, if there is one
+            if wanted is RELEASED:
+                await self._take_released(entries)
+                return
             for entry in entries:
-                await self._take_one(wanted, entry)
+                if entry.value == LIMITED:
+                    await self._line_up(entry)
+                else:
+                    await self._claim(wanted, [entry], self._at.parked, self._guards)
 
-    async def _take_one(self, wanted: Wanted, entry: KeyValue) -> None:
-        """Claim the job that an entry stands for; if it no longer waits, delete the entry."""
-        if entry.value == LIMITED:
-            return await self._line_up(entry)
-        item = entry.key.rpartition(b"/")[2]
-        held = self._at.held_by(self._worker) + item
-        self._expected.add(held)
+    async def _take_released(self, entries: Sequence[KeyValue]) -> None:
+        """Claim the jobs that are still released: an entry may be older than a gate's change."""
+        access, guards, ready = self._access, self._guards, self._at.ready
+        keys = [ready + _item(entry) for entry in entries]
+        found = await self._retried(lambda: read_keys(self._client, keys))
+        released, stale, largest = [], [], 1
+        for entry, kv in zip(entries, found, strict=True):
+            if kv is not None and access.lets_start(kv, decode_job(kv.value) or Job("")):
+                released.append((entry, ops.modified(kv.key, "==", kv.mod_revision)))
+                largest = max(largest, len(kv.value))
+            else:
+                stale.append(entry)
+        count = max(1, REPLY_BYTES_MAX // (4 * largest))  # the reply has each job twice
+        for first in range(0, len(released), count):
+            some, unchanged = zip(*released[first : first + count], strict=True)
+            await self._claim(RELEASED, some, ready, (*guards, *unchanged))
+        if stale:
+            deletes = [ops.delete(entry.key) for entry in stale]
+            if not (await self._retried(lambda: self._client.txn(guards, deletes))).succeeded:
+                await self._give_back(stale)
+
+    async def _claim(
+        self, wanted: Wanted, entries: Sequence[KeyValue], place: bytes, guards: Sequence[Compare]
+    ) -> None:
+        """Claim the jobs that entries stand for; delete the entries of those that have left."""
+        assert self._take is not None
+        own, lease = self._at.held_by(self._worker), self._session.lease
+        held = {item: own + item for item in map(_item, entries)}
+        reads = [ops.get(key) for key in held.values()]
+        steps: list[TxnOp] = [ops.claim(place + item, key, lease) for item, key in held.items()]
+        # A new steward may have written an entry again, which this worker could not claim twice.
+        steps += [ops.delete(self._at.left(wanted.kind) + item) for item in held]
+        missed = []
+        self._expected.update(held.values())
         try:
-            await self._claim(wanted, entry, item, held)
+            reply = await self._retried(lambda: self._client.txn(guards, [*steps, *reads], reads))
+            for entry, job in zip(entries, map(only, reply.replies[-len(reads) :]), strict=True):
+                if job is not None and job.lease == lease:
+                    self._take(job, wanted, entry.key)
+                else:
+                    missed.append(entry)
         finally:
-            self._expected.discard(held)
+            self._expected.difference_update(held.values())
+        if not reply.succeeded:  # the queue or a job has changed in the meantime
+            await self._give_back(missed)
+        elif deletes := [ops.delete(entry.key) for entry in missed]:
+            await self._retried(lambda: self._client.txn(success=deletes))
 
-    async def _claim(self, wanted: Wanted, entry: KeyValue, item: bytes, held: bytes) -> None:
-        place = self._at.ready if entry.value == IN_READY else self._at.parked
-        claim, look = ops.claim(place + item, held, self._session.lease), ops.get(held)
-        reply = await self._retried(
-            lambda: self._client.txn(self._guards, success=[claim, look], failure=[look])
-        )
-        found = reply.replies[-1]
-        assert isinstance(found, RangeReply)
-        job = only(found)
-        if job is not None and job.lease == self._session.lease:
-            assert self._take is not None
-            self._take(job, wanted, entry.key)
-        elif reply.succeeded:
-            await self._retried(lambda: self._client.txn(success=[ops.delete(entry.key)]))
-        else:  # the queue was closed in the meantime
-            token = entry.create_revision
-            await self._retried(lambda: self._client.give_back(entry.key, token))
+    async def _give_back(self, entries: Sequence[KeyValue]) -> None:
+        for entry in entries:
+            await self._retried(partial(self._client.give_back, entry.key, entry.create_revision))
 
     async def _line_up(self, entry: KeyValue) -> None:
         """Let a job wait for its limits now that a worker can run it."""
-        item = entry.key.rpartition(b"/")[2]
+        item = _item(entry)
         job_id = JobId(self._queue, item.decode())
         looks = [ops.get(entry.key), ops.get(self._at.parked + item)]
         while True:
@@ -309,6 +367,10 @@ class LeftJobs:
                 log.warning("cannot read left jobs", worker=self._worker, error=str(error))
                 await asyncio.sleep(RETRY_S)
         raise SessionLost
+
+
+def _item(entry: KeyValue) -> bytes:
+    return entry.key.rpartition(b"/")[2]
 
 
 add_old_names(__name__)

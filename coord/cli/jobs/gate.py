@@ -46,13 +46,17 @@ def gate() -> None:
     type=click.Choice(["never", "empty", "unmet"]),
     default="never",
     show_default=True,
-    help="Shut the gate again: once the queue is empty (empty), or once the condition is "
-    "false (unmet).",
+    help="Shut the gate again: after each batch (empty), or once the condition is false (unmet).",
 )
 @click.option(
     "--hold-returned",
     is_flag=True,
     help="With --rearm empty: retries and other returned jobs wait for the next batch.",
+)
+@click.option(
+    "--admit-late",
+    is_flag=True,
+    help="With --rearm empty: jobs that arrive while the gate is open join the batch.",
 )
 @click.option("--note", default="", help="A comment.")
 @click.option("--by", default="", help="Name to record.")
@@ -64,6 +68,7 @@ async def set_(
     queue: str,
     rearm: Literal["never", "empty", "unmet"],
     hold_returned: bool,
+    admit_late: bool,
     note: str,
     by: str,
     **condition: Any,
@@ -81,7 +86,7 @@ async def set_(
     """
     now_unix_ms = store.site.timer.now_unix_ms()
     opens = condition_of(now_unix_ms, **condition)
-    await _gates(store).set(Gate(name, opens, queue, rearm, note, hold_returned), by)
+    await _gates(store).set(Gate(name, opens, queue, rearm, note, hold_returned, admit_late), by)
     click.echo(f"gate {name} is set")
 
 

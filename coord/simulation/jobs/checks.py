@@ -18,8 +18,8 @@ from coord.simulation.jobs.play import Play
 from coord.simulation.jobs.schedule_programs import START_UNIX_MS
 from coord.simulation.recipes.hold_checks import Told
 from coord.simulation.recipes.key_history import lives
-from coord.workers.gates.gate import Gate, decode
-from coord.workers.jobs.job import JobId, decode_job, encode_ending
+from coord.workers.gates.gate import Gate, GateState, decode
+from coord.workers.jobs.job import JobId, decode_job, encode_ending, enqueued_revision
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.rule import Rule, decode_rule
@@ -39,6 +39,7 @@ class JobLog:
         self._shut: dict[str, set[bytes]] = defaultdict(set)
         self._batch_gates: set[bytes] = set()
         """The gates that let jobs pass which were claimed before, named as under `shut`."""
+        self._batch_revisions: dict[bytes, int] = {}
         self._made: dict[str, JobId] = {}
         self._rates: dict[str, _Rate] = {}
 
@@ -116,7 +117,12 @@ class JobLog:
         if job is None:
             raise Violation(f"{kv} is no job")
         self.counts["claims only to be buried"] += job.tries + kv.claims > job.attempts_max
-        shut = self._shut[queue]
+        enqueued = enqueued_revision(spot.job.item.encode())
+        shut = {
+            key
+            for key in self._shut[queue]
+            if self._batch_revisions.get(key.rpartition(b"/")[2], 0) < enqueued
+        }
         if len(self.rules.jobs[spot.job].holders) > 1 and shut:
             self.counts["claims of released jobs from a closed queue"] += 1
             shut = {key for key in shut if key.rpartition(b"/")[2] not in self._batch_gates}
@@ -134,6 +140,9 @@ class JobLog:
                 gate, reason = decode(event.kv.value, Gate), b"gate-" + name.encode()
                 passes = gate is not None and gate.rearm == "empty" and not gate.hold_returned
                 (self._batch_gates.add if passes else self._batch_gates.discard)(reason)
+            case ["gate", "now", name, "state"]:
+                state = decode(event.kv.value, GateState) or GateState(False, 0)
+                self._batch_revisions[b"gate-" + name.encode()] = state.batch_revision
             case ["limit", limit, "rule"]:
                 self._rates.pop(limit, None)
                 rule = decode_rule(event.kv.value) if is_put else None

@@ -274,7 +274,7 @@ async def test_explained_when_open_it_tells_what_would_shut_it(
 ) -> None:
     world = _World()
     async with world.steward():
-        await world.gates.set(Gate("g", QueueSize("q", 1), queue="q", rearm=rearm))
+        await world.gates.set(Gate("g", QueueSize("q", 1), "q", rearm, admit_late=rearm == "empty"))
         await world.put("q")
         if by_hand:
             await world.gates.open("g")

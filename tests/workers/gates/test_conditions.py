@@ -12,13 +12,17 @@ from coord.workers import (
     Gate,
     Kit,
     Limit,
+    Pipeline,
     PipelineDone,
     QueueSize,
     Signal,
+    Stage,
+    Time,
     Unique,
     UnknownPipeline,
     Waited,
 )
+from coord.workers.pipelines.spec import JobTemplate
 from tests.workers.pipelines.shop import Shop
 
 BATCHES = Gate("g", AnyOf((QueueSize("q", 5), Waited("q", 300_000))), "q", "empty")
@@ -134,3 +138,9 @@ def test_conditions_that_cannot_work_are_refused(shop: Shop, kit: Kit) -> None:
             shop.app.gates.set(Gate("g", condition))
     assert shop.app.gates.list() == []
     shop.app.gates.set(Gate("g", QueueSize("q", 1)))
+
+
+def test_a_stage_with_a_time_in_seconds_is_refused(shop: Shop, kit: Kit) -> None:
+    stage = Stage("s", (JobTemplate("f"),), gate=AnyOf((Signal("go"), Time(1_900_000_000))))
+    with pytest.raises(Misuse, match=r"stage 's'.*milliseconds, not seconds"):
+        shop.app.pipelines.start(Pipeline("p", (stage,)))

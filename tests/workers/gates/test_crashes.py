@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from coord.errors import MaybeDone
+from coord.recipes.errors import NotLeader
 from coord.simulation.jobs.harness.faulty_client import Fault, FaultyClient
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.simulation.jobs.harness.steward_term import new_term
@@ -32,7 +33,7 @@ async def _steward(cluster: LocalCluster, client: LocalClient) -> asyncio.Task[N
 
 
 @pytest.mark.parametrize("fault", Fault)
-@pytest.mark.parametrize("write", range(1, 2 * BATCHES + 1))
+@pytest.mark.parametrize("write", range(1, 3 * BATCHES + 1))
 @in_loop
 async def test_a_steward_that_dies_at_any_write_opens_and_shuts_as_often_as_one_that_does_not(
     write: int, fault: Fault
@@ -62,7 +63,7 @@ async def test_a_steward_that_dies_at_any_write_opens_and_shuts_as_often_as_one_
     for steward in stewards:
         steward.cancel()
     ended = await asyncio.gather(*stewards, return_exceptions=True)
-    assert all(isinstance(each, MaybeDone | asyncio.CancelledError) for each in ended)
+    assert all(isinstance(each, MaybeDone | NotLeader | asyncio.CancelledError) for each in ended)
 
 
 @in_loop

@@ -26,6 +26,7 @@ from coord.workers.gates.conditions import (
     evaluate,
 )
 from coord.workers.gates.gate import Gate, GateEvent, GateState
+from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
@@ -107,6 +108,17 @@ def test_conditions_on_waits_drained_queues_and_pipelines_are_stored_as_before()
     stored = (GOLDEN / "conditions-1.json").read_bytes().strip()
     assert msgspec.json.encode(Gate("g", AnyOf(parts))) == stored
     assert msgspec.json.decode(stored, type=Gate) == Gate("g", AnyOf(parts))
+
+
+def test_the_members_of_batches_are_stored_as_before() -> None:
+    values = (
+        Gate("g", Signal("go"), "q", "empty", admit_late=True),
+        GateState(True, 7, openings=1, batch_revision=42),
+        Job("f", in_line_revision=40),
+    )
+    stored = (GOLDEN / "batch-members-1.json").read_bytes().strip()
+    assert msgspec.json.encode(values) == stored
+    assert msgspec.json.decode(stored, type=tuple[Gate, GateState, Job]) == values
 
 
 def test_cancels_are_stored_as_before() -> None:

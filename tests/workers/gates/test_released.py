@@ -231,19 +231,21 @@ def test_an_explanation_counts_the_next_batch_also_while_it_is_far_from_full():
         assert found.state.by == ("no job of its queue waits for it",)
 
 
-def test_an_explanation_tells_that_parked_jobs_never_become_claimable_behind_the_gate():
-    app, parse, *_ = _app(limits=("disk",))
+@pytest.mark.parametrize("rearm", ["never", "empty"])
+def test_jobs_that_a_gate_keeps_parked_count_as_claimable_for_it(rearm):
+    app, parse, ran, _ = _app(limits=("disk",))
     with Kit(app) as kit:
-        app.gates.set(Gate("batch", QueueSize("parse", 1, "claimable"), queue="parse"))
-        parse.enqueue(0)
-        kit.run()
-        assert "1 parked, which no limit admits" in app.gates.explain("batch").verdict.by
+        app.gates.set(Gate("batch", QueueSize("parse", 2, "claimable"), "parse", rearm))
+        for number, expected in enumerate(([], [0, 1])):
+            parse.enqueue(number)
+            kit.run()
+            assert sorted(ran) == expected
 
 
-def test_an_explanation_tells_that_a_parked_job_keeps_the_gate_open_for_all():
+def test_an_explanation_tells_that_a_parked_job_keeps_the_gate_open_for_late_ones():
     app, parse, ran, _ = _app()
     with Kit(app) as kit:
-        app.gates.set(_batches(2))
+        app.gates.set(_batches(2, admit_late=True))
         parse.options(order="a", delay_ms=60_000).enqueue(0)
         app.enqueue_many([parse.options(order="a").call(1), parse.call(2)])
         kit.run()

@@ -212,7 +212,9 @@ async def test_a_job_whose_only_worker_was_lost_gives_its_slot_up_and_remembers_
         await _let_time_out(world)
         assert await _ready(world, "mail") == 1
         (kv,) = (await world.client.get(world.q.parked, prefix=True)).kvs
-        assert decode_job(kv.value) == Job("f", limits=("api",), tries=1, lost=1)
+        job = decode_job(kv.value)
+        assert job is not None
+        assert (job.limits, job.tries, job.lost, job.metered) == (("api",), 1, 1, False)
 
 
 @in_loop

@@ -11,7 +11,8 @@ import pytest
 from coord.recipes.parts.timer import SteadyTimer
 from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalCluster, in_loop, settle
-from coord.workers import App, Context
+from coord.workers import App, Context, Gate, QueueSize
+from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -134,6 +135,26 @@ async def test_a_pattern_has_one_place_in_the_order(
     else:
         assert set(shop.queues[:2]) == {"mail.eu", "mail.us"}
         assert shop.queues[8:] == ["a"] * 4 + ["mail.bulk"] * 4
+
+
+@pytest.mark.parametrize("gated", ["a", "b", "ab"])
+@in_loop
+async def test_the_batch_of_a_gate_keeps_the_place_of_its_queue(
+    shop: Shop, store: JobStore, gated: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coord.workers.worker.child_pool.RunTimes.ahead", lambda *_: 0)
+    gates = GateStore(store.client, store.places)
+    for queue in gated:
+        await gates.set(Gate(queue, QueueSize(queue, 12), queue, "empty"))
+    for queue in "ab" * 12:
+        await store.enqueue(queue, NOTE)
+    async with shop.worker("other", name="steward"):
+        for queue in gated:
+            await gates.wait(queue)
+        await settle()
+        async with shop.worker("a", "b"):
+            await shop.until(lambda: len(shop.ran) == 24)
+    assert shop.queues[-9:] == ["b"] * 9, shop.queues  # some may start before the batch is found
 
 
 @pytest.mark.parametrize("urgent", [1, 2, 3])

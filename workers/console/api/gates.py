@@ -30,7 +30,7 @@ class Declared(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A gate as it shall be.
 
     Attributes:
-        condition, queue, rearm, note, hold_returned: see `Gate`.
+        condition, queue, rearm, note, hold_returned, admit_late: see `Gate`.
         before: the gate this was made from, so that nobody's edit is lost; None for any.
         keep: what it was given and whether it is open, as far as `GateStore.set` can.
     """
@@ -42,6 +42,7 @@ class Declared(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     before: Gate | None = None
     keep: bool = False
     hold_returned: bool = False
+    admit_late: bool = False
 
 
 class Nothing(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -75,7 +76,9 @@ async def set_gate(request: Request) -> dict[str, Any]:
     said = await read_body(request, Declared)
     if said.before is not None and (await console.gates.explain(name)).gate != said.before:
         raise Refused(f"gate {name} was changed meanwhile; load it again")
-    gate = Gate(name, said.condition, said.queue, said.rearm, said.note, said.hold_returned)
+    gate = Gate(
+        name, said.condition, said.queue, said.rearm, said.note, said.hold_returned, said.admit_late
+    )
     await console.gates.set(gate, console.user, keep=said.keep)
     return _explained(await console.gates.explain(name))
 

@@ -28,7 +28,7 @@ const PLACES = {
 };
 const REARMS = {
   never: "stays open",
-  empty: "closes when its queue is empty",
+  empty: "closes after each batch",
   unmet: "closes when the conditions no longer hold",
 };
 
@@ -46,9 +46,10 @@ export function edit(gate = null) {
     rearm = "never",
     note = "",
     hold_returned = false,
+    admit_late = false,
   } = gate ?? {};
-  const before = gate && { name, condition, queue, rearm, note, hold_returned };
-  draft = { before, gate: structuredClone({ name, condition: asGroup(condition), queue, rearm, note, hold_returned }) };
+  const fields = { name, condition, queue, rearm, note, hold_returned, admit_late };
+  draft = { before: gate && fields, gate: structuredClone({ ...fields, condition: asGroup(condition) }) };
 }
 
 /** Discard the changes. */
@@ -63,6 +64,14 @@ export function form({ draw, refresh, go }, now = null) {
     gate[name] = event.currentTarget.value;
     draw();
   };
+  const batchOption = (name, label, choices) => {
+    if (gate.rearm !== "empty") return null;
+    const onchange = (event) => {
+      gate[name] = event.currentTarget.value === "true";
+      draw();
+    };
+    return h("label", null, label, h("select", { onchange }, options(choices, String(gate[name]))));
+  };
   const save = async (event) => {
     event.preventDefault();
     const { name, condition, ...others } = gate;
@@ -70,6 +79,7 @@ export function form({ draw, refresh, go }, now = null) {
       await post(`/api/gates/${encodeURIComponent(name)}/set`, {
         ...others,
         hold_returned: gate.rearm === "empty" && gate.hold_returned,
+        admit_late: gate.rearm === "empty" && gate.admit_late,
         condition: plain(condition),
         before,
         keep: true,
@@ -108,23 +118,11 @@ export function form({ draw, refresh, go }, now = null) {
       h("input", { value: gate.queue, oninput: set("queue"), placeholder: "none", autocomplete: "off" }),
     ),
     h("label", null, "Once open, the gate", h("select", { onchange: set("rearm") }, options(REARMS, gate.rearm))),
-    gate.rearm === "empty"
-      ? h(
-          "label",
-          null,
-          "Retries and other returned jobs",
-          h(
-            "select",
-            {
-              onchange: (event) => {
-                gate.hold_returned = event.currentTarget.value === "true";
-                draw();
-              },
-            },
-            options({ false: "pass the closed gate", true: "wait for the next batch" }, String(gate.hold_returned)),
-          ),
-        )
-      : null,
+    batchOption("hold_returned", "Retries and other returned jobs", {
+      false: "pass the closed gate",
+      true: "wait for the next batch",
+    }),
+    batchOption("admit_late", "Jobs that arrive during a batch", { false: "wait for the next batch", true: "join it" }),
     h("label", null, "Note", h("input", { value: gate.note, oninput: set("note"), autocomplete: "off" })),
     before ? h("p", { class: "quiet", role: "status" }, effect(now)) : null,
     h(

@@ -81,7 +81,7 @@ class Moment:
                 return any(map(self.holds, parts))
             case AllOf(parts):
                 return all(map(self.holds, parts))
-            case QueueSize(queue, at_least, "ready"):
+            case QueueSize(queue, at_least, place) if self._means_in_line(queue, place):
                 return len(self._in_line(queue)) >= at_least
             case QueueSize(queue, at_least, place):
                 states = _STATES.get(place) or (State(place),)
@@ -106,6 +106,10 @@ class Moment:
                 return run_ms(at_unix_ms) <= self.now_ms
             case _:
                 raise AssertionError(f"no run draws {condition}")
+
+    def _means_in_line(self, queue: str, place: str) -> bool:
+        own = self.history.gate(self.gate, self.revision) if place == "claimable" else None
+        return place == "ready" or (own is not None and own[0].queue == queue)
 
     def _in_line(self, queue: str) -> list[Stay]:
         gated, held_back = self.batch

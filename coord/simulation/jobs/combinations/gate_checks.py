@@ -3,13 +3,15 @@
 from collections import Counter
 from itertools import pairwise
 
+from attrs import evolve
+
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.conditions import PIPELINES, Moment, jobs_of, runs
 from coord.simulation.jobs.combinations.history import GATES, IN_LINE, History, Stay, Trail
 from coord.simulation.jobs.combinations.limit_checks import ahead_of
 from coord.simulation.jobs.combinations.record import Record
 from coord.workers.gates.conditions import Condition
-from coord.workers.gates.gate import Gate
+from coord.workers.gates.gate import Gate, GateState
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import (
     RUN_ENDED,
@@ -35,7 +37,11 @@ def check_gates(record: Record) -> None:
     history = record.history
     for trail in history.trails.values():
         for claim in trail.entries(State.HELD):
-            if shut := holding_back(history, trail.id.queue, claim, claim.revision - 1):
+            # A job that was left to a suitable worker has not returned: it stays in its batch.
+            before = trail.at(claim.revision - 1)
+            was_left = before is not None and before.state is State.PARKED and before.was_claimed
+            stay = evolve(claim, in_line_since=1) if was_left else claim
+            if shut := holding_back(history, trail.id.queue, stay, claim.revision - 1):
                 raise Violation(f"{trail.id} was claimed while shut by {shut} ({claim.revision})")
     for name in dict.fromkeys(gate.name for gate in record.plan.gates):
         for (since, _), (revision, _) in pairwise(history.changes(GATES.state(name))):
@@ -48,21 +54,28 @@ def holding_back(history: History, queue: str, stay: Stay, revision: int) -> lis
     """Return what closes a queue to a job: all but the batch gates that have released it."""
     found = []
     for why in history.shut_by(queue, revision):
-        gate, state = history.gate(why.removeprefix(GATE), revision) or (None, None)
-        is_batch = gate and state and gate.rearm == "empty" and state.openings
-        if not (gate and is_batch and stay.is_released and not gate.hold_returned):
+        gate = history.gate(why.removeprefix(GATE), revision)
+        if not (gate and (_is_member(stay, gate[1]) or _may_return(stay, *gate))):
             found.append(why)
     return found
 
 
-def unreleased(record: Record, gate: Gate, revision: int) -> list[Trail]:
-    """Return the jobs for which a batch gate has to stay open."""
-    _, state = record.history.gate(gate.name, revision) or (None, None)
-    holds_all = gate.hold_returned or not (state and state.openings)
+def _is_member(stay: Stay, state: GateState) -> bool:
+    return 0 < stay.in_line_since <= state.batch_revision
+
+
+def _may_return(stay: Stay, gate: Gate, state: GateState) -> bool:
+    is_batch = gate.rearm == "empty" and state.openings > 0
+    return is_batch and stay.was_claimed and not gate.hold_returned
+
+
+def unreleased(record: Record, gate: Gate, revision: int, *, members: bool = False) -> list[Trail]:
+    """Return the jobs that need a batch gate to open; or the `members` that keep it open."""
+    _, state = record.history.gate(gate.name, revision) or (gate, GateState(False, 0))
     return [
         trail
         for trail, stay in record.history.jobs(revision, *IN_LINE, queue=gate.queue)
-        if holds_all or not stay.is_released
+        if _is_member(stay, state) == members and not _may_return(stay, gate, state)
         if not _is_behind_dead(record, trail, revision)
     ]
 
@@ -80,14 +93,19 @@ def _check_change(record: Record, name: str, since: int, revision: int) -> None:
     """Check a change of a gate's state, which the steward has decided after the previous one."""
     history = record.history
     before, after = history.gate(name, since), history.gate(name, revision)
-    if before is None or after is None or before[1].is_open == after[1].is_open:
+    if before is None or after is None or before[1] == after[1]:
         return
     if record.cluster.writers[revision] not in record.lives:
         return  # the user has done it
     (gate, state), now_ms = after, record.cluster.seen_ms[revision]
     record.counts[f"gates {'opened' if state.is_open else 'closed'}"] += 1
+    if gate.rearm == "empty" and not gate.admit_late and state.is_open:
+        _check_batch(record, gate, state, range(since, revision))
+        return
     if gate.rearm == "empty" and not state.is_open:
-        if left := unreleased(record, gate, revision):
+        if state.batch_revision != before[1].batch_revision:
+            raise Violation(f"gate {name} has changed its batch as it closed ({revision})")
+        if not state.batch_revision and (left := unreleased(record, gate, revision)):
             raise Violation(f"gate {name} has left {left[0].id} of its batch behind ({revision})")
         return
     # The read came at some time before the change, so the gate gets the benefit of the doubt.
@@ -100,6 +118,19 @@ def _check_change(record: Record, name: str, since: int, revision: int) -> None:
     is_for_ever = gate.rearm == "never" and not state.is_open
     if is_for_ever or all(each.holds(gate.condition) != state.is_open for each in moments):
         raise Violation(f"gate {name} became {state.word} without a reason ({revision}): {gate}")
+
+
+def _check_batch(record: Record, gate: Gate, state: GateState, undecided: range) -> None:
+    """Check that a gate has released just the jobs that waited when its condition was true."""
+    history, revision, fixed = record.history, undecided.stop, state.batch_revision
+    record.counts["batches with fixed members"] += 1
+    if fixed not in undecided or GATE + gate.name not in history.shut_by(gate.queue, revision):
+        raise Violation(f"gate {gate.name} lets later jobs into its batch ({revision})")
+    now_ms, batch = record.cluster.seen_ms[revision], next_batch(record, gate, fixed)
+    if not Moment(history, fixed, now_ms, gate=gate.name, batch=batch).holds(gate.condition):
+        raise Violation(f"gate {gate.name} became open without a reason ({revision}): {gate}")
+    if any(history.value(key, revision) for key in history.keys(GATES.signals(gate.name))):
+        raise Violation(f"gate {gate.name} keeps a signal for a second batch ({revision})")
 
 
 # --- pipelines ------------------------------------------------------------------------------------

@@ -36,8 +36,10 @@ class Stay:
     Attributes:
         state: None for a job that was deleted.
         worker: the worker that holds it.
-        is_released: whether it was claimed before, since its enqueuing or replay.
+        was_claimed: whether it was claimed before, since its enqueuing or replay.
         is_pending: whether it is a spawn that waits for the policy of its unique key.
+        in_line_since: the revision since which it is ready or parked; for a claim, since which it
+            was. 0 in other places.
     """
 
     revision: int
@@ -46,8 +48,9 @@ class Stay:
     job: Job
     worker: str = ""
     ending: Ending | None = None
-    is_released: bool = False
+    was_claimed: bool = False
     is_pending: bool = False
+    in_line_since: int = 0
 
     @property
     def is_open(self) -> bool:
@@ -236,9 +239,11 @@ def _stay(trail: Trail, puts: dict[str, tuple[str, bytes]], revision: int, now_m
     worker, value = puts[place]
     job = decode_job(value)
     assert job is not None, value
-    is_released = False
+    was_claimed = False
     if trail.stays and (last := trail.last).is_open:
         # A debounced call that joins a job before its retry makes a new job of it.
         is_renewed = last.state is State.LATER and last.label != job.args["label"]
-        is_released = (last.is_released or last.state is State.HELD) and not is_renewed
-    return Stay(revision, now_ms, State(place), job, worker, is_released=is_released)
+        was_claimed = (last.was_claimed or last.state is State.HELD) and not is_renewed
+    since = trail.last.in_line_since if trail.stays and trail.last.state in IN_LINE else revision
+    stay = Stay(revision, now_ms, State(place), job, worker, was_claimed=was_claimed)
+    return stay if stay.state is State.LATER else evolve(stay, in_line_since=since)

@@ -181,8 +181,8 @@ def _check_claim(record: Record, trail: Trail, claim: Stay) -> None:
     queue = trail.id.queue
     if not serves(record, claim.worker, queue):
         raise Violation(f"{trail.id} was claimed by {claim.worker}, which is not for its queue")
-    if claim.is_released:  # such jobs may be claimed one by one
-        return
+    if claim.was_claimed or record.history.shut_by(queue, claim.revision):
+        return  # released jobs take two steps to claim, between which another worker may be faster
     for other, stay in record.history.jobs(claim.revision, State.READY, queue=queue):
         if other.id < trail.id and stay.revision < claim.revision:
             raise Violation(f"{trail.id} was claimed before {other.id} ({claim.revision})")

@@ -92,7 +92,7 @@ class Rest:
             return
         if stay.state is State.LATER and not self._sleeps(trail):
             return
-        if not stay.is_released and 0 < run_ms(stay.job.expires_unix_ms) < self._now_ms:
+        if not stay.was_claimed and 0 < run_ms(stay.job.expires_unix_ms) < self._now_ms:
             return
         if stay.state is State.LATER:
             yield "time", ""
@@ -155,7 +155,9 @@ class Rest:
         if found is None:
             return
         gate, state = found
-        if state.is_open == (GATE + name in self._history.shut_by(gate.queue, self._revision)):
+        if state.is_open_to_all == (
+            GATE + name in self._history.shut_by(gate.queue, self._revision)
+        ):
             raise Violation(f"gate {name} is {state.word}, and its queue is not")
         if state.is_open and (state.by_hand or gate.rearm == "never"):
             return
@@ -165,7 +167,11 @@ class Rest:
         if gate.rearm == "empty":
             is_needed = bool(unreleased(self._record, gate, self._revision))
             is_ready = bool(self._history.jobs(self._revision, State.READY, queue=gate.queue))
-            holds = is_needed or is_ready if state.is_open else holds and is_needed
+            holds = is_needed or is_ready if state.is_open_to_all else holds and is_needed
+            if state.is_open and state.batch_revision:
+                if holds:
+                    raise Violation(f"gate {name} does not release its next batch: {gate}")
+                holds = bool(unreleased(self._record, gate, self._revision, members=True))
         if holds != state.is_open:
             raise Violation(f"gate {name} stays {state.word} without a reason: {gate}")
 

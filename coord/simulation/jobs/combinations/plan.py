@@ -229,7 +229,8 @@ def draw_gate(luck: Random, name: str, queues: tuple[str, ...]) -> Gate:
     rearm: Literal["never", "empty", "unmet"] = luck.choice(("never", "empty", "empty", "unmet"))
     condition = draw_condition(luck, (queue, queue, *queues), closes=queue)
     holds_returned = rearm == "empty" and luck.random() < 0.15
-    return Gate(name, condition, queue, rearm, hold_returned=holds_returned)
+    admits_late = rearm == "empty" and luck.random() < 0.25
+    return Gate(name, condition, queue, rearm, hold_returned=holds_returned, admit_late=admits_late)
 
 
 def draw_condition(

@@ -11,11 +11,12 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import ClaimReply, TxnOp
 from coord.recipes.parts.timer import Timer
+from coord.workers.gates.released import read_access
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import Attempt, Ending, Job, JobId, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
-from coord.workers.jobs.transitions import Move, end_held
+from coord.workers.jobs.transitions import Move, end_held, unchanged_since
 from coord.workers.limits.handover import Freed, Handover
 from coord.workers.worker.job_requests import Requests
 
@@ -50,16 +51,21 @@ class HandWorker:
         self._name = name
 
     async def take(self, queue: str = "default", limit: int = 1000) -> list[Held]:
-        """Claim ready jobs, unless the queue is closed."""
+        """Claim ready jobs; from a closed queue, only those that a gate has released."""
         at = self._places.queue(queue)
         claim = ops.claim(at.ready, at.held_by(self._name), self._lease, limit)
         reply = await self._client.txn([ops.missing(at.shut, prefix=True)], [claim])
         if not reply.succeeded:
-            return []
-        claimed = reply.replies[0]
-        assert isinstance(claimed, ClaimReply)
+            access = await read_access(self._client, self._places, queue)
+            claims = [
+                ops.claim(kv.key, claim.target + kv.key.removeprefix(at.ready), self._lease)
+                for kv in (await self._client.get(at.ready, prefix=True)).kvs
+                if access.lets_start(kv, decode_job(kv.value) or Job(""))
+            ]
+            guard = unchanged_since(at.shut, access.revision)
+            reply = await self._client.txn([guard], claims[:limit])
         held = []
-        for kv in claimed.kvs:
+        for kv in (kv for each in reply.replies if isinstance(each, ClaimReply) for kv in each.kvs):
             job = decode_job(kv.value)
             assert job is not None
             held.append(Held(JobId(queue, kv.key.rpartition(b"/")[2].decode()), kv, job))

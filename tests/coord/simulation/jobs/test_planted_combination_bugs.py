@@ -25,13 +25,12 @@ Plant = Callable[[pytest.MonkeyPatch], None]
 
 def _returned_jobs_stay_behind(patch: pytest.MonkeyPatch) -> None:
     """A batch gate closes once its jobs are claimed, and those that come back stay behind it."""
-    for module in (released, chore):
-        patch.setattr(module, "lets_released_pass", lambda *_: False)
+    patch.setattr(released.Release, "covers_returned", lambda *_: False)
 
 
 def _prefetched_jobs_stay_behind(patch: pytest.MonkeyPatch) -> None:
     """Likewise, but only the jobs that a busy worker has claimed ahead and returned."""
-    patch.setattr(released, "is_released", lambda kv, job: kv.claims > 0 or job.was_started)
+    patch.setattr(released, "is_returned", lambda kv, job: kv.claims > 0 or job.was_started)
 
 
 def _parked_jobs_do_not_count(patch: pytest.MonkeyPatch) -> None:
@@ -52,6 +51,16 @@ def _batch_ends_before_its_parked_jobs(patch: pytest.MonkeyPatch) -> None:
         return bool(reading.ready - (reading.parked if state.is_open else 0))
 
     patch.setattr(chore.Keeper, "_is_needed", is_needed)
+
+
+def _late_jobs_pass(patch: pytest.MonkeyPatch) -> None:
+    """A job that was delayed or dead when a gate opened is taken for a member of the batch."""
+    patch.setattr(released, "in_line_since", lambda *_: 1)
+
+
+def _admitted_jobs_leave_their_batch(patch: pytest.MonkeyPatch) -> None:
+    """A member is taken for a new job once its limit has admitted it."""
+    patch.setattr(released, "in_line_since", lambda kv, _: kv.create_revision)
 
 
 async def _nothing(*_: object) -> None:
@@ -100,6 +109,8 @@ def _pause_is_not_explained(patch: pytest.MonkeyPatch) -> None:
         (_prefetched_jobs_stay_behind, {"gates", "prefetch"}, "waits without a reason"),
         (_parked_jobs_do_not_count, {"gates", "limits"}, r"gate \w+ stays shut without a reason"),
         (_batch_ends_before_its_parked_jobs, {"gates", "limits"}, "of its batch behind"),
+        (_late_jobs_pass, {"gates", "delay"}, "was claimed while shut"),
+        (_admitted_jobs_leave_their_batch, {"gates", "limits"}, "without a reason"),
         (_rate_binds_admissions, {"rates"}, "jobs started within"),
         (_restart_needs_no_token, {"rates"}, "jobs started within"),
         (_closed_queue_keeps_its_slots, {"limits", "pause"}, "(?s)without a reason.*is full"),
