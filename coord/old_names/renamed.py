@@ -75,6 +75,8 @@ RENAMED: dict[str, str] = {
     "coord.transport.zmtp_outgoing": "Outgoing.look=poll",
     "coord.transport.zmtp_poller": "Tended=Pollable",
     "coord.transport.zmtp_wire": "Unfit=SkippedMessage",
+    "coord.workers.app.context": "said_to_wait=report_wait SAY_AFTER_S=REPORT_AFTER_S",
+    "coord.workers.app.running": "told=published_parameters",
     "coord.workers.child.attempt": (
         "Attempt=Execution Execution.hear=request_stop Execution.tell_log=request_log"
     ),

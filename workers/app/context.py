@@ -15,6 +15,7 @@ from attrs import frozen
 
 from coord.aliases import Duration, required, to_ms
 from coord.errors import ErrorCode, Misuse
+from coord.old_names.renamed import add_old_names
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.call import Call, EnqueueHook, Sending
 from coord.workers.app.plumbing import HidesPlumbing
@@ -66,7 +67,7 @@ class Snooze(Exception):
 
 LOGGER = "job"
 WAITS_FOR = "waits for job "
-SAY_AFTER_S = 1.0
+REPORT_AFTER_S = 1.0
 
 
 class CancelSignal(Protocol):
@@ -477,7 +478,7 @@ class part_of:
 
 
 @contextmanager
-def said_to_wait(job_id: str, timeout_s: float | None) -> Iterator[None]:
+def report_wait(job_id: str, timeout_s: float | None) -> Iterator[None]:
     """Let the job that waits in this block, if any, report so after a second, until it continues.
 
     If all slots wait for other jobs, no job ever ends. `coord doctor` finds that by this report.
@@ -496,17 +497,20 @@ def said_to_wait(job_id: str, timeout_s: float | None) -> Iterator[None]:
             "set a timeout, or use ctx.spawn or a pipeline",
             job_id,
         )
-    told = False
+    is_reported = False
 
-    def tell() -> None:
-        nonlocal told
-        told = True
+    def report() -> None:
+        nonlocal is_reported
+        is_reported = True
         job.say(f"{WAITS_FOR}{job_id}")
 
-    telling = asyncio.get_running_loop().call_later(SAY_AFTER_S, tell)
+    timer = asyncio.get_running_loop().call_later(REPORT_AFTER_S, report)
     try:
         yield
     finally:
-        telling.cancel()
-        if told:
+        timer.cancel()
+        if is_reported:
             job.say(None)
+
+
+add_old_names(__name__)

@@ -17,7 +17,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.recipes.progress import Progress
 from coord.workers.app.arguments import from_plain, to_plain
-from coord.workers.app.context import body_here, said_to_wait
+from coord.workers.app.context import body_here, report_wait
 from coord.workers.app.timeouts import explain_timeout
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
@@ -77,7 +77,7 @@ class AsyncJobHandle(Generic[R]):
         if (body := body_here.get()) is not None:
             return _only([told async for told in body.endings_recorded_async([self.id], timeout_s)])
         store = await self._reached()
-        with said_to_wait(str(self.id), timeout_s):
+        with report_wait(str(self.id), timeout_s):
             try:
                 async with time_limit(timeout_s, f"job {self.id} has not ended"):
                     return await store.wait(self.id)

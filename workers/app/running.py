@@ -15,6 +15,7 @@ import msgspec
 from attrs import frozen
 
 from coord.errors import Misuse
+from coord.old_names.renamed import add_old_names
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.arguments import Signature, to_plain
 from coord.workers.app.batching import BatchFunction, Steps
@@ -77,7 +78,10 @@ class Runnable:
     @property
     def parameters(self) -> Parameters:
         """Its parameters, as workers publish them."""
-        found, codecs = told(self._signature.parameters), self.codecs.names if self.codecs else ()
+        found, codecs = (
+            published_parameters(self._signature.parameters),
+            self.codecs.names if self.codecs else (),
+        )
         found = msgspec.structs.replace(
             found,
             limits=self.limits,
@@ -298,7 +302,7 @@ async def _awaited(context: Context, hooks: Iterable[Awaitable[None]]) -> None:
             context.log.exception("a hook failed after the end")
 
 
-def told(parameters: Sequence[inspect.Parameter]) -> Parameters:
+def published_parameters(parameters: Sequence[inspect.Parameter]) -> Parameters:
     """Return parameters as workers publish them; their annotations must be the checked ones."""
     named = [each for each in parameters if each.kind is not _Kind.VAR_KEYWORD]
     said = "\n".join(f"{each.name}: {_shape(each.annotation)}" for each in parameters)
@@ -317,3 +321,6 @@ def _shape(hint: object) -> str:
         return repr(validator.schema() if validator else msgspec.inspect.type_info(hint))
     except Exception:  # noqa: BLE001 - neither library can describe it, so use its name
         return repr(hint)
+
+
+add_old_names(__name__)

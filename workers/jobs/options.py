@@ -35,7 +35,6 @@ from coord.workers.jobs.new_job import WhenTaken, check_debounce
 from coord.workers.jobs.order import (
     Order,
     check_order,
-    order_limit,
     split_order,
     with_order,
 )
@@ -332,25 +331,6 @@ def options_from_data(data: Mapping[str, object]) -> dict[str, Any]:
 def stored_job(source: object) -> Job:
     """Return a job that has nothing but the STORED options of `source`."""
     return msgspec.structs.replace(_BLANK_JOB, **{name: getattr(source, name) for name in STORED})
-
-
-def with_options(job: Job, changes: Mapping[str, object]) -> Job:
-    """Return a job with some STORED options changed; other limits leave its order key alone.
-
-    Raises:
-        Misuse: an option is invalid, or not one of those.
-    """
-    resolved = resolve_options(changes)
-    if others := [alias_of(name) or name for name in resolved if name not in STORED]:
-        known = ", ".join(alias_of(name) or name for name in STORED)
-        raise error_from(
-            ErrorCode.INVALID_OPTION, f"no option {others[0]!r} here; there are {known}"
-        )
-    checked = JobOptions(**resolved)
-    fields = {name: getattr(checked, name) for name in resolved}
-    if "limits" in fields and (ordered := order_limit(job)):
-        fields["limits"] += (ordered,)
-    return msgspec.structs.replace(job, **fields)
 
 
 def options_like(job: object, **given: Any) -> JobOptions:

@@ -8,7 +8,7 @@ import pytest
 
 from coord.testing.local import in_loop, settle
 from coord.workers.app import context as context_module
-from coord.workers.app.context import Context, part_of, said_to_wait
+from coord.workers.app.context import Context, part_of, report_wait
 from coord.workers.jobs.job import Job
 from coord.workers.testing.hand_timer import HandTimer
 
@@ -53,15 +53,15 @@ class _Running:
 async def test_a_job_says_for_which_other_it_waits_and_its_own_words_after(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(context_module, "SAY_AFTER_S", 0)
+    monkeypatch.setattr(context_module, "REPORT_AFTER_S", 0)
     running = _Running()
     context = Context(running, HandTimer())
     context.progress(3, 10, "half")
     with caplog.at_level(logging.WARNING), part_of(context):
-        with said_to_wait("q:2", 5.0):
+        with report_wait("q:2", 5.0):
             await settle()
         assert not caplog.messages
-        with said_to_wait("q:3", None):
+        with report_wait("q:3", None):
             await settle()
     assert [message for _, _, message in running.said] == [
         "half", "waits for job q:2", "half", "waits for job q:3", "half",
@@ -75,10 +75,10 @@ async def test_a_job_says_for_which_other_it_waits_and_its_own_words_after(
 async def test_a_short_wait_and_a_program_that_is_no_job_say_nothing(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    with said_to_wait("q:2", None):
+    with report_wait("q:2", None):
         await asyncio.sleep(0)
     assert not caplog.messages
     running = _Running()
-    with part_of(Context(running, HandTimer())), said_to_wait("q:2", 1.0):
+    with part_of(Context(running, HandTimer())), report_wait("q:2", 1.0):
         await asyncio.sleep(0)
     assert running.said == []

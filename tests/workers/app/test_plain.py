@@ -31,7 +31,7 @@ from pydantic import (
 from coord.recipes.progress import Progress
 from coord.workers import App, Context, Ending, Kit, State, as_json
 from coord.workers.app.arguments import from_plain, to_plain
-from coord.workers.app.running import told
+from coord.workers.app.running import published_parameters
 from coord.workers.errors import BadArguments
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import JobId
@@ -153,7 +153,7 @@ def test_models_in_unions_and_dataclasses_arrive_and_return_as_they_were() -> No
 def test_releases_whose_models_differ_publish_different_parameters() -> None:
     def published(field: type) -> Parameters:
         model = create_model("Order", number=(field, ...))
-        return told([Parameter("order", Parameter.KEYWORD_ONLY, annotation=model)])
+        return published_parameters([Parameter("order", Parameter.KEYWORD_ONLY, annotation=model)])
 
     assert published(int) == published(int) != published(str)
 

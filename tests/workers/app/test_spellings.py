@@ -12,10 +12,8 @@ from coord.workers import (
     Backoff,
     Context,
     Flow,
-    Job,
     Kit,
     Limit,
-    Order,
     QueueSize,
     Retry,
     Snooze,
@@ -25,8 +23,7 @@ from coord.workers import (
     blocking,
 )
 from coord.workers.gates.gate import parse_condition
-from coord.workers.jobs.options import JobOptions, options_from_data, with_options
-from coord.workers.jobs.order import with_order
+from coord.workers.jobs.options import JobOptions, options_from_data
 
 HOUR = timedelta(hours=1)
 HOUR_MS = 3_600_000
@@ -87,13 +84,6 @@ def test_options_can_be_written_as_json() -> None:
         "backoff": Backoff(2_000),
         "unique": Unique(window=HOUR),
     }
-
-
-def test_other_limits_leave_the_order_key_of_a_stored_job() -> None:
-    job = Job("f", limits=with_order(("old",), Order("k")))
-    assert with_options(job, {"limits": ["new"]}).limits == with_order(("new",), Order("k"))
-    with pytest.raises(Misuse, match="no option 'delay' here"):
-        with_options(job, {"delay": 1})
 
 
 def test_running_is_stored_as_held() -> None:
