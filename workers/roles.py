@@ -10,6 +10,7 @@ from coord.auth.records import Permission
 from coord.client.auth import permission
 from coord.client.ops import prefix_end
 from coord.errors import ErrorCode, error_from
+from coord.workers.jobs.features import Feature
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.transitions import queue_limit
@@ -42,9 +43,18 @@ def enqueuer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]
 
 
 def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
-    """May send signals to durable functions, with queues only to those; may read nothing."""
+    """May send signals to durable functions, with queues only to those; may read no job.
+
+    It reads the receipts of idempotency keys, and which version the workers have.
+    """
+    at = Places(space)
     starts = [f"{check_name('queue', name)}:".encode() for name in queues] or [b""]
-    return tuple(permission("write", Places(space).signals + each, prefix=True) for each in starts)
+    versions = (at.workers, at.feature(Feature.SIGNALS.value))
+    return (
+        *(permission("write", at.signals + each, prefix=True) for each in starts),
+        *(permission("readwrite", at.receipts + each, prefix=True) for each in starts),
+        *(permission("read", each, prefix=True) for each in versions),
+    )
 
 
 def operator(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:

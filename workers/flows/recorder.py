@@ -58,6 +58,7 @@ from coord.workers.steward.bulk_reads import read_keys
 UNDER_WAY_MAX = 2  # transactions; see the committer
 WRITES_MAX = 128  # in one transaction
 BATCH_BYTES_MAX = 384 * 1024  # the first write always fits
+LAST_OPS_MAX, LAST_BYTES_MAX = 32, 32 * 1024  # beside an ending
 PAGE_KEYS = 20_000
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
 JOBS_AT_ONCE = 125  # per read
@@ -95,6 +96,7 @@ class Conduct:
         refusal: why one of its writes has failed; no later one is made.
         is_mark_unstored: whether the job has a mark that only its verdict would store.
         rewrites: how often this worker has changed the claimed key.
+        last_records: what is written in the transaction of its ending.
     """
 
     keys: FlowKeys
@@ -103,6 +105,7 @@ class Conduct:
     refusal: str = ""
     is_mark_unstored: bool = False
     rewrites: int = 0
+    last_records: Sequence[TxnOp] = ()
     writes: deque[_Writing] = Factory(deque)
     limits: dict[str, asyncio.TimerHandle] = Factory(dict)
     enqueuing: asyncio.Lock = Factory(asyncio.Lock)
@@ -206,15 +209,22 @@ class Recorder:
             await self._answered.wait()
 
     def after_writes(self, held: Held, then: Callable[[], None], *, is_done: bool) -> None:
-        """Call `then` when all writes of a job are made; at once if it is done and needs none."""
-        writes = self.conduct(held).writes
-        if is_done and held in self._ready:
-            del self._ready[held]
-            writes.clear()
-        if is_done or not writes:
+        """Call `then` when all writes of a job are made, or if its ending can make the last ones.
+
+        That saves a round trip. A write that is under way is then made twice.
+        """
+        conduct = self.conduct(held)
+        writes = conduct.writes
+        if is_done and (last := _beside_ending(conduct, held.kv.key)) is not None:
+            conduct.last_records = last if held.job.result_ttl_ms else ()
+            if held in self._ready:
+                del self._ready[held]
+                writes.clear()
             then()
-        else:
+        elif writes:
             writes.append(_Writing((), then))
+        else:
+            then()
 
     def _answer(self, held: Held, run: int, answer: Answer) -> None:
         if held.flow is not None and held.run == run:
@@ -527,6 +537,16 @@ def _operation(keys: FlowKeys, change: Change) -> TxnOp:
             return ops.delete(keys.signals + name)
         case Edit.FORGET_CHILDREN:
             return ops.delete(keys.children + name + b"/" * bool(name), prefix=True)
+
+
+def _beside_ending(conduct: Conduct, claimed: bytes) -> list[TxnOp] | None:
+    """Return the unanswered writes of a job if they are a few small puts; else None."""
+    steps = [op for each in conduct.writes for op in each.ops]
+    puts = [op for op in steps if type(op) is Put]
+    size_bytes = sum(len(op.value) for op in puts)
+    if len(puts) < len(steps) or len(puts) > LAST_OPS_MAX or size_bytes > LAST_BYTES_MAX:
+        return None
+    return _last_puts([op for op in puts if op.key != claimed])
 
 
 def _last_puts(steps: list[TxnOp]) -> list[TxnOp]:

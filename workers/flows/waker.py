@@ -9,8 +9,6 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import aclosing
 
-import structlog
-
 from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.model import KeyValue
@@ -19,20 +17,14 @@ from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.recipes.parts.paging import ask
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import first_of
-from coord.workers.jobs.durable import FlowKeys, decode_awaited
+from coord.workers.jobs.durable import decode_awaited, job_under, signal_name
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.lookup import find_all
-from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import Move, wake
 from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.steward.chore import Tenure, make_moves
 
 PAGE_KEYS = 1_000
-JOBS_AT_ONCE = 125
-_GONE = (State.DONE, State.CANCELLED, State.EXPIRED)
-
-log = structlog.get_logger("steward")
 
 
 class WakeChore:
@@ -81,9 +73,8 @@ class _Waker:
 
     def _note_signals(self, kvs: Iterable[KeyValue]) -> None:
         for kv in kvs:
-            if job := _job_of(self._places.signals, kv.key):
-                name = kv.key.rsplit(b"/", 2)[1].decode(errors="replace")
-                self._signalled.setdefault(job, set()).add(name)
+            if job := job_under(self._places.signals, kv.key):
+                self._signalled.setdefault(job, set()).add(signal_name(kv.key))
                 self._news.set()
 
     async def follow_jobs(self) -> None:
@@ -105,7 +96,7 @@ class _Waker:
             raise errors.exceptions[0] from None
 
     async def _until_ended(self, kv: KeyValue) -> None:
-        parent, lists = _job_of(self._places.awaited, kv.key), decode_awaited(kv.value)
+        parent, lists = job_under(self._places.awaited, kv.key), decode_awaited(kv.value)
         if parent is None:
             return
         jobs = [(number, job) for number, each in enumerate(lists) for job in each]
@@ -120,9 +111,6 @@ class _Waker:
         self._news.set()
 
     async def work(self) -> None:
-        await first_of(self._wake_for_ever(), self._sweep())
-
-    async def _wake_for_ever(self) -> None:
         while True:
             await self._news.wait()
             self._news.clear()
@@ -152,39 +140,3 @@ class _Waker:
             if has_ended or not signalled.get(job_id, set()).isdisjoint(job.signals):
                 moves[job_id] = wake(places, job_id, kv, job, queue_limited=job_id.queue in limited)
         return moves
-
-    async def _sweep(self) -> None:
-        """Delete the keys of jobs that have ended without, as when an older program ended them."""
-        for prefix in (self._places.flows, self._places.signals, self._places.awaited):
-            start, end = prefix, ops.prefix_end(prefix)
-            while start:
-                page = await ask(
-                    self._term.client,
-                    ops.get(start, range_end=end, limit=PAGE_KEYS, keys_only=True),
-                )
-                jobs = sorted({job for kv in page.kvs if (job := _job_of(prefix, kv.key))})
-                await self._forget_ended(jobs, page.revision)
-                name = page.kvs[-1].key[len(prefix) :].partition(b"/")[0] if page.more else None
-                start = b"" if name is None else ops.prefix_end(prefix + name + b"/")
-        await asyncio.Future()
-
-    async def _forget_ended(self, jobs: list[JobId], revision: int) -> None:
-        moves = []
-        for queue in dict.fromkeys(job.queue for job in jobs):
-            of_queue = [job for job in jobs if job.queue == queue]
-            for first in range(0, len(of_queue), JOBS_AT_ONCE):
-                some = of_queue[first : first + JOBS_AT_ONCE]
-                for job, found in zip(some, await find_all(self._store.site, some), strict=True):
-                    if found is None or found.state in _GONE:
-                        keys = FlowKeys(self._places, job)
-                        moves.append(Move((keys.unchanged_since(revision),), keys.forgetting()))
-        if moves:
-            log.info("deleted the journals of jobs that have ended", jobs=len(moves))
-            await make_moves(self._term, moves)
-
-
-def _job_of(prefix: bytes, key: bytes) -> JobId | None:
-    try:
-        return JobId.parse(key[len(prefix) :].partition(b"/")[0].decode(errors="replace"))
-    except CoordError:
-        return None

@@ -11,17 +11,19 @@ import msgspec
 from attrs import frozen
 
 from coord.client import ops
-from coord.errors import CoordError, ErrorCode, error_from
-from coord.protocol.requests import Compare, Put, TxnOp
+from coord.errors import CoordError, ErrorCode, Misuse, error_from
+from coord.protocol.requests import Compare, CompareResult, CompareTarget, Put, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.job import FLOW, Job, JobId, JournalLine, own_args
+from coord.workers.jobs.job import FLOW, Ending, Job, JobId, JournalLine, encode_job, own_args
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import FLOW_GROUPS, check_name
+from coord.workers.jobs.states import State
 
 RECORDS, NOTES, ACTS, DEAD = "record/", "note/", "act/", "dead"  # under the prefix of a job
 STATES, STREAM_ENDS = "state/", "stream/"  # likewise
 UNDO = "undo/"  # under cancel/, where workers of older versions do not take it for a job
 AT_ONCE = "(without undo) "  # begins the reason of a request that also ends a durable function
+REDO_BYTES_MAX = 256 * 1024
 AWAITED_BYTES_MAX = 512 * 1024
 
 
@@ -66,12 +68,21 @@ def started_anew(job: Job) -> Job:
     return marked(job, Mark(mark.highest, mark.start + 1, mark.highest))
 
 
+class Start(msgspec.Struct, frozen=True, array_like=True):
+    """The job that a signal starts if no function with its unique key is running, encoded."""
+
+    queue: str
+    priority: int
+    job: bytes
+
+
 class SentSignal(msgspec.Struct, frozen=True, array_like=True):
     """A signal that no `wait` has taken yet; its value is msgpack."""
 
     value: bytes
     by: str = ""
     unix_ms: int = 0
+    start: Start | None = None
 
 
 class UserAction(msgspec.Struct, frozen=True):
@@ -102,6 +113,19 @@ def decode_act(value: bytes) -> UserAction | None:
     try:
         return msgspec.json.decode(value, type=UserAction)
     except UNREADABLE:
+        return None
+
+
+def signal_name(key: bytes) -> str:
+    """Return the name in the key of a signal."""
+    return key.rsplit(b"/", 2)[1].decode(errors="replace")
+
+
+def job_under(prefix: bytes, key: bytes) -> JobId | None:
+    """Return the id that follows a prefix in a key; None if none does."""
+    try:
+        return JobId.parse(key[len(prefix) :].partition(b"/")[0].decode(errors="replace"))
+    except CoordError:
         return None
 
 
@@ -158,6 +182,15 @@ class FlowKeys:
         """The request to cancel it and to undo its work."""
         return self.places.cancels + f"{UNDO}{self.id}".encode()
 
+    @property
+    def history(self) -> bytes:
+        """The key for as long as which its other keys are kept once it has finished."""
+        return self.places.histories + self.id.encode()
+
+    def holder(self, unique: str) -> bytes:
+        """Return the entry by which its unique key finds it after an ending."""
+        return self.places.holders(unique) + self.id.item[1:].encode()
+
     def family(self, name: str) -> str:
         """Return the name of the group that keeps the endings of some of its children."""
         return f"{FLOW_GROUPS}{hashlib.sha256(self.id.encode()).hexdigest()[:24]}.{name}"
@@ -173,9 +206,41 @@ class FlowKeys:
         keys = (self.awaited, self.undo)
         return (*(ops.delete(each, prefix=True) for each in prefixes), *map(ops.delete, keys))
 
-    def dying(self) -> tuple[TxnOp, ...]:
-        """Return the operations for its death: its next run then knows that it was replayed."""
-        return ops.put(self.prefix + DEAD.encode()), ops.delete(self.awaited)
+    def ending(self, job: Job, ending: Ending, lease: int) -> list[TxnOp]:
+        """Return the operations for its end; what is kept with the ending has the same lease."""
+        is_dead, is_done = ending.state is State.DEAD, ending.state is State.DONE
+        # A group can replay a job that has not succeeded, which then must find no journal.
+        is_kept = job.result_ttl_ms and (is_done or job.has_parent or not job.group)
+        is_forwarding = is_done and job.unique and ending.unconsumed_signals
+        steps: list[TxnOp]
+        if is_dead:  # its next run then knows that it was replayed
+            steps = [ops.put(self.prefix + DEAD.encode()), ops.delete(self.awaited)]
+        elif is_kept:
+            steps = [
+                ops.put(self.history, _for_redo(job), lease=lease),
+                ops.delete(self.children, prefix=True),
+                ops.delete(self.awaited),
+                ops.delete(self.undo),
+            ]
+        else:
+            steps = [] if is_forwarding else [*self.forgetting()]
+        if is_forwarding:
+            steps.append(ops.put(self.places.forwards_of(job.unique) + self.id.encode()))
+        if job.unique and (is_dead or is_kept):
+            steps.append(ops.put(self.holder(job.unique), self.id, lease=0 if is_dead else lease))
+        elif job.unique:
+            steps.append(ops.delete(self.holder(job.unique)))
+        return steps
+
+    def only_signals(self, names: Sequence[str]) -> list[Compare]:
+        """Return the conditions that it has no signals but of these names."""
+        named = sorted(map(self.signals_named, names))
+        starts = [self.signals, *map(ops.prefix_end, named)]
+        ends = [*named, ops.prefix_end(self.signals)]
+        return [
+            Compare(start, CompareTarget.CREATE, CompareResult.EQUAL, 0, end)
+            for start, end in zip(starts, ends, strict=True)
+        ]
 
     def unchanged_since(self, revision: int) -> Compare:
         """Return the condition that nothing was recorded after a revision."""
@@ -218,6 +283,15 @@ class FlowKeys:
 
 
 SIGNAL_BYTES_MAX = 1022 * 1024  # its record must also fit
+
+
+def _for_redo(job: Job) -> bytes:
+    """Return a job as it is kept for a redo; b"" if it would take the room of its result."""
+    try:
+        value = encode_job(msgspec.structs.replace(job, history=()) if job.history else job)
+    except Misuse:
+        return b""
+    return value if len(value) <= REDO_BYTES_MAX else b""
 
 
 def to_undo(keys: FlowKeys, reason: str, now_unix_ms: int) -> TxnOp:

@@ -27,6 +27,10 @@ class NotReplayable(Refused):
     """Only a dead job can be replayed; nothing was changed."""
 
 
+class SignalRefused(Refused):
+    """The job has finished, or has too many unconsumed signals; nothing was sent."""
+
+
 class JobFailed(CoordError):
     """A job did not succeed; `ending` says how it ended and why.
 

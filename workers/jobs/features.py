@@ -21,6 +21,7 @@ class Feature(Enum):
     SOFT_CANCEL = "soft-cancel"  #: a cancelled pipeline still runs its stages with when="always"
     BATCH_MEMBERS = "batch-members"  #: a batch gate releases only the jobs that wait as it opens
     CALENDARS = "calendars"  #: rules have calendars, zones for intervals, and ranges that wrap
+    SIGNALS = "signals"  #: signals pass through codecs, and are forwarded to a successor
     ORDER = "order"  #: jobs with one order key run one at a time, oldest first
     METERED_STARTS = "metered-starts"  #: workers report the start of a job under a rate
     RUNS = "runs"  #: runs have parameters, relative times and deadlines; backfills go in order

@@ -304,6 +304,7 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
         journal: the last calls of a durable function.
         pages: for a list that is stored in pages with its pipeline, the number of items of each.
             `result_msgpack` is then NOT_INLINE.
+        unconsumed_signals: the names of the signals that a durable function has left, up to 100.
     """
 
     state: State
@@ -326,6 +327,7 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
     snoozes: int = 0
     journal: tuple[JournalLine, ...] = ()
     pages: tuple[int, ...] = ()
+    unconsumed_signals: tuple[str, ...] = ()
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         """Yield all details by name in plain form, so that `dict(ending)` is ready for JSON."""
@@ -338,6 +340,7 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
             limits=list(self.limits),
             history=_details(self.history),
             journal=_details(self.journal),
+            unconsumed_signals=list(self.unconsumed_signals),
         )
         yield from shown.items()
 

@@ -89,6 +89,6 @@ async def _dropping(site: Site, found: Found) -> Move:
     if found.state is State.DEAD:
         return purge_dead(site.places, found.id, found.kv, found.job)
     unchanged = ops.modified(found.kv.key, "==", found.kv.mod_revision)
-    is_durable = found.job is not None and found.job.is_durable
-    journal = FlowKeys(site.places, found.id).forgetting() if is_durable else ()
+    is_durable = found.ending is not None and found.ending.journal
+    journal = [ops.delete(FlowKeys(site.places, found.id).history)] if is_durable else []
     return Move((unchanged,), (ops.delete(found.kv.key), *journal))

@@ -79,6 +79,7 @@ TRANSITIONS: dict[tuple[State, Transition], tuple[State, ...]] = {
     (State.PARKED, Transition.EXPIRE): (State.EXPIRED,),
     (State.READY, Transition.EXPIRE): (State.EXPIRED,),
     (State.DEAD, Transition.REPLAY): (State.READY, State.PARKED),
+    (State.DONE, Transition.REPLAY): (State.READY, State.PARKED),  # a redo of a durable function
     # Only for jobs of a group, which stores cancelled and expired ones; see `keys`.
     (State.CANCELLED, Transition.REPLAY): (State.READY, State.PARKED),
     (State.EXPIRED, Transition.REPLAY): (State.READY, State.PARKED),

@@ -14,7 +14,17 @@ from coord.aliases import Duration, to_ms, to_seconds
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs import cancellation, enqueue, listing, lookup, purge, queues, waits, wakeup
+from coord.workers.jobs import (
+    cancellation,
+    enqueue,
+    listing,
+    lookup,
+    purge,
+    queues,
+    signals,
+    waits,
+    wakeup,
+)
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.job import PRIORITY_DEFAULT, Ending, Job, JobId
 from coord.workers.jobs.keys import Places
@@ -35,8 +45,14 @@ class JobStore:
     """The jobs of one space, accessed through one client."""
 
     def __init__(
-        self, client: JobClient, places: Places | None = None, timer: Timer | None = None
+        self,
+        client: JobClient,
+        places: Places | None = None,
+        timer: Timer | None = None,
+        *,
+        seal: signals.Seal | None = None,
     ) -> None:
+        self._seal = seal
         timer = timer or WallTimer()
         self.site: Site = Site(client, places or Places(), timer, ExpiryLeases(client, timer))
         self._waits: Callable[[str], SharedWaits] = cache(partial(SharedWaits, self.site))
@@ -194,19 +210,63 @@ class JobStore:
 
     @recorded("job")
     async def signal(
-        self, job_id: JobId | str, name: str, value: object = None, *, by: str = ""
+        self,
+        job_id: JobId | str,
+        name: str,
+        value: object = None,
+        *,
+        by: str = "",
+        idempotency_key: str | None = None,
     ) -> None:
         """Send a signal to a durable function, for its next `wait` of this name.
 
-        For `by`, see `cancel`. A user who may not read the job is not told that it has ended.
+        A user who may not read the job is not told that it has ended.
+
+        Args:
+            job_id: the job.
+            name: the name of the signal.
+            value: its value.
+            by: see `cancel`.
+            idempotency_key: for seven days, another signal to this job with the same name and key
+                succeeds without being sent, even if the job has ended.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
             Refused: it has ended and is not dead, or 10,000 signals already wait for it.
             Misuse: the name is invalid, or the value cannot be kept.
-            MaybeDone: it may have been sent; a repetition would be a second signal.
+            MaybeDone: it may have been sent; a repetition is safe only with an idempotency key.
         """
-        await wakeup.signal(self.site, _parsed(job_id), name, value, by)
+        stored = await signals.encode_signal(self.site, name, value, self._seal)
+        await signals.send_signal(self.site, _parsed(job_id), name, stored, by, idempotency_key)
+
+    @recorded("job", "signal")
+    async def signal_or_start(
+        self,
+        new: NewJob,
+        name: str,
+        value: object = None,
+        *,
+        by: str = "",
+        idempotency_key: str | None = None,
+    ) -> JobId:
+        """Signal the durable function with the unique key of `new`; without one, enqueue that too.
+
+        Job and signal are stored in one transaction. A dead function gets the signal, for its
+        retry. If a function that was already running returns without consuming the signal, that is
+        sent again in the same way. The other arguments are those of `signal`; an idempotency key
+        holds for all jobs with this unique key.
+
+        Returns:
+            The job that has got the signal.
+
+        Raises:
+            Refused: a finished job still has the key for its window, 10,000 signals already wait,
+                or a worker of 0.3.0 is running. Nothing was done.
+            Misuse: the job has no unique key, or it or the signal is invalid.
+            MaybeDone: as for `signal`.
+        """
+        stored = await signals.encode_signal(self.site, name, value, self._seal)
+        return await signals.signal_or_start(self.site, new, name, stored, by, idempotency_key)
 
     @recorded("job", "retry")
     async def replay(self, job_id: JobId | str, *, by: str = "") -> None:

@@ -516,7 +516,7 @@ def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limit
     Args:
         places: the keys of the space.
         job_id: the id of the job.
-        kv: its key, under dead/ or under kept/ of its group.
+        kv: its key, under dead/ or under kept/ of its group, or that of its history.
         job: its decoded value.
         queue_limited: whether the whole queue is under a limit.
     """
@@ -552,7 +552,9 @@ def purge_dead(places: Places, job_id: JobId, kv: KeyValue, job: Job | None) -> 
         if job.group and not (job.is_staged or job.has_parent):  # these delete it themselves
             steps.append(ops.delete(places.group_ended(job.group) + job_id.encode()))
         if job.is_durable:
-            steps += FlowKeys(places, job_id).forgetting()
+            keys = FlowKeys(places, job_id)
+            steps += keys.forgetting()
+            steps += [ops.delete(keys.holder(job.unique))] if job.unique else []
         steps += without_entry(places, job_id, job, State.DEAD)
         steps += [] if job.skip_if_dead else order.leaving(places, job_id, job)
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))
@@ -629,8 +631,7 @@ def end_steps(
     if job.headers:
         steps += record_job_outcome(places, job_id, job, ending)
     if job.is_durable:
-        keys = FlowKeys(places, job_id)
-        steps += keys.dying() if ending.state is State.DEAD else keys.forgetting()
+        steps += FlowKeys(places, job_id).ending(job, ending, lease)
         job = started_anew(job)  # as its group may keep it
     return steps + _end_in_group(places, name, job, ending, lease) if job.group else steps
 

@@ -1,21 +1,16 @@
-"""Letting a job go on before its time: waking it, and sending signals to durable functions."""
-
-import msgspec
+"""Letting a job go on before its time."""
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse, Refused
 from coord.process.user import this_person
 from coord.recipes.errors import Contended
 from coord.workers.jobs import transitions
-from coord.workers.jobs.durable import FlowKeys, SentSignal, UserAction
+from coord.workers.jobs.durable import FlowKeys, UserAction
 from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import Found, find_surely
 from coord.workers.jobs.site import TRIES_MAX, Site
-from coord.workers.jobs.states import ENDED, State
+from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import Move
-
-SIGNALS_MAX = 10_000  # of one job, not taken yet
 
 
 def author(site: Site, by: str) -> str:
@@ -50,26 +45,3 @@ async def wake(site: Site, job_id: JobId, by: str) -> State:
         if (await send(site.client, site.places, move.compare, (*move.ops, *noted))).succeeded:
             return State.HELD if is_held else State.READY
     raise Contended
-
-
-async def signal(site: Site, job_id: JobId, name: str, value: object, by: str) -> None:
-    """Send a signal; see `JobStore.signal`."""
-    try:
-        encoded = msgspec.msgpack.encode(msgspec.to_builtins(value, builtin_types=(bytes,)))
-    except (TypeError, ValueError, OverflowError, RecursionError) as error:
-        raise Misuse(f"signal {name} cannot be kept: {error}", ErrorCode.INVALID_OPTION) from None
-    keys = FlowKeys(site.places, job_id)
-    try:
-        found = await find_surely(site, job_id)
-        waiting = await site.client.get(keys.signals, prefix=True, count_only=True)
-    except Refused as error:
-        if error.code is not ErrorCode.PERMISSION_DENIED:  # a signaller need not be able to read
-            raise
-    else:
-        if found.state in ENDED and found.state is not State.DEAD:
-            raise Refused(f"job {job_id} has ended: it is {found.state.value}")
-        if waiting.count >= SIGNALS_MAX:
-            raise Refused(f"job {job_id} has not taken its last {SIGNALS_MAX} signals")
-    # Only now, because a client knows its user once it has logged in.
-    put = keys.sending(name, SentSignal(encoded, author(site, by), site.timer.now_unix_ms()))
-    await site.client.txn(success=[put])

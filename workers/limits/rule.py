@@ -21,6 +21,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.limit_names import HEAD_BYTES_MAX, limit_name
 from coord.workers.jobs.names import BUILT_IN_LIMITS
+from coord.workers.jobs.order import width_of
 
 NUMBER_MAX = 1_000_000_000
 BURST_MS = 50  # default burst: what the rate allows in this time, the interval of the steward
@@ -196,5 +197,6 @@ def stored_rule(name: str, kv: KeyValue) -> StoredRule:
 def rule_for(limit: str, rules: Mapping[str, StoredRule]) -> StoredRule:
     """Return the rule that applies to a limit, given those that are set, by name."""
     if limit.startswith(BUILT_IN_LIMITS):
-        return _ONE_AT_ONCE
+        width = width_of(limit)
+        return _ONE_AT_ONCE if width == 1 else StoredRule(rule=Limit(concurrency=width))
     return next((rules[name] for name in rule_names(limit) if name in rules), _NO_RULE)

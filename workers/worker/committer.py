@@ -17,7 +17,7 @@ from attrs import define, evolve
 from coord.client.tasks import join
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, Refused, Unavailable
 from coord.old_names.renamed import add_old_names
-from coord.protocol.requests import Txn, TxnOp
+from coord.protocol.requests import Reply, Txn, TxnOp
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import KeptLease
@@ -54,6 +54,7 @@ from coord.workers.worker.settlement import (
     size_bytes,
     split_oversized,
     storable,
+    with_signals,
 )
 
 # The second transaction travels while the first is answered, which hides a round trip. More would
@@ -277,19 +278,26 @@ class Committer:
         has_admitted = passing.answered(reply.replies)
         replies = iter(reply.replies)
         for entry in batch.entries:
-            how = settlement_result(answer := next(replies), entry.held)
-            if how is Settled.STALE and is_woken(answer, entry.held):
-                entry.held.attempt = (
-                    1 if isinstance(entry.verdict, SnoozeUntil) else entry.held.attempt
-                )
-                self._entries.append(_Entry(entry.held, PutBack()))
-            else:
-                self._owner.on_settled(entry.held, entry.verdict, how)
-            if entry.drafts is not None and self._group is not None:
-                self._spawn(partial(self._discard_drafts, entry.held))
+            self._on_reply(entry, next(replies))
         hides = has_admitted or any(_puts_into_line(entry.verdict) for entry in batch.entries)
         for source, limit in batch.claims:
             self._owner.on_fetched(source, source.claimed(next(replies), limit, hides=hides))
+
+    def _on_reply(self, entry: _Entry, answer: Reply) -> None:
+        """Report the result of a verdict, or send another if a signal has made it fail."""
+        how = settlement_result(answer, entry.held)
+        if how is Settled.STALE and is_woken(answer, entry.held):
+            entry.held.attempt = 1 if isinstance(entry.verdict, SnoozeUntil) else entry.held.attempt
+            self._entries.append(_Entry(entry.held, PutBack()))
+        elif how is Settled.STALE and (
+            named := with_signals(self._places, answer, entry.held, entry.verdict)
+        ):
+            self._entries.append(evolve(entry, verdict=named))
+            return
+        else:
+            self._owner.on_settled(entry.held, entry.verdict, how)
+        if entry.drafts is not None and self._group is not None:
+            self._spawn(partial(self._discard_drafts, entry.held))
 
     async def _draft(self, entry: _Entry, pages: tuple[bytes, ...]) -> None:
         """Write the missing pages of a result; bury the job if a worker could not read them."""

@@ -7,6 +7,7 @@ from functools import partial
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import Timer
 from coord.workers.events.chore import EventChore
+from coord.workers.flows.retention import RetentionChore
 from coord.workers.flows.waker import WakeChore
 from coord.workers.gates.chore import GateChore
 from coord.workers.interfaces import JobClient
@@ -54,7 +55,8 @@ class Elections:
         """Campaign until cancelled, once the application is known to have durable functions."""
         self.check_for_flows()
         await self._has_flows.wait()
-        await self._candidate([WakeChore(self._timer)], self._settings.name, office="waker").run()
+        chores = WakeChore(self._timer), RetentionChore(self._timer)
+        await self._candidate(chores, self._settings.name, office="waker").run()
 
     def check_for_flows(self) -> None:
         """Let `run_for_waker` proceed if it may; call this when the functions may have changed."""

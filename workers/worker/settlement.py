@@ -10,7 +10,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Compare, Put, RangeReply, Reply, Txn, TxnOp, TxnReply
 from coord.workers.flows.messages import Sleep
-from coord.workers.jobs.durable import FlowKeys
+from coord.workers.jobs.durable import FlowKeys, signal_name
 from coord.workers.jobs.job import Job, decode_ending, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import State
@@ -42,6 +42,7 @@ from coord.workers.worker.spawns import spawn_steps
 
 SETTLEMENT_BYTES_MAX = REQUEST_BYTES_MAX - 128 * 1024  # the rest is for keys and a claim
 TWICE_BYTES_MAX = 512 * 1024  # of an ending whose copy for its group is in the same transaction
+SIGNAL_NAMES_MAX = 100  # in an ending
 _KEYS_BYTES = 2_000
 
 
@@ -120,6 +121,20 @@ def is_woken(reply: Reply, held: HeldJob) -> bool:
     return any(claim_of(kv) == claim_of(held.kv) for kv in kvs)
 
 
+def with_signals(places: Places, reply: Reply, held: HeldJob, verdict: Verdict) -> End | None:
+    """Return an ending with the signals for whose omission it has failed; None if it has not."""
+    assert isinstance(reply, TxnReply)
+    if not isinstance(verdict, End):
+        return None
+    prefix, named = FlowKeys(places, held.id).signals, set(verdict.ending.unconsumed_signals)
+    kvs = (kv for answer in reply.replies if isinstance(answer, RangeReply) for kv in answer.kvs)
+    found = {signal_name(kv.key) for kv in kvs if kv.key.startswith(prefix)}
+    if found <= named:
+        return None
+    names = tuple(sorted(found | named)[:SIGNAL_NAMES_MAX])
+    return evolve(verdict, ending=msgspec.structs.replace(verdict.ending, unconsumed_signals=names))
+
+
 def size_bytes(settlement: Txn) -> int:
     """Return the approximate size of a verdict's transaction in a request."""
     size = _KEYS_BYTES
@@ -172,6 +187,8 @@ def _transaction(
     if isinstance(verdict, End):
         move = _ending(places, worker, held, verdict, lease)
         otherwise = (ops.get(at.done + item),)
+        if held.job.is_durable:
+            return _ending_durable(places, held, verdict, move.nested(*otherwise))
     elif isinstance(verdict, PutBack):
         job = held.job.with_run(verdict.interrupted) if verdict.interrupted else held.job
         move = put_back(
@@ -187,6 +204,16 @@ def _transaction(
             otherwise += (ops.txn((*ended.compare, ops.exists(places.cancel(held.id))), ended.ops),)
         otherwise += (ops.get(held.kv.key, keys_only=True),)
     return Txn(move.compare, move.ops, otherwise)
+
+
+def _ending_durable(places: Places, held: HeldJob, verdict: End, plain: Txn) -> Txn:
+    """Add the last records of a function to its ending, which fails if it omits a signal."""
+    keys, names = FlowKeys(places, held.id), verdict.ending.unconsumed_signals
+    steps = (*plain.success, *(held.flow.last_records if held.flow else ()))
+    if verdict.ending.state is State.DEAD or len(names) >= SIGNAL_NAMES_MAX:
+        return Txn(plain.compare, steps, plain.failure)
+    signals = ops.get(keys.signals, prefix=True, keys_only=True)
+    return Txn((*plain.compare, *keys.only_signals(names)), steps, (*plain.failure, signals))
 
 
 def _waiting(

@@ -2,7 +2,7 @@
 
 A record is written only while its job is held, and its result never changes: a step that ran again
 would write another one. A signal is taken in order and into a record. No job falls asleep beside a
-signal that it waits for, no cancelled job skips an undo, and an ended job leaves no record.
+signal that it waits for, no cancelled job skips an undo, and an ending names unconsumed signals.
 """
 
 from collections import Counter, defaultdict
@@ -106,8 +106,11 @@ class FlowRules:
         ending = decode_ending(value)
         if ending is None or ending.state is State.DEAD:
             return
-        if left := self._records.pop(job, None):
-            raise Violation(f"{job} has ended, and has left {list(left)}")
+        left = {name for (its, name), waiting in self._signals.items() if its == job and waiting}
+        if ending.state is State.DONE and left != set(ending.unconsumed_signals):
+            raise Violation(
+                f"{job} has left the signals {sorted(left)}, and its ending is {ending}"
+            )
         is_skipped = any(line.status == "planned" for line in ending.journal)
         if is_skipped and ending.state is State.CANCELLED:
             raise Violation(f"{job} was cancelled, and not undone: {ending.journal}")

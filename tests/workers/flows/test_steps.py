@@ -26,10 +26,12 @@ class Declined(Exception):
 
 
 def keys(kit: Kit) -> list[bytes]:
-    """Return all keys that stand for durable functions."""
+    """Return all keys that stand for durable functions, once their results have expired."""
+    kit.advance(days=2)
     every = kit.client.get(b"coord/", prefix=True, keys_only=True).kvs
     places = (b"coord/flow/", b"coord/signal/", b"coord/awaited/", b"coord/group/", b"coord/due/")
-    found = (kv.key for kv in every if kv.key.startswith((*places, b"coord/cancel/")))
+    others = (b"coord/stream/", b"coord/holder/", b"coord/forward/", b"coord/log/history/")
+    found = (kv.key for kv in every if kv.key.startswith((*places, b"coord/cancel/", *others)))
     return [key for key in found if not key.startswith(b"coord/group/@error/")]
 
 

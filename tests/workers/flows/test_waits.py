@@ -25,9 +25,10 @@ def test_signals_are_taken_in_order_each_by_one_wait(shop: Shop, kit: Kit) -> No
     handle.signal("word", "unused")
     assert handle.result() == ["early", "second", "third"]
     assert handle.wait().journal[-1].by == "ann"
-    assert keys(kit) == []
+    assert handle.wait().unconsumed_signals == ("other", "word")
     with pytest.raises(Refused, match="has ended"):
         handle.signal("word", "late")
+    assert keys(kit) == []
 
 
 def test_a_wait_that_has_timed_out_stays_so(shop: Shop, kit: Kit) -> None:
@@ -178,7 +179,9 @@ def test_the_ending_of_a_child_is_kept_for_its_parent_alone(shop: Shop, kit: Kit
 
     handle = shop.durable(parent, result_ttl_ms=10 * 86_400_000).enqueue()
     kit.advance(days=5)
-    assert (handle.result(), shop.effects, keys(kit)) == (700_000, ["late"], [])
+    assert (handle.result(), shop.effects) == (700_000, ["late"])
+    shop.app.jobs.delete(handle.id)
+    assert keys(kit) == []
 
 
 def test_results_as_they_end_and_within_a_time_limit(shop: Shop, kit: Kit) -> None:

@@ -1,6 +1,6 @@
 """The table of states."""
 
-from coord.workers.jobs.states import ENDED, TRANSITIONS, State, Transition, after
+from coord.workers.jobs.states import ENDED, TRANSITIONS, State, Transition
 
 
 def test_every_state_can_be_reached_and_every_step_is_taken_somewhere() -> None:
@@ -11,7 +11,6 @@ def test_every_state_can_be_reached_and_every_step_is_taken_somewhere() -> None:
 
 def test_from_an_ended_state_only_a_replay_leads_on() -> None:
     assert {step for state, step in TRANSITIONS if state in ENDED} == {Transition.REPLAY}
-    assert after(State.DONE, Transition.REPLAY) == ()
 
 
 def test_a_job_ends_well_only_in_a_workers_hands() -> None:

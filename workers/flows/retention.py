@@ -1,0 +1,126 @@
+"""The chore that cleans up after finished durable functions. It runs beside the waker.
+
+The journal, state, streams and unconsumed signals of a finished function stay where they are. One
+entry under the lease of its ending stands for all of them; when that is gone, they are deleted.
+Before that, signals that may start a function are forwarded.
+"""
+
+from collections.abc import AsyncIterator, Iterable, Sequence
+
+from coord.client import ops
+from coord.protocol.model import EventKind, KeyValue
+from coord.protocol.requests import TxnOp
+from coord.recipes.mirror import Mirror
+from coord.recipes.parts.interfaces import UntilCompacted, next_batch
+from coord.recipes.parts.paging import ask
+from coord.recipes.parts.timer import Timer
+from coord.recipes.parts.waiting import first_of
+from coord.workers.jobs.durable import FlowKeys, job_under
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.lookup import find_all, range_replies
+from coord.workers.jobs.signals import forward_signals
+from coord.workers.jobs.states import State
+from coord.workers.jobs.store import JobStore
+from coord.workers.jobs.transitions import Move
+from coord.workers.steward.chore import Tenure, make_moves
+
+PAGE_KEYS = 1_000
+JOBS_AT_ONCE = 125
+_FINISHED = (State.DONE, State.CANCELLED, State.EXPIRED)
+
+
+class RetentionChore:
+    """The chore described in the module."""
+
+    name = "retention"
+
+    def __init__(self, timer: Timer) -> None:
+        self._timer = timer
+
+    async def run(self, term: Tenure) -> None:
+        """Forward signals and delete histories until cancelled."""
+        cleaner = _Cleaner(term, JobStore(term.client, term.places, self._timer))
+        await first_of(cleaner.follow_forwards(), cleaner.follow_histories())
+
+
+class _Cleaner:
+    """The work of one term."""
+
+    def __init__(self, term: Tenure, store: JobStore) -> None:
+        self._term = term
+        self._client = term.client
+        self._places = term.places
+        self._site = store.site
+
+    async def follow_forwards(self) -> None:
+        async with Mirror(self._client, self._places.forwards) as forwards:
+            entries = list(forwards.keys.values())
+            while True:
+                for kv in entries:
+                    await self._forward(kv)
+                entries = [e.kv for e in await forwards.change() if e.kind is EventKind.PUT]
+
+    async def _forward(self, entry: KeyValue) -> None:
+        job = _forwarder(entry)
+        await forward_signals(self._site, job)
+        unchanged = ops.modified(entry.key, "==", entry.mod_revision)
+        await make_moves(self._term, [Move((unchanged,), (ops.delete(entry.key),))])
+        await self._delete_expired([job])
+
+    async def follow_histories(self) -> None:
+        places, prefix = self._places, self._places.histories
+        while True:
+            revision = (await self._client.get(prefix)).revision
+            # What has expired while nobody did this chore, or was left by older programs.
+            for place in (places.flows, places.signals, places.awaited, places.streams):
+                async for jobs in self._jobs_under(place):
+                    await self._delete_expired(jobs)
+            with UntilCompacted():
+                async with self._client.watch(
+                    prefix, prefix=True, start_revision=revision + 1
+                ) as watch:
+                    while True:
+                        events = (await next_batch(watch)).events
+                        gone = (each.kv for each in events if each.kind is not EventKind.PUT)
+                        await self._delete_expired(_jobs_of(prefix, gone))
+
+    async def _jobs_under(self, prefix: bytes) -> AsyncIterator[list[JobId]]:
+        start, end = prefix, ops.prefix_end(prefix)
+        while start:
+            read = ops.get(start, range_end=end, limit=PAGE_KEYS, keys_only=True)
+            page = await ask(self._client, read)
+            yield _jobs_of(prefix, page.kvs)
+            name = page.kvs[-1].key[len(prefix) :].partition(b"/")[0] if page.more else None
+            start = b"" if name is None else ops.prefix_end(prefix + name + b"/")
+
+    async def _delete_expired(self, jobs: Sequence[JobId]) -> None:
+        """Delete the keys of those jobs that have finished, and whose history is not kept."""
+        for queue in dict.fromkeys(job.queue for job in jobs):
+            keys = [FlowKeys(self._places, job) for job in jobs if job.queue == queue]
+            for first in range(0, len(keys), JOBS_AT_ONCE):
+                await make_moves(self._term, await self._moves(keys[first : first + JOBS_AT_ONCE]))
+
+    async def _moves(self, candidates: list[FlowKeys]) -> list[Move]:
+        reads: list[TxnOp] = [ops.get(keys.history, count_only=True) for keys in candidates]
+        reply = await self._client.txn(success=reads)
+        counted = zip(candidates, range_replies(reply), strict=True)
+        if not (unkept := [keys for keys, entry in counted if not entry.count]):
+            return []
+        jobs = await find_all(self._site, [keys.id for keys in unkept])
+        forwards = await self._client.get(self._places.forwards, prefix=True)
+        forwarding = set(map(_forwarder, forwards.kvs))
+        return [
+            Move(
+                (keys.unchanged_since(reply.revision), ops.missing(keys.history)), keys.forgetting()
+            )
+            for keys, found in zip(unkept, jobs, strict=True)
+            if (found is None or found.state in _FINISHED) and keys.id not in forwarding
+        ]
+
+
+def _forwarder(entry: KeyValue) -> JobId:
+    return JobId.parse(entry.key.rpartition(b"/")[2].decode())
+
+
+def _jobs_of(prefix: bytes, kvs: Iterable[KeyValue]) -> list[JobId]:
+    return sorted({job for kv in kvs if (job := job_under(prefix, kv.key))})
