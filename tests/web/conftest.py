@@ -14,7 +14,8 @@ from coord.testing.local_cluster import started_cluster, stop
 from tests.databases import Database, is_installed, started_database
 
 HERE = Path(__file__).parent
-collect_ignore_glob = ["django_site/*"] if importlib.util.find_spec("opentelemetry") else ["*"]
+IS_INSTALLED = all(map(importlib.util.find_spec, ("django", "litestar", "sentry_sdk")))
+collect_ignore_glob = ["django_site/*"] if IS_INSTALLED else ["*"]
 
 
 @pytest.fixture(scope="session")
