@@ -1,5 +1,6 @@
 """Where files may live, and what the lock may say."""
 
+import re
 import tomllib
 from pathlib import Path
 
@@ -10,8 +11,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 def test_no_test_folder_is_a_package(project_files: list[str]) -> None:
     # tests/coord/__init__.py would shadow the package coord.
-    assert [path for path in project_files if path.startswith("tests/")
-            and path.endswith("__init__.py")] == []  # fmt: skip
+    assert [path for path in project_files if re.match(r"tests/(?!golden/).*__init__", path)] == []
 
 
 def test_tests_of_a_package_stand_where_the_package_stands(project_files: list[str]) -> None:

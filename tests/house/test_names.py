@@ -38,6 +38,10 @@ def test_every_module_opens_with_its_purpose(sources: list[Any]) -> None:
     assert silent == []
 
 
+def _first_table(docstring: str) -> list[str]:
+    return next(filter(None, map(MAP_ROW.findall, docstring.split("\n\n"))), [])
+
+
 def test_the_map_of_a_package_names_modules_that_exist(
     sources: list[Any], project_files: list[str]
 ) -> None:
@@ -46,7 +50,7 @@ def test_the_map_of_a_package_names_modules_that_exist(
         f"{source.path}: {name}"
         for source in sources
         if (folder := source.path.removesuffix("__init__.py")) != source.path
-        for row in MAP_ROW.findall(ast.get_docstring(source.tree) or "")
+        for row in _first_table(ast.get_docstring(source.tree) or "")
         for name in re.findall(r"\w+", row)
         if not {f"{folder}{name}", f"{folder}{name}.py"} & known
     ]

@@ -24,10 +24,23 @@ SHOPS = {
 }
 
 
-@pytest.mark.parametrize("name", SHOPS)
-def test_an_order_is_shipped_by_a_job_in_the_trace_of_its_request(name, start, tmp_path):
+def versions_of(name):
+    """Yield a shop, and those of its released versions that differ from it."""
+    yield pytest.param(EXAMPLES / name, id=name)
+    for released in sorted(EXAMPLES.parent.glob(f"tests/golden/releases/*/examples/{name}")):
+        if code_of(released) != code_of(EXAMPLES / name):
+            yield pytest.param(released, id=f"{released.parts[-3]}-{name}")
+
+
+def code_of(shop):
+    return [file.read_bytes() for file in sorted(shop.rglob("*.py"))]
+
+
+@pytest.mark.parametrize("shop", [shop for name in SHOPS for shop in versions_of(name)])
+def test_an_order_is_shipped_by_a_job_in_the_trace_of_its_request(shop, start, tmp_path):
+    name = shop.name
     folder, port, log = tmp_path / name, free_base_port(1), tmp_path / "log"
-    shutil.copytree(EXAMPLES / name, folder)
+    shutil.copytree(shop, folder)
     prepare, *lasting = (each.format(port).split() for each in SHOPS[name])
     assert start(*prepare, cwd=folder).wait() == 0, log.read_text()
     for command in lasting:
