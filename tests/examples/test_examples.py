@@ -178,6 +178,21 @@ a call of 30
 words of the last page: 229
 dead /page/0 is empty
 """,
+    "26_nightly_etl.py": """\
+extract opens when queue uploads is drained
+paged: the run of 2026-04-02 00:30 CEST did not finish by 2026-04-02 07:00 CEST: \
+no job of it had begun
+2026-04-03 failed {'file': 'south.csv'} ValueError: invalid literal for int() with base 10: 'many'
+2026-04-02 00:30:00+02:00 due done 48 sold
+2026-04-03 00:30:00+02:00 due done 58 sold
+2026-03-26 00:30:00+01:00 backfill done 48 sold
+2026-03-27 00:30:00+01:00 backfill done 48 sold
+2026-03-28 00:30:00+01:00 backfill done 48 sold
+2026-03-29 00:30:00+01:00 backfill done 48 sold
+2026-03-30 00:30:00+02:00 backfill done 46 sold
+2026-03-31 00:30:00+02:00 backfill done 48 sold
+2026-04-01 00:30:00+02:00 backfill done 48 sold
+""",
     "30_any_language.py": """\
 put at revision > 1: True
 watched: plain/greeting hello

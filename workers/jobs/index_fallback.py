@@ -2,7 +2,8 @@
 
 A role that was written by hand need not cover the index. Its changes of jobs then leave the index
 behind, as those of older versions do, until `error_groups` repairs it. Nor need it cover the
-event log, until somebody subscribes to events.
+event log, until somebody subscribes to events, or the outcomes of runs, which are then read from
+their jobs.
 """
 
 import logging
@@ -37,11 +38,24 @@ async def send(
 
 
 async def _reduced(client: KeyStore, places: Places, steps: tuple[TxnOp, ...]) -> tuple[TxnOp, ...]:
-    """Return the steps without events that nobody wants, or else without the index."""
+    """Return the steps without events that nobody wants, or else the index, or else outcomes."""
     unlogged = _without(places.subscriptions, steps)
     if unlogged != steps and not await _has_subscriptions(client, places):
         return unlogged
-    return _without(places.errors, steps)
+    unindexed = _without(places.errors, steps)
+    return unindexed if unindexed != steps else _without_outcomes(places, steps)
+
+
+def _without_outcomes(places: Places, steps: Sequence[TxnOp]) -> tuple[TxnOp, ...]:
+    def replaced(step: TxnOp) -> TxnOp:
+        if not isinstance(step, Txn):
+            return step
+        if any(each.key.startswith(places.firings("").removesuffix(b"/")) for each in step.compare):
+            return Txn()
+        success, failure = (tuple(map(replaced, each)) for each in (step.success, step.failure))
+        return Txn(step.compare, success, failure)
+
+    return tuple(map(replaced, steps))
 
 
 async def _has_subscriptions(client: KeyStore, places: Places) -> bool:

@@ -18,7 +18,7 @@ from coord.workers.pipelines.store import PipelineStore
 from coord.workers.reconcile.plan import Change
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import SchedulePlaces
-from coord.workers.schedules.runs import read_firings, read_runs
+from coord.workers.schedules.runs import has_reached, read_firings, read_runs
 from coord.workers.schedules.schedule import (
     Backfill,
     MissedDeadline,
@@ -119,7 +119,10 @@ async def _is_overdue(site: Site, schedule: Schedule, missed: MissedDeadline) ->
         return False
     firings = await read_firings(site.client, places, schedule.name, deadline.runs_before)
     since = [each for each in firings if each.firing.due_unix_ms >= deadline.due_unix_ms]
-    return not any(run.has_reached(deadline.kind) for run in await read_runs(site, schedule, since))
+    for run in await read_runs(site, schedule, since):
+        if await has_reached(site, run, deadline.kind):
+            return False
+    return True
 
 
 async def _failed(site: Site) -> tuple[tuple[str, Run], ...]:

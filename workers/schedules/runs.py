@@ -19,6 +19,7 @@ from coord.workers.jobs.run_info import RunOutcome, RunStatus, local_time
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.results import endings
 from coord.workers.pipelines.run import RUN_ENDED, Run, decode_run
 from coord.workers.schedules.firing import started_id
 from coord.workers.schedules.keys import SchedulePlaces
@@ -81,10 +82,6 @@ class RunRecord:
     def has_ended(self) -> bool:
         """Whether it neither waits nor runs."""
         return self.state not in ("waiting", "running")
-
-    def has_reached(self, kind: DeadlineKind) -> bool:
-        """Tell whether it has come as far as a deadline asks, in time or not."""
-        return self.state in (("done",) if kind == "finish_by" else ("running", "done", "failed"))
 
 
 def decode_fired(prefix: bytes, kv: KeyValue) -> Fired | None:
@@ -149,14 +146,31 @@ async def _observed(site: Site, started: str) -> RunOutcome | None:
         if found.ending is not None:
             return RunOutcome.of_job(found.ending)
         return RunOutcome("running" if _job_has_begun(found) else "waiting")
-    places = PipelinePlaces(site.places)
-    live, ended = await read_keys(site.client, [places.run(started), places.end(started)])
-    run = decode_run(kv.value) if (kv := live or ended) else None
+    run = await _pipeline(site, started)
     if run is None:
         return None
     if run.state in RUN_ENDED:
         return run.outcome
     return RunOutcome("running" if await _pipeline_has_begun(site, started, run) else "waiting")
+
+
+async def has_reached(site: Site, run: RunRecord, kind: DeadlineKind) -> bool:
+    """Tell whether a run has come as far as a deadline asks, in time or not."""
+    if kind == "finish_by":
+        return run.state == "done"
+    if run.state in ("failed", "cancelled"):  # before or after it began
+        if isinstance(run.id, JobId):
+            if found := await find(site, run.id):
+                return _job_has_begun(found)
+        elif pipeline := await _pipeline(site, run.id):
+            return await _pipeline_has_begun(site, run.id, pipeline)
+    return run.state in ("running", "done", "failed")
+
+
+async def _pipeline(site: Site, pipeline: str) -> Run | None:
+    places = PipelinePlaces(site.places)
+    live, ended = await read_keys(site.client, [places.run(pipeline), places.end(pipeline)])
+    return decode_run(kv.value) if (kv := live or ended) else None
 
 
 def _job_has_begun(found: Found) -> bool:
@@ -165,14 +179,15 @@ def _job_has_begun(found: Found) -> bool:
 
 
 async def _pipeline_has_begun(site: Site, pipeline: str, run: Run) -> bool:
-    for group in (group_of(pipeline, name) for name, at in run.stages.items() if at.released):
-        prefix, endings = site.places.group_open(group), site.places.group_ended(group)
+    for stage in (name for name, at in run.stages.items() if at.released):
+        prefix = site.places.group_open(group_of(pipeline, stage))
         first = await site.client.get(prefix, prefix=True, limit=JOBS_SAMPLED)
         for kv in first.kvs:
             found = await find(site, JobId.parse(kv.key.removeprefix(prefix).decode()))
             if found is not None and _job_has_begun(found):
                 return True
         # Last, so that a job that ends meanwhile is seen.
-        if (await site.client.get(endings, prefix=True, count_only=True)).count:
-            return True
+        async for _, ending in endings(site.client, site.places, pipeline, stage):
+            if ending.attempt:
+                return True
     return False

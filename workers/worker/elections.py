@@ -14,6 +14,7 @@ from coord.workers.interfaces import JobClient
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.schedules.chore import ScheduleChore
+from coord.workers.schedules.deadlines import DeadlineChore
 from coord.workers.steward.chore import Chore
 from coord.workers.steward.due import DueChore
 from coord.workers.steward.spawns import SpawnChore
@@ -75,4 +76,5 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
         GateChore(timer),
         PipelineChore(timer),
         ScheduleChore(timer),
+        DeadlineChore(timer),
     )
