@@ -45,11 +45,17 @@ class ZmtpChannel:
         self._poller = Poller()
         try:
             self._outgoing = Outgoing(
-                address, b"DEALER", b"ROUTER", settings.receive_bytes_max + HEADER_BYTES,
-                _PATIENCE * settings.heartbeat_timeout_ms, settings, self._poller,
-                self._tls,
-                self._take, self._on_link_change,
-            )  # fmt: skip
+                address=address,
+                kind=b"DEALER",
+                welcome=b"ROUTER",
+                message_bytes_max=settings.receive_bytes_max + HEADER_BYTES,
+                ttl_ms=_PATIENCE * settings.heartbeat_timeout_ms,
+                settings=settings,
+                poller=self._poller,
+                tls=self._tls,
+                on_events=self._take,
+                on_change=self._on_link_change,
+            )
         except Exception:
             self._poller.close()
             raise

@@ -26,7 +26,13 @@ class ZmtpListener:
             TransportError: the address is in use or invalid; nothing is left open.
         """
         self._listener = Listener(
-            address, Channel.CLIENT, b"ROUTER", b"DEALER", settings, poller, on_refused
+            address=address,
+            channel=Channel.CLIENT,
+            kind=b"ROUTER",
+            welcome=b"DEALER",
+            settings=settings,
+            poller=poller,
+            on_refused=on_refused,
         )
         self._listener.on_unfit = self._refuse
         self._on_refused = on_refused

@@ -216,9 +216,15 @@ class Listener:
         decoder = Decoder(self._welcome, self._settings.receive_bytes_max + HEADER_BYTES)
         spoken, watch_room = self._spoken_over(stream)
         connection = Connection(
-            spoken, self._kind, decoder, self._settings, self._scratch, watch_room,
-            now_ms, traffic=self.traffic,
-        )  # fmt: skip
+            stream=spoken,
+            kind=self._kind,
+            decoder=decoder,
+            settings=self._settings,
+            scratch=self._scratch,
+            interest=watch_room,
+            now_ms=now_ms,
+            traffic=self.traffic,
+        )
         connection.remote = _remote_of(stream, peer_name)
         self._route_count += 1
         # Never reused, unlike descriptors: a late answer must not reach another client.

@@ -235,9 +235,16 @@ class Outgoing:
             spoken = TlsStream(stream, self._tls.current(), watch_room, host)
             watch_room = spoken.watch_room
         connection = Connection(
-            spoken, self._kind, Decoder(self._welcome, self._message_bytes_max), self._settings,
-            self._scratch, watch_room, now_ms, is_connected=False, traffic=self._traffic,
-        )  # fmt: skip
+            stream=spoken,
+            kind=self._kind,
+            decoder=Decoder(self._welcome, self._message_bytes_max),
+            settings=self._settings,
+            scratch=self._scratch,
+            interest=watch_room,
+            now_ms=now_ms,
+            is_connected=False,
+            traffic=self._traffic,
+        )
         try:
             self._poller.add(connection.fileno, self._on_ready, writes=True)
         except OSError as error:

@@ -50,7 +50,13 @@ class ZmtpPeers:
         self._settings = settings
         self._poller = poller
         self._listener = Listener(
-            address, Channel.PEER, b"PULL", b"PUSH", settings, poller, on_refused
+            address=address,
+            channel=Channel.PEER,
+            kind=b"PULL",
+            welcome=b"PUSH",
+            settings=settings,
+            poller=poller,
+            on_refused=on_refused,
         )
         self.address = self._listener.address
         self._links: dict[int, Outgoing] = {}
@@ -134,11 +140,18 @@ class ZmtpPeers:
         # The other side times out a little later than this one. Only commands come back.
         ttl_ms = settings.heartbeat_ms + settings.heartbeat_timeout_ms
         return Outgoing(
-            address, b"PUSH", b"PULL", HEADER_BYTES, ttl_ms, settings, self._poller, self._tls,
+            address=address,
+            kind=b"PUSH",
+            welcome=b"PULL",
+            message_bytes_max=HEADER_BYTES,
+            ttl_ms=ttl_ms,
+            settings=settings,
+            poller=self._poller,
+            tls=self._tls,
             on_round_trip=lambda took_ms: self._on_round_trip(peer, took_ms),
             on_fault=lambda reason: self._faults.report(f"cannot connect to it: {reason}", address),
             traffic=self._sent,
-        )  # fmt: skip
+        )
 
     def flush(self) -> None:
         """Do nothing: messages between nodes are sent at once."""

@@ -75,7 +75,15 @@ def issue_member(
     """
     key = generate_private_key(SECP256R1())
     subject = _name((NameOID.ORGANIZATIONAL_UNIT_NAME, name))
-    return _issue(authority, subject, Kind.MEMBER, hosts, key, now, days)
+    return _issue(
+        authority=authority,
+        subject=subject,
+        kind=Kind.MEMBER,
+        hosts=hosts,
+        key=key,
+        now=now,
+        days=days,
+    )
 
 
 def issue_client(authority: Pair, user: str, now: datetime, days: int) -> Pair:
@@ -86,7 +94,15 @@ def issue_client(authority: Pair, user: str, now: datetime, days: int) -> Pair:
     """
     key = generate_private_key(SECP256R1())
     subject = _name((NameOID.COMMON_NAME, user))
-    return _issue(authority, subject, Kind.CLIENT, (), key, now, days)
+    return _issue(
+        authority=authority,
+        subject=subject,
+        kind=Kind.CLIENT,
+        hosts=(),
+        key=key,
+        now=now,
+        days=days,
+    )
 
 
 def self_signed(name: str, hosts: Iterable[str], now: datetime, days: int) -> Pair:

@@ -338,7 +338,15 @@ class Client:
         """Create or resume a lease and renew it; see `coord.aio.Client.session`."""
         ttl_ms = to_ms("ttl", ttl, ttl_ms, 10_000)
         blocked_ms_max = to_ms("max_blocked", max_blocked, blocked_ms_max)
-        return Session(self._portal, self._client, ttl_ms, lease, on_lost, resume, blocked_ms_max)
+        return Session(
+            portal=self._portal,
+            client=self._client,
+            ttl_ms=ttl_ms,
+            lease=lease,
+            on_lost=on_lost,
+            resume=resume,
+            blocked_ms_max=blocked_ms_max,
+        )
 
 
 def connect(

@@ -492,7 +492,16 @@ class Client(NodeCalls):
         start, end = ops.key_range(key, range_end, prefix, from_key)
         ops.natural(start_revision=start_revision)
         return self._driver.watch(
-            WatchCreate(0, start, end, start_revision, prev_kv, no_put, no_delete, progress)
+            WatchCreate(
+                watch=0,
+                key=start,
+                range_end=end,
+                start_revision=start_revision,
+                prev_kv=prev_kv,
+                no_put=no_put,
+                no_delete=no_delete,
+                progress=progress,
+            )
         )
 
     # --- what the face's own parts need ---

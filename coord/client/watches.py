@@ -396,13 +396,13 @@ class WatchTable:
         self._number += 1
         request = held.wish
         frame = WatchCreate(
-            self._number,
-            request.key,
-            request.range_end,
-            held.next_revision,
-            request.prev_kv,
-            request.no_put,
-            request.no_delete,
+            watch=self._number,
+            key=request.key,
+            range_end=request.range_end,
+            start_revision=held.next_revision,
+            prev_kv=request.prev_kv,
+            no_put=request.no_put,
+            no_delete=request.no_delete,
             # Always advance: a watch that was idle for long must not request compacted history.
             progress=True,
         )

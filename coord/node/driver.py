@@ -107,18 +107,41 @@ class Node:
         applying = Applier(store, meta, consensus, writes, streams, connections.guard)
         replica = Replica(settings, storage, consensus, applying, clock, report)
         group = Group(
-            settings, storage, peers, consensus, replica, directory, report,
-            lambda: self.accepts(), lambda: self.etcd_urls(),
-        )  # fmt: skip
+            settings=settings,
+            storage=storage,
+            peers=peers,
+            consensus=consensus,
+            replica=replica,
+            directory=directory,
+            report=report,
+            accepts=lambda: self.accepts(),
+            etcd_urls=lambda: self.etcd_urls(),
+        )
         frontend = Frontend(
-            settings, connections, peers, consensus, replica, group, clock, draw, report
+            settings=settings,
+            connections=connections,
+            peers=peers,
+            consensus=consensus,
+            replica=replica,
+            group=group,
+            clock=clock,
+            draw=draw,
+            report=report,
         )
         self._consensus, self._replica, self._group = consensus, replica, group
         self._frontend, self._connections, self._applier = frontend, connections, applying
         self.parts = NodeParts(
-            settings, consensus, applying, writes, streams, replica.saving, directory,
-            connections.outbox, group.vitals, group.turns,
-        )  # fmt: skip
+            settings=settings,
+            consensus=consensus,
+            applying=applying,
+            writes=writes,
+            streams=streams,
+            saving=replica.saving,
+            directory=directory,
+            outbox=connections.outbox,
+            vitals=group.vitals,
+            turns=group.turns,
+        )
         """Read-only access for other threads."""
         self.probes = frontend.probes
         """Requests from other threads."""

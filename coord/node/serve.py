@@ -255,7 +255,15 @@ class _Process:
                 lambda identity: open_storage(self._disk, identity, wake, self._fail)
             )
             settings = self._folder.identify(settings_from(config))
-            node = Node(settings, storage, peers, clients, self._clock, self._draw, report)
+            node = Node(
+                settings=settings,
+                storage=storage,
+                peers=peers,
+                clients=clients,
+                clock=self._clock,
+                draw=self._draw,
+                report=report,
+            )
         if config.affinity == "auto":
             # Loading and replaying are slow on a busy processor, and gain nothing from pinning.
             self._affinity.start(self._clock.now_ms(), looks_first=bool(storage.recovered.snapshot))

@@ -330,14 +330,14 @@ def start_segment(
     """
     link = state.link
     head = SegmentHead(
-        identity.cluster,
-        identity.node,
-        link.log,
-        number,
-        link.sequence,
-        link.previous,
-        previous_end,
-        state.last_index,
+        cluster=identity.cluster,
+        node=identity.node,
+        log=link.log,
+        number=number,
+        sequence=link.sequence,
+        previous=link.previous,
+        previous_end=previous_end,
+        base_index=state.last_index,
     )
     body: list[Buffer] = [items.encode_hard_state(state.hard_state)]
     if state.mark is not None:

@@ -103,9 +103,15 @@ def read_log(disk: ReadableDisk, identity: Identity, log: int, numbers: Sequence
     # Last, because after damage, entries also seem missing: the snapshot's mark was not reached.
     _check_whole(name, scanned, image)
     return LogRead(
-        image, scanned.link, tuple(finished), data, scanned.last_start, scanned.end, torn,
+        image=image,
+        link=scanned.link,
+        finished=tuple(finished),
+        last_data=data,
+        last_record=scanned.last_start,
+        end=scanned.end,
+        is_torn=torn,
         is_confirmed=watermark is not None,
-    )  # fmt: skip
+    )
 
 
 def read_first_head(disk: ReadableDisk, number: int) -> SegmentHead:

@@ -111,7 +111,16 @@ def decode_head(data: Buffer) -> SegmentHead:
     if zlib.crc32(data[: HEAD_BYTES - 4]) != int.from_bytes(data[76:80], "little") or zero:
         raise Corruption("segment head is damaged")
     cluster, node, log, number, sequence, previous_end, base_index = numbers
-    return SegmentHead(cluster, node, log, number, sequence, previous, previous_end, base_index)
+    return SegmentHead(
+        cluster=cluster,
+        node=node,
+        log=log,
+        number=number,
+        sequence=sequence,
+        previous=previous,
+        previous_end=previous_end,
+        base_index=base_index,
+    )
 
 
 def is_torn(data: Buffer, offset: int, link: Link) -> bool:

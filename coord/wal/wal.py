@@ -137,7 +137,15 @@ def _open(disk: Disk, identity: Identity, settings: LogSettings) -> Wal:
     is_reserved = _ensure_reserve(disk, settings)
     state = LogState(found.link, image.hard_state, image.mark, image.last_index)
     sizes = ((entry.index, len(entry.payload)) for entry in image.entries)
-    log = Log(disk, identity, settings, state, found.segment, found.finished, sizes)
+    log = Log(
+        disk=disk,
+        identity=identity,
+        settings=settings,
+        state=state,
+        segment=found.segment,
+        finished=found.finished,
+        sizes=sizes,
+    )
     log.is_out_of_space = not is_reserved and disk.free_bytes() >= 2 * settings.reserve_bytes
     return Wal(disk, settings, log, snapshot_files, _describe(image, found.note))
 

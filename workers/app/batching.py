@@ -191,7 +191,13 @@ def batch_function(
     except TypeError:
         _refuse(name, "a batch function takes one list, which may follow a Context")
     return BatchFunction(
-        batching, signature, item, function, takes_context, hints.returns_nothing, timer
+        batching=batching,
+        signature=signature,
+        item=item,
+        function=function,
+        takes_context=takes_context,
+        returns_nothing=hints.returns_nothing,
+        timer=timer,
     )
 
 

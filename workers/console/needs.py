@@ -92,7 +92,13 @@ def _need(overview: Overview, runs: RunHealth, about: str, some: list[Finding]) 
     offers = (*_run_offers(runs, kind, name), *_offers(overview, kind, name))
     run = dict((*runs.failed, *runs.stalled)).get(name) if kind == "pipeline" else None
     return Need(
-        some[0].severity.value, kind, name, texts, details, offers, run.title if run else ""
+        severity=some[0].severity.value,
+        kind=kind,
+        name=name,
+        texts=texts,
+        details=details,
+        offers=offers,
+        title=run.title if run else "",
     )
 
 
@@ -154,7 +160,15 @@ async def _pipelines(console: Console, overview: Overview) -> AsyncIterator[Need
             text = f"waits: {found.waits_for}"
             path = f"/api/pipelines/{pipeline_id}"
             offers = tuple(_signal(path, signal) for signal in signals)
-            yield Need("waits", "pipeline", pipeline_id, (text,), (), offers, run.title)
+            yield Need(
+                severity="waits",
+                kind="pipeline",
+                name=pipeline_id,
+                texts=(text,),
+                details=(),
+                offers=offers,
+                title=run.title,
+            )
 
 
 def _jobs(ready: int) -> str:

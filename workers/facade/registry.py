@@ -174,9 +174,19 @@ class Registry(Producer):
             declared = Declaration(self, number, hopeless, self.codecs, bugs, module)
             run = conducted(function, declared) if number else function
             runnable = Runnable(
-                place, is_async, run, signature, self.hooks, self.timer, hopeless, given.limits,
-                number, self.codecs, plain_result, self.wait,
-            )  # fmt: skip
+                run_in=place,
+                is_async=is_async,
+                function=run,
+                signature=signature,
+                hooks=self.hooks,
+                timer=self.timer,
+                no_retry_for=hopeless,
+                limits=given.limits,
+                version=number,
+                codecs=self.codecs,
+                plain_result=plain_result,
+                wait=self.wait,
+            )
             return self._add(JobType(self, job_name, function, signature, given), runnable)
 
         return declare if function is None else declare(function)
@@ -264,10 +274,20 @@ class Registry(Producer):
             job_name = self._free_name(function, name)
             batch = batch_function(job_name, function, item, batching, self.timer)
             runnable = Runnable(
-                place_of(job_name, function, run_in), batch.is_async,
-                batch.stand_in if batch.is_async else item, batch.signature, self.hooks, self.timer,
-                hopeless, given.limits, 0, self.codecs, plain_result, self.wait, batch=batch,
-            )  # fmt: skip
+                run_in=place_of(job_name, function, run_in),
+                is_async=batch.is_async,
+                function=batch.stand_in if batch.is_async else item,
+                signature=batch.signature,
+                hooks=self.hooks,
+                timer=self.timer,
+                no_retry_for=hopeless,
+                limits=given.limits,
+                version=0,
+                codecs=self.codecs,
+                plain_result=plain_result,
+                wait=self.wait,
+                batch=batch,
+            )
             return self._add(JobType(self, job_name, function, batch.signature, given), runnable)
 
         return declare

@@ -73,9 +73,16 @@ async def error_groups(site: Site, queue: str = "") -> list[ErrorGroup]:
         if ends := sorted((kv for answer in answers for kv in answer.kvs), key=_unix_ms):
             kind, last = _kind(ends[0]), ends[-1]
             group = ErrorGroup(
-                group_id, own, kind.name, kind.text, answers[0].count, answers[3].count,
-                _unix_ms(ends[0]), _unix_ms(last), str(_job_id(own, last.key)),
-            )  # fmt: skip
+                id=group_id,
+                queue=own,
+                name=kind.name,
+                text=kind.text,
+                dead=answers[0].count,
+                retrying=answers[3].count,
+                first_unix_ms=_unix_ms(ends[0]),
+                last_unix_ms=_unix_ms(last),
+                sample=str(_job_id(own, last.key)),
+            )
             groups.append(group)
         coming = following.kvs
     return sorted(groups, key=_largest_first)

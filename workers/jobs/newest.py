@@ -58,9 +58,14 @@ class _Range:
 
     async def read(self, site: Site, revision: int) -> None:
         reply, fit = await read_page(
-            site.client, self.start, self.end, self.limit, SortOrder.DESCEND,
-            ending_prefix(self.states), revision,
-        )  # fmt: skip
+            client=site.client,
+            start=self.start,
+            end=self.end,
+            limit=self.limit,
+            sort_order=SortOrder.DESCEND,
+            value_prefix=ending_prefix(self.states),
+            revision=revision,
+        )
         self.kvs[:0], self.has_more = reversed(reply.kvs), reply.more
         self.end = reply.kvs[-1].key if reply.kvs else self.start
         self.limit = min(4 * fit, READ_MAX) if fit == self.limit else fit
@@ -103,7 +108,15 @@ async def search_newest(
             ranges, left = await _ranges(
                 site, queues, states, (after or _NEWEST).encode(), revision
             )
-            return await _merge(site, revision, ranges, left, wanted, may_match, limit)
+            return await _merge(
+                site=site,
+                revision=revision,
+                ranges=ranges,
+                left=left,
+                wanted=wanted,
+                may_match=may_match,
+                limit=limit,
+            )
 
 
 async def _merge(

@@ -66,8 +66,8 @@ async def view(site: Site, queue: str) -> QueueView:
     ready, held, later, parked, dead, done = (answer.count for answer in answers)
     named, user, oldest = only(limit), only(pauser), only(first)
     return QueueView(
-        queue,
-        {
+        name=queue,
+        counts={
             State.READY: ready,
             State.HELD: held,
             State.LATER: later,
@@ -75,11 +75,11 @@ async def view(site: Site, queue: str) -> QueueView:
             State.DEAD: dead,
             State.DONE: done - dead,  # dead jobs have an ending, too
         },
-        {_text(kv.key.removeprefix(at.shut)): _text(kv.value) for kv in shut.kvs},
-        _text(named.value) if named else "",
-        oldest.key.removeprefix(at.ready).decode() if oldest else "",
-        reply.revision,
-        _text(user.value) if user else "",
+        shut={_text(kv.key.removeprefix(at.shut)): _text(kv.value) for kv in shut.kvs},
+        limit=_text(named.value) if named else "",
+        oldest_item=oldest.key.removeprefix(at.ready).decode() if oldest else "",
+        revision=reply.revision,
+        paused_by=_text(user.value) if user else "",
     )
 
 

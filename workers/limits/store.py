@@ -176,15 +176,15 @@ def _view(
     entries = [entry for kv in kvs if (entry := _entry(places.waiting(name), kv))]
     entries.sort(key=lambda entry: order(entry[0]))
     return LimitView(
-        name,
-        stored.rule,
-        stored.revision,
-        bucket_of(stored, *counted, now_unix_ms),
-        admitted.count,
-        waiting.count,
-        tuple(entries),
-        stored.user,
-        "" if stored.name == name else stored.name,
+        name=name,
+        rule=stored.rule,
+        rule_revision=stored.revision,
+        bucket=bucket_of(stored, *counted, now_unix_ms),
+        admitted=admitted.count,
+        waiting_count=waiting.count,
+        waiting=tuple(entries),
+        set_user=stored.user,
+        pattern="" if stored.name == name else stored.name,
     )
 
 

@@ -322,14 +322,16 @@ def _stage(
     at = run.stages[stage.name]
     waits = at.state is StageState.WAITING and run.state not in RUN_ENDED
     return StageExplanation(
-        stage.name,
-        at,
-        counts.open,
-        counts.done,
-        {job: state.value for job, state in counts.failed.items()},
-        verdict(stage, run, facts) if waits else None,
-        tuple(each for each in signal_names_of(stage.gate) if waits and each not in facts.signals),
-        unrun,
-        counts.failures,
-        errors,
+        name=stage.name,
+        run=at,
+        open=counts.open,
+        done=counts.done,
+        failed={job: state.value for job, state in counts.failed.items()},
+        waits_for=verdict(stage, run, facts) if waits else None,
+        signals=tuple(
+            each for each in signal_names_of(stage.gate) if waits and each not in facts.signals
+        ),
+        unrun=unrun,
+        failures=counts.failures,
+        errors=errors,
     )

@@ -246,7 +246,15 @@ async def next_batch(
     """
     group = group_of(pages.pipeline, pages.stage.name)
     space, feeds = pages.places.space, pages.stage.feeds
-    filling = _Filling(space, group, feeds, now_unix_ms, at, tags, run_headers(info))
+    filling = _Filling(
+        places=space,
+        group=group,
+        feeds=feeds,
+        now_unix_ms=now_unix_ms,
+        at=at,
+        tags=tags,
+        headers=run_headers(info),
+    )
     cursor, item = at.cursor, at.cursor.item
     async for name, calls in pages.lazily_after(cursor.page):
         async for call in calls(item):

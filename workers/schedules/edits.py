@@ -196,7 +196,15 @@ class EditContext:
             )
             check_schedule(new)
         state = after_edit(old, decode(kept.value, ScheduleState) if kept else None, new, now)
-        edit = Edit(signed.what, new, signed.by, signed.why, now, signed.restores, signed.user)
+        edit = Edit(
+            what=signed.what,
+            schedule=new,
+            by=signed.by,
+            why=signed.why,
+            at_unix_ms=now,
+            restores=signed.restores,
+            user=signed.user,
+        )
         steps: list[TxnOp] = [
             ops.put(places.history(name), encode(edit), sequence=True),
             ops.put(places.state(name), encode(state)),

@@ -160,13 +160,13 @@ def _known(
         log.error("invalid schedule in the store", name=name)
         return None
     return ScheduleSnapshot(
-        schedule,
-        spec.mod_revision,
-        None if state is None else decode(state.value, ScheduleState),
-        None if state is None else state.value,
-        None if standing is None else active_job(places, name, standing),
-        None if backfill is None else decode(backfill.value, Backfill),
-        0 if backfill is None else backfill.mod_revision,
+        schedule=schedule,
+        revision=spec.mod_revision,
+        state=None if state is None else decode(state.value, ScheduleState),
+        state_value=None if state is None else state.value,
+        standing=None if standing is None else active_job(places, name, standing),
+        backfill=None if backfill is None else decode(backfill.value, Backfill),
+        backfill_revision=0 if backfill is None else backfill.mod_revision,
     )
 
 

@@ -371,17 +371,17 @@ class Fetcher:
 
     def _source(self, queue: str) -> QueueFetcher:
         return QueueFetcher(
-            self._client,
-            self._session,
-            self._settings.places,
-            queue,
-            self._settings.name,
-            lambda: self._widened(queue, self._free()),
-            self._offered,
-            self._functions,
-            self._room_for_left,
-            partial(self._is_outranked, queue),
-            self._on_drained,
+            client=self._client,
+            session=self._session,
+            places=self._settings.places,
+            queue=queue,
+            worker=self._settings.name,
+            room=lambda: self._widened(queue, self._free()),
+            offered=self._offered,
+            known=self._functions,
+            room_for_left=self._room_for_left,
+            is_outranked=partial(self._is_outranked, queue),
+            on_drained=self._on_drained,
         )
 
     def _is_outranked(self, queue: str) -> bool:

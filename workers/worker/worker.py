@@ -254,17 +254,24 @@ class Worker:
         # The steward's chores must not start with a wrong clock.
         await self._unless_stopped(self._clock.compared.wait())
         self._session = WorkerSession(
-            client, session, settings, self._pool, self._pace, self.tally, self._timer, self._draw,
-            self._statistics,
-        )  # fmt: skip
+            client=client,
+            session=session,
+            settings=settings,
+            pool=self._pool,
+            pace=self._pace,
+            tally=self.tally,
+            timer=self._timer,
+            draw=self._draw,
+            statistics=self._statistics,
+        )
         registration = Registration(
-            client,
-            session,
-            settings.places,
-            self.entry,
-            self._obey,
-            lambda: self._pool.known,
-            self._pool.app_path,
+            client=client,
+            session=session,
+            places=settings.places,
+            look=self.entry,
+            obey=self._obey,
+            known=lambda: self._pool.known,
+            application=self._pool.app_path,
         )
         if await self._unless_stopped(registration.enter()):
             await self._unless_stopped(self._log_unserved())

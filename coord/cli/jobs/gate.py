@@ -86,7 +86,18 @@ async def set_(
     """
     now_unix_ms = store.site.timer.now_unix_ms()
     opens = condition_of(now_unix_ms, **condition)
-    await _gates(store).set(Gate(name, opens, queue, rearm, note, hold_returned, admit_late), by)
+    await _gates(store).set(
+        Gate(
+            name=name,
+            condition=opens,
+            queue=queue,
+            rearm=rearm,
+            note=note,
+            hold_returned=hold_returned,
+            admit_late=admit_late,
+        ),
+        by,
+    )
     click.echo(f"gate {name} is set")
 
 

@@ -301,13 +301,13 @@ def _settings(
     **options: Any,
 ) -> WorkerSettings:
     crew = CrewSettings(
-        app or "coord.workers.facade.empty:app",
-        1 if only_steward else slots,
-        options["jobs_per_child_max"],
-        options["child_memory_max"],
-        _hard_memory(options["child_memory_hard"]),
-        options["cancel_grace_ms"],
-        tuple(name.strip() for each in include for name in each.split(",")),
+        app=app or "coord.workers.facade.empty:app",
+        slots=1 if only_steward else slots,
+        jobs_per_child_max=options["jobs_per_child_max"],
+        child_memory_bytes_max=options["child_memory_max"],
+        child_memory_bytes_hard=_hard_memory(options["child_memory_hard"]),
+        cancel_grace_ms=options["cancel_grace_ms"],
+        include=tuple(name.strip() for each in include for name in each.split(",")),
         logs_json=options["log_format"] == "json",
     )
     return WorkerSettings(

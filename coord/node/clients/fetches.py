@@ -83,7 +83,14 @@ class Fetches:
         parts = store.snapshot(limits.SNAPSHOT_CHUNK_BYTES)
         current, following = next(parts), next(parts, None)
         self._fetches[self._last_number] = _Fetch(
-            parts, index, term, store.revision, now_ms, 0, current, following
+            parts=parts,
+            index=index,
+            term=term,
+            revision=store.revision,
+            asked_ms=now_ms,
+            part=0,
+            current=current,
+            following=following,
         )
         return self._last_number
 

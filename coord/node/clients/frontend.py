@@ -67,18 +67,46 @@ class Frontend:
         self._consensus = consensus
         self._applier = applying
         self.proposing = Proposer(
-            settings, consensus, writes, time, peers, report, draw(0, 2**30) << 32, guard,
-            applying, directory,
-        )  # fmt: skip
+            settings=settings,
+            consensus=consensus,
+            writes=writes,
+            time=time,
+            peers=peers,
+            report=report,
+            first_forward=draw(0, 2**30) << 32,
+            guard=guard,
+            applying=applying,
+            directory=directory,
+        )
         self._reads = Reads(draw(0, 2**30) << 32)
         self._read_server = ReadServer(
-            settings, consensus, applying, self._reads, streams, directory, group.members, time,
-            outbox, clock, group.vitals, group.turns, guard,
-        )  # fmt: skip
+            settings=settings,
+            consensus=consensus,
+            applying=applying,
+            reads=self._reads,
+            streams=streams,
+            directory=directory,
+            members=group.members,
+            time=time,
+            outbox=outbox,
+            clock=clock,
+            vitals=group.vitals,
+            turns=group.turns,
+            guard=guard,
+        )
         self._intake = Intake(
-            settings, self._listener, outbox, writes, self._reads, streams, directory,
-            self._read_server.answer, report, guard, time,
-        )  # fmt: skip
+            settings=settings,
+            clients=self._listener,
+            outbox=outbox,
+            writes=writes,
+            reads=self._reads,
+            streams=streams,
+            directory=directory,
+            serve_read=self._read_server.answer,
+            report=report,
+            guard=guard,
+            time=time,
+        )
         self.probes = Probes(consensus, applying)
 
     @property

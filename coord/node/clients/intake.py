@@ -180,15 +180,15 @@ class Intake:
 
     def _greeting(self, route: bytes, store: Store) -> bytes:
         reply = HelloReply(
-            PROTOCOL_VERSION,
-            self._settings.client_cluster,
-            self._settings.node,
-            self.leader,
-            self.term,
-            Revision(store.revision),
-            self._directory.for_clients(),
-            self._guard.wants_log_in(route),
-            self._guard.identity(route).name,
+            version=PROTOCOL_VERSION,
+            cluster=self._settings.client_cluster,
+            node=self._settings.node,
+            leader=self.leader,
+            term=self.term,
+            revision=Revision(store.revision),
+            members=self._directory.for_clients(),
+            wants_log_in=self._guard.wants_log_in(route),
+            user=self._guard.identity(route).name,
         )
         return node_frames.encode(reply)
 

@@ -220,15 +220,15 @@ class Proposer:
                 continue
             peer, number = origin
             rejected = ForwardRejected(
-                self._settings.cluster,
-                peer,
-                self._settings.node,
-                term,
-                frame.writer,
-                frame.first_seq,
-                len(frame.ops),
-                number,
-                code,
-                detail,
+                cluster=self._settings.cluster,
+                to=peer,
+                sender=self._settings.node,
+                term=term,
+                writer=frame.writer,
+                first_seq=frame.first_seq,
+                count=len(frame.ops),
+                number=number,
+                code=code,
+                detail=detail,
             )
             self._peers.send(peer, peer_frames.encode(rejected))

@@ -280,15 +280,15 @@ class ReadServer:
     def _describe(self) -> StatusReply:
         now_ms = self._clock.now_ms()
         return describe(
-            self._settings,
-            self._consensus,
-            self._applier,
-            self._directory,
-            self._streams.count,
-            self._time.reckon_ms(now_ms),
-            self._turns.longest_ms,
-            self._host_stats,
-            self._members.callers.recent(now_ms),
-            now_ms,
-            now_ms - self._members.role_since_ms,
+            settings=self._settings,
+            consensus=self._consensus,
+            applying=self._applier,
+            directory=self._directory,
+            watches=self._streams.count,
+            cluster_time_ms=self._time.reckon_ms(now_ms),
+            longest_turn_ms=self._turns.longest_ms,
+            vitals=self._host_stats,
+            callers=self._members.callers.recent(now_ms),
+            now_ms=now_ms,
+            standing_ms=now_ms - self._members.role_since_ms,
         )

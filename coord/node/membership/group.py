@@ -131,8 +131,18 @@ class Group:
         for peer in (*sorted(self.directory.members), *self.members.searched):
             if peer != own.node:
                 frame = Introduce(
-                    own.cluster, max(peer, 0), own.node, self._consensus.soft_state.term, own.name,
-                    own.client_address, own.peer_address, FEATURE_LEVEL, VERSION,
-                    self.is_watched, self._degradation.now, peer in self.duties.lagging, etcd_urls,
-                )  # fmt: skip
+                    cluster=own.cluster,
+                    to=max(peer, 0),
+                    sender=own.node,
+                    term=self._consensus.soft_state.term,
+                    name=own.name,
+                    client_address=own.client_address,
+                    peer_address=own.peer_address,
+                    level=FEATURE_LEVEL,
+                    version=VERSION,
+                    is_followed=self.is_watched,
+                    troubles=self._degradation.now,
+                    is_spared=peer in self.duties.lagging,
+                    etcd_urls=etcd_urls,
+                )
                 self._peers.send(peer, peer_frames.encode(frame))

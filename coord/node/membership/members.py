@@ -277,12 +277,20 @@ class Members:
             since_ms = self._since_ms.get(_identity_and_vote(member, members))
             states.append(
                 MemberState(
-                    node, member.name, member.address, directory.client_address(node), role,
-                    member.is_observer, behind, silent_ms, directory.version(node),
-                    -1 if since_ms is None else int(now_ms - since_ms), receives_snapshot,
-                    directory.etcd_urls(node),
+                    node=node,
+                    name=member.name,
+                    peer=member.address,
+                    client=directory.client_address(node),
+                    role=role,
+                    observer=member.is_observer,
+                    behind=behind,
+                    silent_ms=silent_ms,
+                    version=directory.version(node),
+                    since_ms=-1 if since_ms is None else int(now_ms - since_ms),
+                    receives_snapshot=receives_snapshot,
+                    etcd_urls=directory.etcd_urls(node),
                 )
-            )  # fmt: skip
+            )
         return MembersReply(int(self._settings.cluster), tuple(states))
 
     def change(
@@ -457,10 +465,16 @@ class Members:
             self.callers.record(caller, now_ms)
         configured = founders if is_founder else members.directory
         reply = JoinReply(
-            self._settings.cluster, request.sender, self._settings.node,
-            self._consensus.soft_state.term, verdict, detail, is_founder, tuple(configured),
-            self._settings.lineage,
-        )  # fmt: skip
+            cluster=self._settings.cluster,
+            to=request.sender,
+            sender=self._settings.node,
+            term=self._consensus.soft_state.term,
+            verdict=verdict,
+            detail=detail,
+            is_founder=is_founder,
+            members=tuple(configured),
+            lineage=self._settings.lineage,
+        )
         self._answer(request.sender, request.address, reply, now_ms)
 
     def _judge(self, request: JoinRequest, now_ms: float) -> tuple[JoinDecision, str]:
@@ -563,7 +577,14 @@ def _plain(members: Membership) -> tuple[MemberState, ...]:
         )
         states.append(
             MemberState(
-                member.node, member.name, member.address, "", role, member.is_observer, 0, -1
+                node=member.node,
+                name=member.name,
+                peer=member.address,
+                client="",
+                role=role,
+                observer=member.is_observer,
+                behind=0,
+                silent_ms=-1,
             )
         )
     return tuple(states)

@@ -69,10 +69,15 @@ class PeerLinks:
             counts = link.counts
             statuses.append(
                 PeerStatus(
-                    node, silent_ms, link.is_up, round(link.since_ms), link.fault,
-                    round(counts.round_trip_ms, 3), round(self.resent_share(node, counts), 3),
+                    node=node,
+                    silent_ms=silent_ms,
+                    connected=link.is_up,
+                    since_ms=round(link.since_ms),
+                    fault=link.fault,
+                    round_trip_ms=round(counts.round_trip_ms, 3),
+                    resent_share=round(self.resent_share(node, counts), 3),
                 )
-            )  # fmt: skip
+            )
         return tuple(statuses)
 
 

@@ -77,8 +77,15 @@ def pack_block(rows: list[KeyValue]) -> PackedBlock:
     columns = zip(*map(msgspec.structs.astuple, rows), strict=True)
     keys, values, creates, mods, versions, leases, claims = columns
     return PackedBlock(
-        keys[0], keys[-1], len(keys),
-        min(creates), max(creates), min(mods), max(mods), min(versions), max(versions),
+        first=keys[0],
+        last=keys[-1],
+        count=len(keys),
+        create_min=min(creates),
+        create_max=max(creates),
+        mod_min=min(mods),
+        mod_max=max(mods),
+        version_min=min(versions),
+        version_max=max(versions),
         value_prefixes=joined_prefixes([value[:PREFIX_BYTES] for value in values]),
         gone=0,
         key_bytes=(sum(map(len, keys)) + sum(map(len, values))) // len(keys),
@@ -86,7 +93,7 @@ def pack_block(rows: list[KeyValue]) -> PackedBlock:
         key_hashes=b"".join(map(key_hash, keys)),
         names=_compressed((keys, leases)),
         rest=_compressed((values, creates, mods, versions, claims)),
-    )  # fmt: skip
+    )
 
 
 def _compressed(columns: object) -> bytes:

@@ -34,15 +34,15 @@ def _page(blocks: list[PackedBlock]) -> Page:
     value_prefixes = [block.value_prefixes for block in blocks if block.value_prefixes is not None]
     leases = b"".join([block.leases for block in blocks])
     return Page(
-        blocks[0].first,
-        blocks[-1].last,
-        sum([block.count for block in blocks]),
-        create_min,
-        create_max,
-        mod_min,
-        mod_max,
-        version_min,
-        version_max,
+        first=blocks[0].first,
+        last=blocks[-1].last,
+        count=sum([block.count for block in blocks]),
+        create_min=create_min,
+        create_max=create_max,
+        mod_min=mod_min,
+        mod_max=mod_max,
+        version_min=version_min,
+        version_max=version_max,
         value_prefixes=joined_prefixes(value_prefixes)
         if len(value_prefixes) == len(blocks)
         else None,

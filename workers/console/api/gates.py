@@ -77,7 +77,13 @@ async def set_gate(request: Request) -> dict[str, Any]:
     if said.before is not None and (await console.gates.explain(name)).gate != said.before:
         raise Refused(f"gate {name} was changed meanwhile; load it again")
     gate = Gate(
-        name, said.condition, said.queue, said.rearm, said.note, said.hold_returned, said.admit_late
+        name=name,
+        condition=said.condition,
+        queue=said.queue,
+        rearm=said.rearm,
+        note=said.note,
+        hold_returned=said.hold_returned,
+        admit_late=said.admit_late,
     )
     await console.gates.set(gate, console.user, keep=said.keep)
     return _explained(await console.gates.explain(name))

@@ -222,7 +222,15 @@ async def _newest(console: Console, match: Match, limit: int, after: str) -> Sea
             if (found := await find(site, JobId.parse(match.text))) is not None:
                 return SearchPage((found,), "", 0)
     queues = set(match.queue or await console.jobs.queues())
-    return await search_newest(site, queues, states, match, limit, after, match.may_match)
+    return await search_newest(
+        site=site,
+        queues=queues,
+        states=states,
+        wanted=match,
+        limit=limit,
+        after=after,
+        may_match=match.may_match,
+    )
 
 
 async def _running_since(console: Console, found: Found) -> int:

@@ -86,7 +86,13 @@ async def request_index(scanned: list[int], directory: str, build: str) -> Publi
     size = await asyncio.to_thread(index_size, target)
     digest = await asyncio.to_thread(digest_of, target)
     return Published(
-        build, str(target), size.files, size.terms, size.occurrences, digest, built.revision
+        build=build,
+        path=str(target),
+        files=size.files,
+        terms=size.terms,
+        occurrences=size.occurrences,
+        digest=digest,
+        revision=built.revision,
     )
 
 

@@ -124,15 +124,15 @@ def index(
     with ExitStack() as stack:
         directory = _work_in(keep, stack)
         settings = DemoSettings(
-            root,
-            directory,
-            nodes,
-            workers,
-            victim,
-            deadline_s,
-            queries or QUERIES,
-            console,
-            _enter if sys.stdin.isatty() else None,
+            root=root,
+            directory=directory,
+            nodes=nodes,
+            workers=workers,
+            victim=victim,
+            deadline_s=deadline_s,
+            queries=queries or QUERIES,
+            console=console,
+            linger=_enter if sys.stdin.isatty() else None,
         )
         display = stack.enter_context(make_display(sys.stderr.isatty()))
         summary = asyncio.run(_run(Director(settings, display)))
