@@ -409,6 +409,7 @@ class DurableContext(Context):
     """
 
     _plumbing = (
+        "once",
         "conduct",
         "endings_recorded",
         "endings_recorded_async",
@@ -421,6 +422,10 @@ class DurableContext(Context):
 
     def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
         """Run the function by calling `body`; for an async one, return a coroutine."""
+        raise NotImplementedError
+
+    def once(self, key: str, request: Callable[[], Any]) -> Any:
+        """Make a request about another job as a step; for an async flow, return a coroutine."""
         raise NotImplementedError
 
     def enqueue_recorded(self, jobs: Sequence[NewJob]) -> list[JobId]:

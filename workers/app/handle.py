@@ -5,7 +5,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iter
 from contextlib import contextmanager
 from datetime import timedelta
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar, cast
 
 import msgspec
 from attrs import frozen
@@ -105,6 +105,11 @@ class AsyncJobHandle(Generic[R]):
 
     async def cancel(self, reason: str = "", *, now: bool = False) -> State:
         """Cancel the job; see `JobStore.cancel`."""
+        if (body := body_here.get()) is not None and body.is_async:
+            return cast(
+                "State",
+                await body.once(f"cancel.{self.id.item}", partial(self.cancel, reason, now=now)),
+            )
         return await (await self._reached()).cancel(self.id, reason, now=now)
 
     async def signal(self, name: str, value: object = None, *, by: str = "") -> None:
@@ -200,6 +205,15 @@ class JobHandle(Generic[R]):
 
     def cancel(self, reason: str = "", *, now: bool = False) -> State:
         """See AsyncJobHandle.cancel."""
+        if (body := body_here.get()) is not None:
+            if body.is_async:
+                raise Misuse(
+                    "each replay would cancel it again; await the async handle's cancel()",
+                    ErrorCode.INVALID_OPTION,
+                )
+            return cast(
+                "State", body.once(f"cancel.{self.id.item}", partial(self.cancel, reason, now=now))
+            )
         state: State = self._wait(self._handle.cancel(reason, now=now))
         return state
 

@@ -1,6 +1,7 @@
 """The settings, hooks and connections of an application, on which its other parts build."""
 
 import asyncio
+import sys
 from collections.abc import (
     AsyncIterator,
     Coroutine,
@@ -19,6 +20,7 @@ from typing import (
     Self,
     TypeVar,
     Unpack,
+    cast,
 )
 from weakref import WeakKeyDictionary
 
@@ -28,6 +30,7 @@ from coord.client.ops import Text, key_bytes
 from coord.client.settings import ReadFrom, endpoints_from
 from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.app.context import body_here
 from coord.workers.app.function import (
     JobType,
     Origin,
@@ -38,12 +41,17 @@ from coord.workers.app.running import Runnable
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.codec import Codec
 from coord.workers.events.subscription import Subscription
+from coord.workers.facade.body_guard import GuardedStore
 from coord.workers.facade.connections import Connect, Connections
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
 from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")
+
+
+def _is_called_by_coord() -> bool:
+    return str(sys._getframe(2).f_globals.get("__name__")).startswith("coord.")
 
 
 class AppBase(HidesPlumbing):
@@ -149,11 +157,17 @@ class AppBase(HidesPlumbing):
 
     async def store(self) -> JobStore:
         """Return the job store for the running event loop."""
-        return await self._connections.store()
+        is_for_body = body_here.get() is not None and not _is_called_by_coord()
+        store = await self._connections.store()
+        return cast("JobStore", GuardedStore(store)) if is_for_body else store
 
     def wait(self, work: Coroutine[Any, Any, R]) -> R:
         """Run a coroutine on the application's own thread and wait for its result."""
-        return self._connections.wait(work)
+        body = body_here.set(None)  # that thread may inherit the context, and runs no body
+        try:
+            return self._connections.wait(work)
+        finally:
+            body_here.reset(body)
 
     @contextmanager
     def borrowed(self, connections: Connections, timer: Timer) -> Iterator[Self]:

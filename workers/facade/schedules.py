@@ -9,6 +9,7 @@ from attrs import evolve
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call, hooked
 from coord.workers.app.hooks import Hooks
+from coord.workers.facade.body_guard import refuse_in_body
 from coord.workers.facade.stores import Stores
 from coord.workers.jobs.headers import TRACE_HEADERS
 from coord.workers.pipelines.spec import Pipeline
@@ -62,6 +63,7 @@ class Schedules(Stores):
         from coord.workers.reconcile.reconciler import collect  # late, as in `Stores`
         from coord.workers.schedules.settings import OF_THE_EDIT, checked_settings, with_settings
 
+        refuse_in_body("app.schedule()")
         rule, hooks = rule_of(when, zone), (*self.hooks, _Untraced()) if self.hooks else ()
         if isinstance(call, Pipeline):
             schedule = Schedule.of_pipeline(name, self._prepared(call, hooks), rule)
@@ -85,6 +87,7 @@ class Schedules(Stores):
 
     def schedule(self, name: str, when: When, call: Call[Any] | Pipeline, **settings: Any) -> int:
         """Enqueue a call whenever it is due, blocking; see `schedule_async`."""
+        refuse_in_body("app.schedule()")
         return self.wait(self.schedule_async(name, when, call, **settings))
 
     @contextmanager

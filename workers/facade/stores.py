@@ -19,6 +19,7 @@ from coord.recipes.face import Face, face, wrap
 from coord.workers.app.hooks import Hooks
 from coord.workers.app.stages import with_codecs, with_hooks
 from coord.workers.facade.base import AppBase
+from coord.workers.facade.body_guard import changing_methods, refuse_in_body
 from coord.workers.pipelines.spec import Pipeline
 
 if TYPE_CHECKING:
@@ -112,5 +113,16 @@ def _guarded(store: type) -> type[Face]:
 
         return wait
 
+    def guard_change(name: str) -> Callable[..., Any]:
+        method = getattr(plain, name)
+
+        @functools.wraps(method)
+        def change(*args: Any, **kwargs: Any) -> Any:
+            refuse_in_body(f"{kind}.{name}()")
+            return method(*args, **kwargs)
+
+        return change
+
+    changes = {name: guard_change(name) for name in changing_methods(store)}
     waits = {name: guard(name) for name in ("wait", "endings") if hasattr(plain, name)}
-    return type(kind, (plain,), waits)
+    return type(kind, (plain,), changes | waits)

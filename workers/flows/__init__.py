@@ -4,7 +4,10 @@
     replay/            what each call of the API does, as generators of effects        (no I/O)
     journal, records   the records of one job: in memory, and as stored                (no I/O)
     steps              options, names and values of steps
-    tasks              the tasks of an async function: their names, and their order
+    values, digests    values with their classes and codecs, and hashes of arguments
+    loop               the iterators of `flow.loop`
+    scheduler, tasks   the tasks of an async function: their order, and their cancellation
+    asyncio_hooks      makes the tasks and timers of asyncio those of the function
     messages           what the child process asks of its worker
     recorder           the worker's side: reads and writes under the claim of the job
     waker              wakes functions whose signals or jobs have come

@@ -1,6 +1,7 @@
 """AsyncFlow: the context of a durable function that is an `async def`."""
 
 import asyncio
+import contextvars
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from datetime import datetime
 from functools import partial
@@ -12,12 +13,15 @@ from coord.aliases import Duration
 from coord.workers.app.call import Call
 from coord.workers.app.context import Declaration
 from coord.workers.app.handle import JobResult
-from coord.workers.flows import deadlines
+from coord.workers.errors import UnknownJob
+from coord.workers.flows import asyncio_hooks, deadlines
 from coord.workers.flows.base import PLAIN, Choice, FlowBase, in_step, inspector_here
 from coord.workers.flows.deadlines import TimeLimit
-from coord.workers.flows.errors import Suspended
+from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.flow import within_limit
-from coord.workers.flows.messages import Answer, Limit, Request, decode_answer
+from coord.workers.flows.loop import AsyncLoop
+from coord.workers.flows.messages import Answer, Enqueue, Limit, Request, decode_answer
+from coord.workers.flows.ordered_sets import with_stable_arguments
 from coord.workers.flows.replay.effects import (
     Begin,
     Effect,
@@ -26,13 +30,15 @@ from coord.workers.flows.replay.effects import (
     Invoke,
     Linger,
     Race,
+    Settled,
     Turn,
     Wait,
 )
 from coord.workers.flows.replay.first import Winner
 from coord.workers.flows.replay.signals import NO_DEFAULT
+from coord.workers.flows.scheduler import Scheduler
 from coord.workers.flows.steps import Step, StepChanges, StepOptions, step_options
-from coord.workers.flows.tasks import Scheduler
+from coord.workers.flows.tasks import Activity, task_here
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.waits import Told
@@ -78,14 +84,15 @@ class AsyncFlow(FlowBase):
         minutes: float = 0,
         seconds: float = 0,
         ms: float = 0,
+        key: str = "",
     ) -> Awaited[None]:
         """See `Flow.sleep`."""
         parts = days, hours, minutes, seconds, ms
-        return self._drive(self._sleep(deadlines.after(self._timer.now_unix_ms(), duration, parts)))
+        return self._drive(self._sleep(duration, parts, key))
 
-    def sleep_until(self, when: datetime) -> Awaited[None]:
+    def sleep_until(self, when: datetime, *, key: str = "") -> Awaited[None]:
         """See `Flow.sleep_until`."""
-        return self._drive(self._sleep(deadlines.at(when)))
+        return self._drive(self._sleep_until(deadlines.at(when), key))
 
     @overload
     def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> Awaited[R]: ...
@@ -113,8 +120,7 @@ class AsyncFlow(FlowBase):
     ) -> Awaited[Any]:
         """See `Flow.wait`."""
         parts = days, hours, minutes, seconds, ms
-        due_unix_ms = deadlines.time_limit(self._timer.now_unix_ms(), timeout, until, parts)
-        return self._drive(self._wait(name, kind, due_unix_ms, default))
+        return self._drive(self._wait(name, kind, default, timeout, until, parts))
 
     def first(self, /, **choices: Choice) -> Awaited[Winner]:
         """See `Flow.first`."""
@@ -125,9 +131,19 @@ class AsyncFlow(FlowBase):
         handles = await self._producer.enqueue_many_async(self._bounded(calls, concurrency))
         return [each async for each in self._producer.results_async(handles)]
 
+    @overload
+    def loop(self, *, state: Any = None, kind: Any = None) -> AsyncLoop[int]: ...
+    @overload
+    def loop(self, items: Iterable[R], *, state: Any = None, kind: Any = None) -> AsyncLoop[R]: ...
+    def loop(
+        self, items: Iterable[Any] | None = None, *, state: Any = None, kind: Any = None
+    ) -> AsyncLoop[Any]:
+        """See `Flow.loop`; it is for `async for`, in the function's own task."""
+        return AsyncLoop(self._replay.loops, self._strand, self._drive, items, state, kind)
+
     async def saved(self, start: R, kind: Any = None) -> R:
         """See `Flow.saved`; only for the function's own task, while no other one uses the flow."""
-        position: R = self._saved(start, kind)
+        position: R = await self._drive(self._saved(start, kind))
         return position
 
     async def save(self, position: R) -> R:
@@ -140,6 +156,7 @@ class AsyncFlow(FlowBase):
     async def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
         """See DurableContext."""
         self._open(declared, self._hear)
+        body = with_stable_arguments(body)
         self._event_loop = asyncio.get_running_loop()
         self._asked: dict[int, asyncio.Future[Answer]] = {}
         self._writing = 0
@@ -147,7 +164,8 @@ class AsyncFlow(FlowBase):
         self._flushing: list[asyncio.Future[None]] = []
         self._flushed: list[asyncio.Future[None]] = []
         """Those who wait for the write that is under way, and for no later one."""
-        self.scheduler = Scheduler(self._replay.run, self._timer)
+        self.scheduler = Scheduler(self._replay, self._timer)
+        asyncio_hooks.install(self._event_loop)
         try:
             await self._drive(self._replay.load())
             self._running.report_start()
@@ -161,6 +179,10 @@ class AsyncFlow(FlowBase):
             return result
         self._leave(outcome)
         raise outcome
+
+    def once(self, key: str, request: Callable[[], Any]) -> Any:
+        """See DurableContext."""
+        return self.options(key=key, no_retry_for=[UnknownJob]).step(request)
 
     async def enqueue_recorded_async(self, jobs: Sequence[NewJob]) -> list[JobId]:
         """See DurableContext."""
@@ -183,39 +205,44 @@ class AsyncFlow(FlowBase):
     async def _run(self, body: Callable[[], Any]) -> tuple[object, BaseException | None]:
         if inspector := inspector_here.get():
             self.scheduler.around = partial(inspector.watching, self.name)
-        replay, was_frozen = self._replay, self._replay.run.is_frozen
-        main = self.scheduler.start(body(), self)
+        run = self._replay.run
+        self._body = asyncio_hooks.Body(self._replay, self.scheduler, self._drive)
+        main = self.scheduler.start(body(), run.main, self)
+        main.is_own = True
         try:
             await self.scheduler.run(main)
         except asyncio.CancelledError as error:  # by the worker, as at the soft limit
+            self._replay.on_exit(error)
             return None, error
         finally:
-            halt, replay.run.halt = replay.run.halt, replay.run.halt or Suspended()
+            halt, run.halt = run.halt, run.halt or Suspended()
             await self.scheduler.close()
-            if isinstance(replay.run.halt, Suspended):
-                replay.run.halt = halt
-            replay.run.is_frozen &= was_frozen
-            raised = asyncio.CancelledError() if main.cancelled() else main.exception()
-        return (None, raised) if raised else (main.result(), None)
+            if isinstance(run.halt, Suspended):
+                run.halt = halt
+            raised = main.error
+        return (main.result(), None) if raised is None else (None, raised)
 
     async def _inspect(self, body: Callable[[], Any], result: object) -> None:
         if inspector := inspector_here.get():
             first = self._replay
             self._replay = again = first.again()
-            self.scheduler = Scheduler(again.run, self._timer)
+            self.scheduler = Scheduler(again, self._timer)
             same, error = await self._run(body)
             self._replay = first
             inspector.compare(self.name, first.run, again.run, (result, error or same))
 
     async def _drive(self, effects: Effects[R]) -> R:
         """Carry out the effects of a call, and return its result."""
-        task = self.scheduler.caller()
+        task = task_here.get()
         try:
             if task is not None:
-                task.in_call = True
+                task.uses_flow()
+                self.scheduler.is_timing_out = False
             effect = next(effects)
             while True:
                 try:
+                    if task is not None:
+                        task.activity = _activity(effect)
                     result = await self._do(effect, is_scheduled=task is not None)
                 except GeneratorExit:
                     raise
@@ -226,9 +253,13 @@ class AsyncFlow(FlowBase):
         except StopIteration as end:
             value: R = end.value
             return value
+        except Cancelled as cancelled:
+            if task is not None:
+                task.handled = cancelled
+            raise
         finally:
             if task is not None:
-                task.in_call = False
+                task.activity = Activity.BODY
 
     async def _do(self, effect: Effect, *, is_scheduled: bool) -> object:
         scheduler, replay = self.scheduler, self._replay
@@ -238,6 +269,8 @@ class AsyncFlow(FlowBase):
             if not scheduler.is_alone:
                 await (scheduler.turn(effect.order) if type(effect) is Turn else scheduler.begin())
             return None
+        if isinstance(effect, Settled):
+            return scheduler.is_settled
         if isinstance(effect, Race):
             if not scheduler.is_alone:
                 await scheduler.race(effect.unix_ms, effect.sequence)
@@ -275,17 +308,36 @@ class AsyncFlow(FlowBase):
     async def _invoke(self, invoke: Invoke) -> object:
         step, limit = invoke.step, invoke.limit
         call = partial(step.function, *step.args, **step.kwargs)
+        if invoke.started is not None:
+            self._send(invoke.started)
         if limit is not None:
             self._send(limit)
         try:
-            with in_step(invoke.key):
-                result = call() if step.is_async else await asyncio.to_thread(call)
+            with in_step(invoke):
+                result = call() if step.is_async else await self._in_thread(call)
                 if isinstance(result, Coroutine):
                     return await within_limit(result, step.options)
                 return result
         finally:
             if limit is not None:
                 self._send(Limit(limit.name))
+
+    async def _in_thread(self, call: Callable[[], object]) -> object:
+        context, is_wanted = contextvars.copy_context(), True
+
+        def run() -> object:  # it may have waited for a free thread
+            return context.run(call) if is_wanted else None
+
+        thread = self._event_loop.run_in_executor(None, run)
+        try:
+            result = await asyncio.shield(thread)
+        except asyncio.CancelledError:
+            is_wanted = False
+            self.scheduler.track(thread)
+            raise
+        if (task := task_here.get()) is not None:
+            task.activity = Activity.STEP  # the result may be a coroutine
+        return result
 
     # --- writes: one at a time, with all that has come up meanwhile ---
 
@@ -314,6 +366,7 @@ class AsyncFlow(FlowBase):
 
     def _hear(self, body: bytes) -> None:
         answer = decode_answer(body)
+        self._note_cancel(answer)
         self._replay.run.on_answer(answer)
         self.scheduler.stir()
         if (answered := self._asked.pop(answer.number, None)) and not answered.done():
@@ -324,6 +377,18 @@ class AsyncFlow(FlowBase):
                 if not done.done():
                     done.set_result(None)
             self._post_urgent()
+
+
+def _activity(effect: Effect) -> Activity:
+    match effect:
+        case Turn(is_shielded=True) | Enqueue():
+            return Activity.RESULT
+        case Invoke():
+            return Activity.STEP if effect.step.is_async else Activity.THREAD
+        case Wait() | Linger():
+            return Activity.WAIT
+        case _:
+            return Activity.CALL
 
 
 @frozen

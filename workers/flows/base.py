@@ -12,16 +12,18 @@ from typing import Any, ParamSpec, Protocol, cast
 
 from attrs import evolve
 
+from coord.aliases import Duration
 from coord.workers.app.call import Call as JobCall
-from coord.workers.app.context import Declaration, DurableContext, Linked, body_here
+from coord.workers.app.context import CancelSignal, Declaration, DurableContext, Linked, body_here
 from coord.workers.app.handle import AsyncJobHandle, JobHandle, JobResult
 from coord.workers.flows import deadlines
 from coord.workers.flows.errors import misuse
-from coord.workers.flows.messages import Question, Request, encode
+from coord.workers.flows.messages import Answer, Question, Request, encode
 from coord.workers.flows.records import Kind
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import (
     Effects,
+    Invoke,
 )
 from coord.workers.flows.replay.first import Choices, OnSignal, Winner
 from coord.workers.flows.replay.lifecycle import Replay
@@ -29,6 +31,7 @@ from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import Step, StepOptions
 from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.durable import check_signal_name
+from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import fan_out_order
 from coord.workers.jobs.published import DEFAULT_STREAM
 
@@ -39,7 +42,7 @@ CHOICES_MAX = 100
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 strand_here: ContextVar[Strand] = ContextVar("strand")
-_key_here: ContextVar[str] = ContextVar("key of the step", default="")
+_step_here: ContextVar[Invoke | None] = ContextVar("running step", default=None)
 _emitted_here: ContextVar[dict[str, int]] = ContextVar("items of this attempt, by stream")
 
 
@@ -48,6 +51,10 @@ class Inspector(Protocol):
 
     def watching(self, name: str) -> AbstractContextManager[object]:
         """Return a context in which code of the job function `name` runs."""
+        ...
+
+    def review(self, name: str, run: Run) -> None:
+        """Check a run that has ended in any way."""
         ...
 
     def compare(self, name: str, first: Run, again: Run, results: tuple[Any, Any]) -> None:
@@ -65,6 +72,11 @@ class _Producer(Protocol):
     async def enqueue_many_async(self, calls: list[JobCall[Any]]) -> list[Any]: ...
     def results(self, handles: list[Any]) -> Iterator[JobResult[Any]]: ...
     def results_async(self, handles: list[Any]) -> AsyncIterator[JobResult[Any]]: ...
+
+
+class _Unset(threading.Event):
+    def __bool__(self) -> bool:
+        return False
 
 
 class FlowBase(DurableContext):
@@ -86,10 +98,41 @@ class FlowBase(DurableContext):
         Raises:
             Misuse: no step is running.
         """
-        key = _key_here.get()
-        if not key:
+        if (step := _step_here.get()) is None:
             raise misuse("flow.key belongs to a step: read it in the function of the step")
-        return key
+        return step.key
+
+    @property
+    def attempt(self) -> int:
+        """The number of this attempt, from 1: in a step that of the step, else that of the job."""
+        step = _step_here.get()
+        return step.attempt if step else self._attempt
+
+    @attempt.setter
+    def attempt(self, attempt: int) -> None:
+        self._attempt = attempt
+
+    @property
+    def max_attempts(self) -> int:
+        """The number of attempts: in a step that of the step, else that of the job."""
+        step = _step_here.get()
+        return step.attempts_max if step else self.job.attempts_max
+
+    attempts_max = max_attempts
+
+    @property
+    def cancelled(self) -> CancelSignal:
+        """True once a running step is asked to end, as by a cancellation of the job.
+
+        The body learns of that by Cancelled, and steps that clean up or undo are not asked to end.
+        """
+        step = _step_here.get()
+        is_exempt = step.is_cleanup if step else body_here.get() is self
+        return _Unset() if is_exempt and self._replay.run.cancel is not None else self._cancelled
+
+    @cancelled.setter
+    def cancelled(self, signal: CancelSignal) -> None:
+        self._cancelled = signal
 
     @property
     def random(self) -> random.Random:
@@ -114,6 +157,18 @@ class FlowBase(DurableContext):
             Misuse: the function has no name.
         """
         self._undo(Step(function, args, kwargs, PLAIN))
+
+    def spawn(self, call: JobCall[object], stage: str = "") -> None:
+        """See `Context.spawn`. It is refused in a step, and in a round of a loop."""
+        if _step_here.get() is not None:
+            raise misuse(
+                "a replay would lose what a step spawns; spawn it in the body, or enqueue it"
+            )
+        if body_here.get() is self:
+            if self._replay.run.is_frozen:
+                return
+            self._replay.run.spawns += 1
+        super().spawn(call, stage)
 
     def on_signal(self, name: str, kind: Any = Any) -> OnSignal:
         """Return a choice for `first`: the next signal with a name, and of the type `kind`.
@@ -145,14 +200,14 @@ class FlowBase(DurableContext):
                 the value cannot be kept in 256 KiB.
             NoRetry: the streams of this job have reached 64 MiB.
         """
-        if not (key := _key_here.get()):
+        if (step := _step_here.get()) is None:
             raise misuse("flow.emit belongs to a step; in the body: flow.step(flow.emit, value)")
         if not self._link.job.result_ttl_ms:
             raise misuse("flow.emit: a stream is kept with the result, and result_ttl is 0")
         emitted = _emitted_here.get()
         with self._emit_lock:
             index = emitted.get(stream, 0)
-            self._replay.publisher.emit(stream, value, key, index)
+            self._replay.publisher.emit(stream, value, step.key, index)
             emitted[stream] = index + 1
             self._on_emitted()
 
@@ -166,6 +221,10 @@ class FlowBase(DurableContext):
         self._replay = Replay(self._link, declared, self._timer, self.log)
         self._numbers = itertools.count(1)
         self._emit_lock = threading.Lock()
+
+    def _note_cancel(self, answer: Answer) -> None:
+        if answer.cancel is not None and isinstance(self._cancelled, threading.Event):
+            self._cancelled.set()
 
     def _on_emitted(self) -> None:
         """See to it that new items of streams are sent; called on the thread of their step."""
@@ -185,6 +244,8 @@ class FlowBase(DurableContext):
     def _leave(self, outcome: BaseException | None) -> None:
         """Send what is left to send. The worker writes it before it acts on the outcome."""
         self._link.hear = None
+        if inspector := inspector_here.get():
+            inspector.review(self.name, self._replay.run)
         while write := self._replay.run.journal.next_write():
             self._send(write)
         self._send(self._replay.leave(outcome))
@@ -209,20 +270,44 @@ class FlowBase(DurableContext):
             self._replay.steps.call(self._strand(), Kind.STEP, step), step
         )
 
-    def _sleep(self, due_unix_ms: int) -> Effects[None]:
-        call = self._replay.run.call(self._strand(), Kind.SLEEP, "@sleep")
-        return self._replay.timers.sleep(call, due_unix_ms)
+    def _sleep(self, duration: Duration | None, parts: deadlines.Parts, key: str) -> Effects[None]:
+        length_ms = deadlines.length_ms(duration, parts)
+        return self._sleep_until(self._timer.now_unix_ms() + length_ms, key, length_ms)
 
-    def _wait(self, name: str, kind: Any, due_unix_ms: int, default: object) -> Effects[Any]:
-        call = self._replay.run.call(
-            self._strand(), Kind.SIGNAL, f"@wait.{check_signal_name(name)}"
+    def _sleep_until(
+        self, due_unix_ms: int, key: str, length_ms: int | None = None
+    ) -> Effects[None]:
+        run, strand = self._replay.run, self._strand()
+        if key:
+            call = run.identify(Kind.SLEEP, f"@sleep.{check_name('key', key)}", None)
+        else:
+            call = run.identify(
+                Kind.SLEEP, "@sleep", due_unix_ms if length_ms is None else length_ms
+            )
+            call.duration_ms = length_ms
+        return self._replay.timers.sleep(run.match(strand, call), due_unix_ms)
+
+    def _wait(
+        self,
+        name: str,
+        kind: Any,
+        default: object,
+        timeout: Duration | None,
+        until: datetime | None,
+        parts: deadlines.Parts,
+    ) -> Effects[Any]:
+        due_unix_ms = deadlines.time_limit(self._timer.now_unix_ms(), timeout, until, parts)
+        limit = due_unix_ms and (
+            deadlines.length_ms(timeout, parts),
+            deadlines.at(until) if until else 0,
         )
+        label = f"@wait.{check_signal_name(name)}"
+        call = self._replay.run.call(self._strand(), Kind.SIGNAL, label, limit)
         return self._replay.signals.receive(call, name, kind, due_unix_ms, default)
 
-    def _saved(self, start: object, kind: Any) -> Any:
-        if kind is None:
-            kind = Any if isinstance(start, _UNTYPED) else type(start)
-        return self._replay.loops.saved(self._strand(), start, kind)
+    def _saved(self, start: object, kind: Any) -> Effects[Any]:
+        loops = self._replay.loops
+        return (yield from loops.begin(self._strand(), start, kind, "saved")).position
 
     def _first(self, given: Mapping[str, object]) -> Effects[Winner]:
         if not 0 < len(given) <= CHOICES_MAX:
@@ -241,7 +326,8 @@ class FlowBase(DurableContext):
                 allowed = "flow.on_signal(NAME), the handle of a job, a timedelta or a datetime"
                 raise misuse(f"flow.first({name}={each!r:.100}): {allowed}")
         first, strand, choices = self._replay.first, self._strand(), Choices(signals, jobs, times)
-        return first.winner(first.call(strand, choices), strand, choices)
+        lengths = {name: given[name] for name in times}
+        return first.winner(first.call(strand, choices, lengths), strand, choices)
 
     def _bounded(self, calls: Iterable[JobCall[Any]], concurrency: int) -> list[JobCall[Any]]:
         """Return calls with an order key of their own, which lets so many be under way at once."""
@@ -260,17 +346,14 @@ class FlowBase(DurableContext):
         return deadlines.after(self._now_unix_ms(), min(timeout_s, TIME_MS_MAX // 1000))
 
 
-_UNTYPED = (type(None), bool, int, float, str, bytes, list, tuple, dict)
-
-
 @contextmanager
-def in_step(key: str) -> Iterator[None]:
+def in_step(step: Invoke) -> Iterator[None]:
     """Mark code in a `with` block as a step: it may do anything, except use its flow."""
-    body, before = body_here.set(None), _key_here.set(key)
+    body, before = body_here.set(None), _step_here.set(step)
     emitted = _emitted_here.set({})
     try:
         yield
     finally:
         _emitted_here.reset(emitted)
-        _key_here.reset(before)
+        _step_here.reset(before)
         body_here.reset(body)

@@ -26,6 +26,11 @@ def after(now_unix_ms: int, duration: Duration | None, parts: Parts = ()) -> int
     Raises:
         Misuse: one is invalid, or the sum is more than ten years.
     """
+    return max(now_unix_ms + length_ms(duration, parts), 1)
+
+
+def length_ms(duration: Duration | None, parts: Parts) -> int:
+    """Return that sum; see `after`."""
     all_ms: float = 0 if duration is None else aliases.milliseconds("duration", duration)
     try:
         all_ms += sum((0.0 + part) * ms for part, ms in zip(parts, _PART_MS, strict=False) if part)
@@ -33,7 +38,7 @@ def after(now_unix_ms: int, duration: Duration | None, parts: Parts = ()) -> int
         all_ms = math.nan
     if not -math.inf < all_ms <= TIME_MS_MAX:
         raise misuse("a duration is a number of days, hours and so on, up to ten years")
-    return max(now_unix_ms + math.ceil(all_ms), 1)
+    return math.ceil(all_ms)
 
 
 def at(when: object) -> int:

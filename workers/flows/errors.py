@@ -1,5 +1,7 @@
 """The exceptions of durable functions."""
 
+from typing import Any
+
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.workers.errors import Cancelled as Cancelled
 
@@ -7,7 +9,11 @@ from coord.workers.errors import Cancelled as Cancelled
 class StepFailed(Exception):
     """A step has failed for good. The message is the same at each replay.
 
+    It also has the class and the fields of the step's last exception, so `except CardDeclined`
+    catches it. Fields without a plain form, and those beyond 64 KiB, are left out.
+
     Attributes:
+        details: those fields by name, including any that the following attributes hide.
         step: the name of the step with its count, such as "charge#1".
         kind: the name of the class of its last exception; "" if it raised none.
         attempts: how often it was tried.
@@ -18,6 +24,14 @@ class StepFailed(Exception):
         self.step = step
         self.kind = kind
         self.attempts = attempts
+        self.details: dict[str, Any] = {}
+        self._failure_text = message
+
+    def __str__(self) -> str:
+        return self._failure_text
+
+    def __repr__(self) -> str:
+        return f"StepFailed({self._failure_text!r})"
 
 
 class Suspended(BaseException):

@@ -13,6 +13,7 @@ from coord.aliases import Duration
 from coord.workers.app.call import Call
 from coord.workers.app.context import Declaration, body_here
 from coord.workers.app.handle import JobResult
+from coord.workers.errors import UnknownJob
 from coord.workers.flows import deadlines
 from coord.workers.flows.base import (
     PLAIN,
@@ -24,7 +25,9 @@ from coord.workers.flows.base import (
 )
 from coord.workers.flows.deadlines import TimeLimit
 from coord.workers.flows.errors import Suspended, misuse
+from coord.workers.flows.loop import Loop
 from coord.workers.flows.messages import Answer, Limit, decode_answer
+from coord.workers.flows.ordered_sets import with_stable_arguments
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import (
     Begin,
@@ -34,6 +37,7 @@ from coord.workers.flows.replay.effects import (
     Invoke,
     Linger,
     Race,
+    Settled,
     Turn,
     Wait,
 )
@@ -91,24 +95,26 @@ class Flow(FlowBase):
         minutes: float = 0,
         seconds: float = 0,
         ms: float = 0,
+        key: str = "",
     ) -> None:
         """Continue after a time of up to ten years, counted from when the function first came here.
 
-        The arguments are added up. If the sum is negative, the time has already come.
+        The arguments are added up. If the sum is negative, the time has already come. A `key`
+        identifies the sleep in place of its length.
 
         Raises:
             Misuse: the duration is invalid.
         """
         parts = days, hours, minutes, seconds, ms
-        self._drive(self._sleep(deadlines.after(self._timer.now_unix_ms(), duration, parts)))
+        self._drive(self._sleep(duration, parts, key))
 
-    def sleep_until(self, when: datetime) -> None:
+    def sleep_until(self, when: datetime, *, key: str = "") -> None:
         """Continue at the time that was given when the function first came here.
 
         Raises:
             Misuse: the time zone is missing.
         """
-        self._drive(self._sleep(deadlines.at(when)))
+        self._drive(self._sleep_until(deadlines.at(when), key))
 
     @overload
     def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> R: ...
@@ -147,8 +153,7 @@ class Flow(FlowBase):
             Misuse: the name or the time limit is invalid.
         """
         parts = days, hours, minutes, seconds, ms
-        due_unix_ms = deadlines.time_limit(self._timer.now_unix_ms(), timeout, until, parts)
-        return self._drive(self._wait(name, kind, due_unix_ms, default))
+        return self._drive(self._wait(name, kind, default, timeout, until, parts))
 
     def first(self, /, **choices: Choice) -> Winner:
         """Wait for the first of several events, and return its keyword and its value.
@@ -182,6 +187,29 @@ class Flow(FlowBase):
             self._producer.results(self._producer.enqueue_many(self._bounded(calls, concurrency)))
         )
 
+    @overload
+    def loop(self, *, state: Any = None, kind: Any = None) -> Loop[int]: ...
+    @overload
+    def loop(self, items: Iterable[R], *, state: Any = None, kind: Any = None) -> Loop[R]: ...
+    def loop(
+        self, items: Iterable[Any] | None = None, *, state: Any = None, kind: Any = None
+    ) -> Loop[Any]:
+        """Return items for a `for` that deletes the records of each finished round. Loops nest.
+
+        A replay starts at the current round, so what a round leaves for later must be in the
+        `state` of the returned object.
+
+        Args:
+            items: the same at each replay; by default 0, 1, 2 and so on.
+            state: the first state.
+            kind: the type to convert the state to; by default, it keeps its classes.
+
+        Raises:
+            Misuse: the state cannot be kept, or a round plans an undo, spawns a job, or adds to a
+                local variable.
+        """
+        return Loop(self._replay.loops, self._strand, self._drive, items, state, kind)
+
     def saved(self, start: R, kind: Any = None) -> R:
         """Begin a loop: return the position that it has last saved, or else `start`.
 
@@ -190,7 +218,7 @@ class Flow(FlowBase):
             kind: the type of positions, such as `list[Page]`. By default, the class of `start`;
                 the items of containers are then returned in plain form.
         """
-        position: R = self._saved(start, kind)
+        position: R = self._drive(self._saved(start, kind))
         return position
 
     def save(self, position: R) -> R:
@@ -209,6 +237,7 @@ class Flow(FlowBase):
     def conduct(self, declared: Declaration, body: Callable[[], object]) -> object:
         """See DurableContext."""
         self._open(declared, self._hear)
+        body = with_stable_arguments(body)
         self._thread = threading.get_ident()
         self._answers: dict[int, Answer] = {}
         self._answered = threading.Event()
@@ -226,6 +255,10 @@ class Flow(FlowBase):
             return result
         self._leave(outcome)
         raise outcome
+
+    def once(self, key: str, request: Callable[[], Any]) -> Any:
+        """See DurableContext."""
+        return self.options(key=key, no_retry_for=[UnknownJob]).step(request)
 
     def enqueue_recorded(self, jobs: Sequence[NewJob]) -> list[JobId]:
         """See DurableContext."""
@@ -293,6 +326,8 @@ class Flow(FlowBase):
                     self._post()
             case Begin() | Race() | Linger():
                 pass  # these concern other tasks
+            case Settled():
+                return True
             case Flush():
                 self._post()
                 if self._last_write:
@@ -316,10 +351,12 @@ class Flow(FlowBase):
 
     def _invoke(self, invoke: Invoke) -> object:
         step, limit = invoke.step, invoke.limit
+        if invoke.started is not None:
+            self._send(invoke.started)
         if limit is not None:
             self._send(limit)
         try:
-            with in_step(invoke.key):
+            with in_step(invoke):
                 result = step.function(*step.args, **step.kwargs)
                 if isinstance(result, Coroutine):
                     return asyncio.run(within_limit(result, step.options))
@@ -331,6 +368,7 @@ class Flow(FlowBase):
     def _hear(self, body: bytes) -> None:
         """Take an answer, on any thread."""
         answer = decode_answer(body)
+        self._note_cancel(answer)
         if answer.number:
             self._answers[answer.number] = answer
             self._answered.set()

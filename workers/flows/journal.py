@@ -87,14 +87,20 @@ class Journal:
 
     def forget(self, name: str) -> None:
         """Delete a record with the next write."""
-        self._bytes -= len(self.records.pop(name).value)
+        self.drop(name)
         self._unsent[name] = (Change(Edit.DELETE, RECORDS + name),)
+
+    def drop(self, name: str) -> bool:
+        """Forget a record that the caller deletes; return whether there was one."""
+        record = self.records.pop(name, None)
+        self._bytes -= _size(record) if record else 0
+        return record is not None
 
     def forget_all(self, prefix: str) -> Change:
         """Forget the records under a prefix, and return the change that deletes them."""
         assert not self._unsent, "a transaction cannot put a key and delete it"
         for name in [name for name in self.records if name.startswith(prefix)]:
-            self._bytes -= len(self.records.pop(name).value)
+            self.drop(name)
         return Change(Edit.DELETE_PREFIX, RECORDS + prefix)
 
     def next_write(self) -> Write | None:
@@ -127,8 +133,12 @@ class Journal:
 
     def _set(self, name: str, record: Record) -> None:
         before = self.records.get(name)
-        self._bytes += len(record.value) - (len(before.value) if before else 0)
+        self._bytes += _size(record) - (_size(before) if before else 0)
         self.records[name] = record
+
+
+def _size(record: Record) -> int:
+    return len(record.value) + len(record.types)
 
 
 def putting(name: str, record: Record) -> Change:

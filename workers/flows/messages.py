@@ -8,6 +8,7 @@ from enum import IntEnum
 
 import msgspec
 
+from coord.workers.flows.records import Record
 from coord.workers.jobs.durable import Mark
 from coord.workers.jobs.job import JournalLine
 
@@ -98,6 +99,13 @@ class Limit(msgspec.Struct, frozen=True, array_like=True, tag=7):
     failure: Write = Write()
 
 
+class StepStarted(msgspec.Struct, frozen=True, array_like=True, tag=9):
+    """A step with this record starts; see `running_steps`. No answer."""
+
+    name: str
+    record: Record
+
+
 class Sleep(msgspec.Struct, frozen=True, array_like=True):
     """What wakes a suspended function.
 
@@ -128,7 +136,9 @@ class Leave(msgspec.Struct, frozen=True, array_like=True, tag=8):
     lines: tuple[JournalLine, ...] = ()
 
 
-Request = Write | Append | Load | Peek | Enqueue | Collect | CancelChildren | Limit | Leave
+Request = (
+    Write | Append | Load | Peek | Enqueue | Collect | CancelChildren | Limit | StepStarted | Leave
+)
 
 
 class Question(msgspec.Struct, frozen=True, array_like=True):

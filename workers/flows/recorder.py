@@ -42,10 +42,12 @@ from coord.workers.flows.messages import (
     Peek,
     Question,
     Sleep,
+    StepStarted,
     Write,
     decode_question,
     encode,
 )
+from coord.workers.flows.running_steps import RunningSteps
 from coord.workers.jobs.durable import NOTES, FlowKeys, Mark, decode_act, marked, to_undo
 from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job, encode_job
 from coord.workers.jobs.job import encode_ending as encode_whole
@@ -106,6 +108,7 @@ class Conduct:
     is_mark_unstored: bool = False
     rewrites: int = 0
     last_records: Sequence[TxnOp] = ()
+    steps: RunningSteps | None = None
     writes: deque[_Writing] = Factory(deque)
     limits: dict[str, asyncio.TimerHandle] = Factory(dict)
     enqueuing: asyncio.Lock = Factory(asyncio.Lock)
@@ -175,13 +178,22 @@ class Recorder:
         request = question.request
         if question.number == 1:
             conduct.left = Leave()
+            self.end_steps(held)
         answer = partial(self._answer, held, held.run, Answer(question.number))
         if isinstance(request, Write):
+            if conduct.steps is not None:
+                conduct.steps.on_write(request)
             self._write(held, question.mark, request, answer)
+        elif isinstance(request, StepStarted):
+            if conduct.steps is None:
+                write = partial(self._write, held, question.mark, then=_nothing)
+                conduct.steps = RunningSteps(write, held.clocks)
+            conduct.steps.start(request)
         elif isinstance(request, Append):
             self._append(held, question.mark, request)
         elif isinstance(request, Leave):
             conduct.left = request
+            self.end_steps(held)
             job = marked(held.job, question.mark)
             conduct.is_mark_unstored |= job is not held.job
             held.job = job
@@ -189,6 +201,13 @@ class Recorder:
             self._limit(held, question.mark, request)
         else:
             self._spawn(self._serve(held, held.run, question))
+
+    def end_steps(self, held: Held, crash: str = "") -> None:
+        """Note the end of a run; a crash counts against its running steps instead of the job."""
+        conduct = self.conduct(held)
+        steps, conduct.steps = conduct.steps, None
+        if steps is not None and steps.close(crash):
+            conduct.left = Leave(Sleep(self._store.site.timer.now_unix_ms()))
 
     def cancel(self, held: Held, mark: Mark, reason: str) -> None:
         """Replace the stored request to end a job by one to undo its work, and tell it so."""
@@ -343,6 +362,7 @@ class Recorder:
 
         def exceed() -> None:
             if held.run == run and conduct.left == Leave():
+                self.end_steps(held)
                 self._write(held, mark, limit.failure, _nothing)
                 conduct.left = Leave(Sleep(self._store.site.timer.now_unix_ms()))
                 self._children.kill_for(held, f"a step exceeded its {limit.limit_ms} ms")

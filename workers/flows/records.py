@@ -2,7 +2,8 @@
 
 A record is named ROUND/TASK/LABEL#COUNT. The round is "0" before the first `saved`, and then
 LOOP.ROUND. The task is left out for the function's own. The label is the name of a step, or starts
-with "@" for other calls. The count tells calls with the same label apart.
+with "@" for other calls. The count tells calls with the same label apart; which call a
+record belongs to is decided by its fields, in `replay.matching`.
 """
 
 from enum import IntEnum
@@ -10,6 +11,7 @@ from enum import IntEnum
 import msgspec
 
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.encoded import described
 from coord.workers.jobs.job import JournalLine
 from coord.workers.jobs.tracebacks import headline
 
@@ -18,6 +20,9 @@ JOURNAL_BYTES_MAX = 64 * 1024 * 1024
 FIRST_ROUND = "0/"
 UNDOING = "@undoing"  # the record that the function has failed or was cancelled, and is undone
 SUSPENDED = "@suspended"  # exists while the function waits for a fix
+RESOLUTIONS = "@resolved."
+DETACHED = -1  # the position of a call that cleaned up after a failed attempt
+RETIRED = -2  # the position of a call that a release has removed
 POSITIONS = "@saved#"
 UNREADABLE_NOTE = "this release cannot read its value"
 ENDINGS = "@ending."
@@ -76,6 +81,13 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         is_fatal: whether its error ended the job; replaying the job then forgets it.
         arguments: a summary of the arguments of a step, for people; b"" if there is none.
         winner: the keyword that has won `flow.first`; while that waits, of its earliest time.
+        function: the qualified name of a step's function; "" for other calls, and with a key.
+        occurrence: its number among identical calls of its task; 0 if version 0.3.0 wrote it.
+        position: its place among all calls of its task; a fraction if a release has inserted it.
+        hint: further evidence of its identity: the state of a step's objects that have no plain
+            form, the call site of a wait, or what a loop must know when it resumes. For a
+            suspension, the possible resolutions.
+        types: the shape of its value if that needs one, or the exception of a failed step.
     """
 
     kind: Kind
@@ -95,6 +107,11 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     is_fatal: bool = False
     arguments: bytes = b""
     winner: str = ""
+    function: str = ""
+    occurrence: int = 0
+    position: int | float = 0
+    hint: bytes = b""
+    types: bytes = b""
 
     @property
     def is_final(self) -> bool:
@@ -133,5 +150,5 @@ def line_of(name: str, record: Record) -> JournalLine:
         max(record.ended_unix_ms - record.started_unix_ms, 0),
         record.attempts,
         record.by,
-        (record.note or headline(record.error))[:200],
+        (record.note or described(headline(record.error)))[:200],
     )

@@ -1,28 +1,27 @@
 """Steps as the application gives them: their options, names, arguments, results and errors."""
 
 import functools
-import hashlib
 import inspect
-import os
-import sys
 import traceback
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Any, TypedDict
 
 import attrs
 import msgspec
 
-from coord import workers
+from coord.aliases import Aliases, Duration, alias_of
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Hints, from_plain, signature_of, to_plain
 from coord.workers.child_protocol import sendable
+from coord.workers.flows.source import OURS, qualified_name
 from coord.workers.jobs.checks import ATTEMPTS_MAX, TIME_MS_MAX, check_backoff, check_whole
 from coord.workers.jobs.job import RESULT_BYTES_MAX, Backoff
 from coord.workers.jobs.names import check_name
 
+NAME_CHARS_MAX = 200
 ERROR_CHARS_MAX = 4_000
 _MESSAGE_CHARS_MAX = 1_000
-_OURS = (os.path.dirname(workers.__file__) + os.sep, os.path.dirname(__file__) + os.sep)
 _PLAIN = (type(None), bool, int, float, str, bytes)
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder().decode
@@ -32,9 +31,11 @@ class StepChanges(TypedDict, total=False):
     """The fields of StepOptions, all of them optional."""
 
     key: str
+    max_attempts: int
     attempts_max: int
     backoff: Backoff
     no_retry_for: Iterable[type[BaseException]]
+    hard_limit: Duration
     hard_limit_ms: int
     lazy: bool
     strict: bool
@@ -60,7 +61,8 @@ class StepOptions:
             is killed with its process. 0 for never.
         lazy: whether a crash may repeat it even after it has returned. Lazy steps in a row wait for
             no write.
-        strict: whether other arguments than recorded end the job, instead of being logged.
+        strict: what other arguments than recorded mean. None suspends the job, True ends it, and
+            with False the record stands.
     """
 
     key: str = ""
@@ -69,7 +71,7 @@ class StepOptions:
     no_retry_for: tuple[type[BaseException], ...] = attrs.field(default=(), converter=_classes)
     hard_limit_ms: int = 0
     lazy: bool = False
-    strict: bool = False
+    strict: bool | None = None
 
     def __attrs_post_init__(self) -> None:
         if self.key != "" and check_name("key", self.key).startswith("@"):
@@ -81,17 +83,19 @@ class StepOptions:
         check_whole("hard_limit_ms", self.hard_limit_ms, 0, TIME_MS_MAX)
 
 
+_ALIASES = Aliases(attrs.fields_dict(StepOptions))
+
+
 def step_options(given: StepChanges) -> StepOptions:
     """Return checked options.
 
     Raises:
         Misuse: an option does not exist, or its value is invalid.
     """
-    known = attrs.fields_dict(StepOptions)
-    for name in given.keys() - known.keys():
-        detail = f"a step has no option {name!r}; there are {', '.join(known)}"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
-    return StepOptions(**given)
+    for name in given.keys() - StepChanges.__optional_keys__:
+        known = ", ".join(alias_of(each) or each for each in attrs.fields_dict(StepOptions))
+        raise Misuse(f"a step has no option {name!r}; there are {known}", ErrorCode.INVALID_OPTION)
+    return StepOptions(**_ALIASES.resolve(given))
 
 
 @attrs.frozen
@@ -122,18 +126,73 @@ class Step:
         return name
 
     @property
+    def qualified_name(self) -> str:
+        """The name of its function with the module, and with the class of a method's object."""
+        function = _inner(self.function)
+        if inspect.ismethod(function):
+            owner = function.__self__
+            cls = owner if isinstance(owner, type) else type(owner)
+            return f"{qualified_name(cls)}.{function.__name__}"[-NAME_CHARS_MAX:]
+        return qualified_name(function)[-NAME_CHARS_MAX:]
+
+    def bound(self) -> tuple[list[object], list[object]]:
+        """Return what its function is bound to: values that are arguments, and other objects."""
+        function, values, objects = self.function, list[object](), list[object]()
+        while isinstance(function, functools.partial):
+            values += (function.args, function.keywords)
+            function = function.func
+        held: list[object] = []
+        if inspect.ismethod(function) and not isinstance(function.__self__, type):
+            held.append(function.__self__)
+        elif inspect.isfunction(function) and function.__name__ == "<lambda>":
+            held += function.__defaults__ or ()
+            with suppress(ValueError):  # a variable has no value yet
+                held += (cell.cell_contents for cell in function.__closure__ or ())
+        for each in held:  # steps may change a mutable one, which a replay does not
+            (values if _is_immutable(each) else objects).append(each)
+        return values, objects
+
+    @property
+    def named_arguments(self) -> dict[str, object]:
+        """Its arguments by the names of their parameters, or else by their numbers."""
+        function = self.function
+        code = getattr(function, "__code__", None)
+        names = code.co_varnames[inspect.ismethod(function) : code.co_argcount] if code else ()
+        numbers = map(str, range(len(names) + 1, len(self.args) + 1))
+        return dict(zip((*names, *numbers), self.args, strict=False)) | self.kwargs
+
+    @property
+    def fits_signature(self) -> bool:
+        """Whether its function takes its arguments, as far as that can be told."""
+        try:
+            inspect.signature(self.function, follow_wrapped=False).bind(*self.args, **self.kwargs)
+        except (ValueError, NameError):  # it has no signature
+            return True
+        except TypeError:
+            return False
+        return True
+
+    @property
     def is_async(self) -> bool:
         """Whether its function is a coroutine function."""
         return inspect.iscoroutinefunction(inspect.unwrap(_inner(self.function)))
 
     @property
     def returns(self) -> Any:
-        """The annotated type of its result; Any if there is none that can be checked."""
+        """The annotated type of its result; Any if there is none."""
         function = _inner(self.function)
         function = getattr(function, "__func__", function)
         if not inspect.isfunction(inspect.unwrap(function)):
             return Any
-        return _hints(function).find("return")
+        return _hints(function).declared("return")
+
+
+def _is_immutable(value: object) -> bool:
+    try:
+        hash(value)
+    except TypeError:
+        return False
+    return type(value).__hash__ is not object.__hash__
 
 
 def _inner(function: Callable[..., object]) -> Callable[..., object]:
@@ -157,16 +216,26 @@ def encode_value(value: object) -> bytes:
     Raises:
         BadValue: it has no plain form, or is too large.
     """
+    encoded = pack_value(value)
+    check_size(len(encoded))
+    return encoded
+
+
+def pack_value(value: object) -> bytes:
+    """Like `encode_value`, for a value of any size."""
     try:
-        encoded = _pack(value if type(value) in _PLAIN else to_plain(value))
+        return _pack(value if type(value) in _PLAIN else to_plain(value))
     except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
         raise BadValue(message_of(error)) from None
-    if len(encoded) > RESULT_BYTES_MAX:
+
+
+def check_size(size_bytes: int) -> None:
+    """Raise BadValue if a record has no room for a value."""
+    if size_bytes > RESULT_BYTES_MAX:
         raise BadValue(
-            f"it takes {len(encoded)} bytes; {RESULT_BYTES_MAX} are allowed: "
+            f"it takes {size_bytes} bytes; {RESULT_BYTES_MAX} are allowed: "
             "store it elsewhere, and keep where"
         )
-    return encoded
 
 
 def decode_value(encoded: bytes, kind: Any = Any) -> Any:
@@ -184,47 +253,6 @@ def decode_value(encoded: bytes, kind: Any = Any) -> Any:
         raise BadValue(message_of(error)) from None
 
 
-def _comparable(found: object) -> object:
-    try:
-        return to_plain(found)
-    except TypeError:  # such as a connection, which is another one at each replay
-        return type(found).__name__
-
-
-_pack_sorted = msgspec.msgpack.Encoder(enc_hook=_comparable, order="deterministic").encode
-
-
-def digest_of(arguments: object) -> bytes:
-    """Return a hash of arguments that is the same in every process; b"" if there is none."""
-    try:
-        return hashlib.blake2b(_canonical(arguments), digest_size=8).digest()
-    except Exception:  # noqa: BLE001 - arguments of steps need not be encodable
-        return b""
-
-
-def _canonical(value: object) -> bytes:
-    try:
-        return _pack_sorted(value)
-    except (TypeError, OverflowError):  # keys that are no texts, mixed sets, very large numbers
-        if isinstance(value, dict):
-            return _pack(sorted(map(_canonical, value.items())))
-        if isinstance(value, set | frozenset):
-            return _pack(sorted(map(_canonical, value)))
-        if isinstance(value, list | tuple):
-            return _pack(list(map(_canonical, value)))
-        if isinstance(value, int):
-            return _pack(hex(value))
-        raise
-
-
-def calling_line() -> str:
-    """Return the innermost line of the application on the stack, as FILE:LINE."""
-    frame = sys._getframe(1)
-    while frame.f_back is not None and frame.f_code.co_filename.startswith(_OURS):
-        frame = frame.f_back
-    return sendable(f"{os.path.basename(frame.f_code.co_filename)[-100:]}:{frame.f_lineno}")
-
-
 def message_of(error: BaseException) -> str:
     """Return the start of the message of an exception, even if its own code fails."""
     try:
@@ -236,7 +264,7 @@ def message_of(error: BaseException) -> str:
 def trace_of(error: BaseException) -> str:
     """Return the end of the traceback of an exception, with the frames of the application."""
     frames = traceback.extract_tb(error.__traceback__)
-    own = [frame for frame in frames if not frame.filename.startswith(_OURS)]
+    own = [frame for frame in frames if not frame.filename.startswith(OURS)]
     stack = sendable("".join(traceback.format_list(own)))[-ERROR_CHARS_MAX + _MESSAGE_CHARS_MAX :]
     said = f"{type(error).__name__}: {message_of(error)}".removesuffix(": ")
     return f"Traceback (most recent call last):\n{stack}{said}" if own else said

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator, Sequence
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 from attrs import frozen
@@ -20,6 +20,7 @@ from coord.workers.flows.errors import NotMendable
 from coord.workers.flows.records import (
     POSITIONS,
     RECORDS_MAX,
+    SUSPENDED,
     UNDOING,
     Kind,
     Record,
@@ -240,7 +241,8 @@ class FlowStore:
             view = await self._mendable(job_id)
             name = view.find(step, last=True)
             record, short = view.records[name], short_name(name)
-            if record.kind not in _ANSWERABLE or record.status is Status.PLANNED:
+            is_unneeded = record.status is Status.PLANNED and SUSPENDED not in view.records
+            if record.kind not in _ANSWERABLE or is_unneeded:
                 raise NotMendable(f"{short} takes no answer; only steps and waits do")
             if UNDOING in view.records and record.kind is not Kind.UNDO:
                 raise NotMendable(f"the work of job {job_id} is undone; a retry starts it anew")
@@ -252,6 +254,38 @@ class FlowStore:
             put = ops.put(self._records(view) + name.encode(), encode_record(answered))
             if await self._change(view, [put], f"answer {short}", by):
                 return short
+        raise Contended
+
+    @recorded("job", is_rare=True)
+    async def resolve(
+        self, job_id: JobId | str, choice: Literal["same", "new"], *, by: str = ""
+    ) -> None:
+        """Decide about the call at which a job is suspended, and let the job continue.
+
+        Args:
+            job_id: a job that is suspended because a record may or may not be that of a call.
+            choice: "same" gives the call that record; with "new", the call is made.
+            by: who does it; by default, the user of the cluster or of this process.
+
+        Raises:
+            NotMendable: the job does not wait for such a decision, or not for this one.
+            UnknownJob: the job is unknown, or no longer known.
+        """
+        for _ in range(TRIES_MAX):
+            view, site = await self._mendable(job_id), self._jobs.site
+            suspension = view.records.get(SUSPENDED)
+            name = suspension and decode_value(suspension.value)
+            if suspension is None or not name:
+                raise NotMendable(f"job {job_id} is not suspended at an ambiguous call")
+            if choice not in suspension.hint.decode().split():
+                raise NotMendable(f"{choice!r} does not resolve job {job_id}: {suspension.note}")
+            record = Record(
+                Kind.RESOLUTION, Status.DONE, _next_order(view), site.timer.now_unix_ms(),
+                line=suspension.line, by=author(site, by), note=choice,
+            )  # fmt: skip
+            put = ops.put(self._records(view) + name.encode(), encode_record(record))
+            if await self._change(view, [put], f"resolve {choice}", by):
+                return
         raise Contended
 
     def _records(self, view: FlowView) -> bytes:

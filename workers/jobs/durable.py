@@ -14,7 +14,17 @@ from coord.client import ops
 from coord.errors import CoordError, ErrorCode, Misuse, error_from
 from coord.protocol.requests import Compare, CompareResult, CompareTarget, Put, TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.job import FLOW, Ending, Job, JobId, JournalLine, encode_job, own_args
+from coord.workers.jobs.job import (
+    FLOW,
+    FLOW_FORMAT,
+    JOURNAL_FORMAT,
+    Ending,
+    Job,
+    JobId,
+    JournalLine,
+    encode_job,
+    own_args,
+)
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import FLOW_GROUPS, check_name
 from coord.workers.jobs.states import State
@@ -34,30 +44,38 @@ class Mark(msgspec.Struct, frozen=True, array_like=True):
         version: the version of its function at its first start.
         start: how often it was started anew after its work was undone.
         highest: the highest version that has run it; lower ones leave it alone.
+        format: the format of its journal; workers that do not know it leave it alone.
     """
 
     version: int
     start: int
     highest: int
+    format: int = 1
 
 
 def mark_of(job: Job, version: int = 1) -> Mark:
     """Return the mark of a job that is run by this version of its function."""
     match job.args.get(FLOW):
         case [int(first), int(start), int(highest)]:
-            return Mark(first, start, max(highest, version))
+            return Mark(first, start, max(highest, version), _format_of(job))
         case _:
             return Mark(version, 0, version)
+
+
+def _format_of(job: Job) -> int:
+    return JOURNAL_FORMAT if f"{FLOW_FORMAT}{JOURNAL_FORMAT}" in job.args else 1
 
 
 def marked(job: Job, mark: Mark) -> Job:
     """Return a job with a mark; the same object if it has that one."""
     value = [mark.version, mark.start, mark.highest]
-    if job.args.get(FLOW) == value:
+    if job.args.get(FLOW) == value and _format_of(job) == mark.format:
         return job
     args = {**own_args(job.args), FLOW: value}
     if mark.highest > 1:
         args[f"{FLOW}.{mark.highest}"] = None  # workers are told apart by the names they accept
+    if mark.format > 1:
+        args[f"{FLOW_FORMAT}{mark.format}"] = None
     # Older workers give up a job that they cannot run if it is not checked.
     return msgspec.structs.replace(job, args=args, checked=True)
 

@@ -7,31 +7,28 @@ each function that has returned is replayed once more, and must make the same ca
 import os
 import random
 import sys
-import sysconfig
 import time
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import date
 from types import FrameType
 from typing import Any
 
-from coord import workers
 from coord.workers.app.context import body_here
+from coord.workers.codecs.chain import Codecs
+from coord.workers.flows.digests import digest_of
 from coord.workers.flows.records import Kind, Status, short_name
 from coord.workers.flows.replay.run import Run
-from coord.workers.flows.steps import digest_of
+from coord.workers.flows.source import LIBRARIES
 
 _CLOCK, _CHANCE = ("the clock", "flow.now()"), ("chance", "flow.random, flow.uuid()")
 _PASSING_ON = ("random", "uuid", "secrets")  # modules that ask on behalf of their caller
-_LIBRARIES = (
-    *{sysconfig.get_path(name) for name in ("stdlib", "purelib")},
-    os.path.dirname(workers.__file__),
-)
 _SHARED_RANDOM: object = random.random.__self__  # type: ignore[attr-defined]
 
 
 class NotDeterministic(AssertionError):
-    """A durable function would not do the same at each replay; the message names the line."""
+    """A durable function would not do the same at each replay, or is suspended; names the line."""
 
 
 class FlowInspector:
@@ -67,9 +64,15 @@ class FlowInspector:
         while frame.f_globals.get("__name__") in _PASSING_ON and frame.f_back is not None:
             frame = frame.f_back
         path = frame.f_code.co_filename
-        if not path.startswith(_LIBRARIES):
+        if not (path.startswith(LIBRARIES) or _is_in_codec(frame)):
             line = f"{os.path.basename(path)}:{frame.f_lineno}"
             self._faults[f"{name} asks {source} at {line}; use {instead} or a step"] = None
+
+    def review(self, name: str, run: Run) -> None:
+        """Note why a run waits for a fix, and what it has warned of."""
+        if run.fault:
+            self._faults[f"{name} is suspended: {run.fault}"] = None
+        self._faults.update(dict.fromkeys(f"{name}: {each}" for each in run.warnings))
 
     def compare(self, name: str, first: Run, again: Run, results: tuple[Any, Any]) -> None:
         """Note the first difference between a run that has returned and its replay."""
@@ -82,6 +85,8 @@ class FlowInspector:
         ]
         if again.differing:
             what = f"calls {again.differing[0]} with other arguments"
+        elif again.fault:
+            what = f"is suspended, because {again.fault.partition('. Deploy')[0]}"
         elif again.unrecorded is not None and isinstance(other, BaseException):
             what = f"calls {again.unrecorded}, which it did not before"
         elif isinstance(other, BaseException):
@@ -92,8 +97,12 @@ class FlowInspector:
             what = f"returns {other!r:.200} instead of {result!r:.200}"
         else:
             return
-        advice = "what differs must come from a step, and `save` must hold all that a loop needs"
+        advice = "what differs must come from a step, and a loop must save all that it needs"
         self._faults[f"a replay of {name} {what}: {advice}"] = None
+
+
+def _is_in_codec(frame: FrameType) -> bool:
+    return any(each.f_code is Codecs._encode.__code__ for each, _ in traceback.walk_stack(frame))
 
 
 def _source(called: Any) -> tuple[str, str] | None:

@@ -423,6 +423,8 @@ class WorkerSession:
             held.record_progress()
             if isinstance(outcome, Snoozed):
                 held.record_output(outcome, self._name, now_unix_ms)
+            if held.flow is not None and isinstance(outcome, Failed) and outcome.has_crashed:
+                self._recorder.end_steps(held, outcome.cause)
             if held.flow is not None and held.flow.left.cancelled is not None:
                 held.cancel_reason = held.flow.left.cancelled
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)

@@ -3,8 +3,8 @@
 import hashlib
 
 from coord.workers import App, Flow, Kit
+from coord.workers.flows.digests import digest_of
 from coord.workers.flows.records import Kind, Record, Status, decode_record, encode_record
-from coord.workers.flows.steps import digest_of
 from coord.workers.jobs.durable import FlowKeys, Mark, SentSignal, decode_signal, mark_of, marked
 from coord.workers.jobs.job import Job, JobId, decode_job, encode_job
 from coord.workers.jobs.keys import Places

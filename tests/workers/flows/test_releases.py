@@ -79,11 +79,11 @@ def test_a_strict_step_stops_the_job_and_names_the_command(release: Release) -> 
 
 @pytest.mark.parametrize("mended_by", ["the old release", "an answer"])
 def test_a_result_of_another_type_waits(release: Release, mended_by: str) -> None:
-    def count() -> int:
+    def count(_: str) -> int:
         raise AssertionError
 
     async def new(flow: Any) -> Any:
-        return await do(flow.step(count))
+        return await do(flow.step(count, "count"))
 
     handle = release.across(release.calling("count"), new)
     assert handle.status().state is State.LATER

@@ -3,7 +3,9 @@
 import asyncio
 from typing import Any
 
-from coord.workers import App, AsyncFlow, Kit, NoRetry, State
+import pytest
+
+from coord.workers import App, AsyncFlow, Kit, NoRetry, NotDeterministic, State
 from tests.workers.flows.both import SECOND
 
 
@@ -33,7 +35,7 @@ def test_the_function_is_left_only_when_all_tasks_wait() -> None:
         assert sorted(effects) == ["fast begins", "slow begins"]
         assert sorted(app.flows.view(handle.id).records) == [
             "0/chain#1/@sleep#1", "0/chain#1/note#1",
-            "0/wait_for#1/@sleep#1", "0/wait_for#1/note#1",
+            "0/wait_for#1/@sleep#1", "0/wait_for#1/@timeout#1", "0/wait_for#1/note#1",
         ]  # fmt: skip
         kit.advance(seconds=2)
         assert handle.result() == ["slow ends", "fast ends"]
@@ -109,7 +111,7 @@ def test_a_coroutine_is_cancelled_at_the_limit_of_its_step() -> None:
         assert "2 attempts: TimeoutError: hard limit of 1 ms exceeded" in handle.wait().cause
 
 
-def test_tasks_that_are_mixed_up_end_the_job_with_advice() -> None:
+def test_tasks_that_are_mixed_up_suspend_the_job() -> None:
     app, names = App(), ["a", "b"]
 
     async def chain(flow: AsyncFlow, name: str) -> None:
@@ -124,9 +126,9 @@ def test_tasks_that_are_mixed_up_end_the_job_with_advice() -> None:
         handle = mixed.enqueue()
         kit.run()
         names.reverse()
-        kit.advance(seconds=1)
-        assert handle.wait().cause.startswith("chain#1/upper#1 at test_tasks.py:")
-        assert "give as_completed tasks" in handle.wait().cause
+        with pytest.raises(NotDeterministic, match="other arguments than chain#1/upper#1"):
+            kit.advance(seconds=1)
+        assert handle.status().state is State.LATER
 
 
 def test_a_step_that_outlives_the_failure_of_another_is_undone() -> None:

@@ -7,6 +7,7 @@ Each call is a generator that yields effects and is sent their results. It does 
     steps, timers, signals, children, loops, compensation      one part for each kind of call
     run            the state that the parts share, and the path that each call takes
     calls          the identity of a call
+    matching       which record a call gets, and when a person must decide
     failures       what an exception of the body means
     effects        what the parts ask of a shell
 
@@ -15,7 +16,17 @@ A run passes through these states, in this order, and may skip any but the first
     loading        The journal is read. No code of the function runs.
     running        A call with a final record ends as recorded, in the order of the records. Any
                    other call is new work, which begins only when all earlier records are durable.
-    frozen         The function has failed or was cancelled. Running steps finish and records are
-                   replayed, but only undos begin.
+                   Only here is a request to cancel delivered, and only once.
+    unwinding      The function has returned, failed for good, or was cancelled. Its other tasks are
+                   cancelled, and the calls with which they clean up are new work as before.
+    frozen         Running steps finish and records are replayed, but only undos begin. A run whose
+                   journal has the record UNDOING goes here from loading.
     halted         The outcome is fixed. Every call raises Suspended.
+
+Invariants:
+
+- A call gets only a record with its identity, unless a person or an option has decided otherwise.
+- A call with a final record returns it, and a wait that does not return has consumed nothing.
+- UNDOING is written only after a decision, and only by a run that knows every planned undo.
+- A run that halts for a fix has undone nothing because of it, and any later run may continue.
 """

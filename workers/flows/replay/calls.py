@@ -1,28 +1,37 @@
-"""The names and identities of calls."""
+"""A call of a durable function, and the sequence of calls that one task makes."""
 
 import random
 from collections import Counter
+from types import CodeType
 
 from attrs import Factory, define
 
-from coord.workers.flows.records import (
-    FIRST_ROUND,
-    Kind,
-    short_name,
-)
+from coord.workers.flows.records import FIRST_ROUND, Kind, Record, Status, short_name
+
+Identity = tuple[str, str, bytes]  # label, function, digest
 
 
 @define
 class Strand:
-    """Names the calls of one task; `prefix` is its round and the path of the task."""
+    """The calls of one task in one round.
+
+    Attributes:
+        prefix: begins the names of their records: the round, and the path of the task.
+        position: that of the latest call.
+        occurrences: how many calls of each identity were made.
+        numbers: for each label, the count in the name of the latest new record.
+    """
 
     prefix: str = FIRST_ROUND
     is_subtask: bool = False
     counts: Counter[str] = Factory(Counter)
     chance: random.Random | None = None
+    position: float = 0
+    occurrences: dict[Identity, int] = Factory(dict)
+    numbers: dict[str, int] = Factory(dict)
 
     def name(self, label: str) -> str:
-        """Return the name of the next call with a label."""
+        """Return the next name with a label, for what has no record: a task or a UUID."""
         self.counts[label] += 1
         return f"{self.prefix}{label}#{self.counts[label]}"
 
@@ -33,17 +42,49 @@ class Strand:
     def restart(self, prefix: str) -> None:
         """Count anew, in another round."""
         self.prefix, self.counts, self.chance = prefix, Counter(), None
+        self.position, self.occurrences, self.numbers = 0, {}, {}
 
 
 @define
 class Call:
-    """One call of the function; `is_strict` if it must have the recorded arguments."""
+    """One call; see Record for the fields that it shares with its record.
 
-    name: str
+    Attributes:
+        code, offset: the function that makes it, and the instruction.
+        former_digests: the digests it has in records from before codecs, or of version 0.3.0.
+        strict: see StepOptions.
+        duration_ms: the length of a sleep, which alone tells those of version 0.3.0 apart.
+        name: the name of its record, once it is matched.
+        is_inserted: whether it has no record, although calls that follow it have.
+    """
+
     kind: Kind
+    label: str
     line: str
+    code: CodeType
+    offset: int
     digest: bytes = b""
-    is_strict: bool = False
+    former_digests: tuple[bytes, ...] = ()
+    function: str = ""
+    hint: bytes = b""
+    strict: bool | None = None
+    duration_ms: float | None = None
+    name: str = ""
+    occurrence: int = 0
+    position: float = 0
+    is_inserted: bool = False
 
     def __str__(self) -> str:
-        return f"{short_name(self.name)} at {self.line}"
+        return f"{short_name(self.name) or self.label} at {self.line}"
+
+    @property
+    def identity(self) -> Identity:
+        """What tells it from other calls, apart from their order."""
+        return self.label, self.function, self.digest
+
+    def new_record(self, status: Status, now_unix_ms: int) -> Record:
+        """Return its first record."""
+        return Record(
+            self.kind, status, 0, now_unix_ms, 0, self.line, self.digest, function=self.function,
+            occurrence=self.occurrence, position=self.position, hint=self.hint,
+        )  # fmt: skip

@@ -6,7 +6,8 @@ from msgspec.structs import replace
 
 from coord.errors import CoordError
 from coord.workers.errors import DuplicateJob, NotKept, UnknownJob
-from coord.workers.flows.errors import misuse
+from coord.workers.flows.digests import digest_of
+from coord.workers.flows.errors import Suspended, misuse
 from coord.workers.flows.messages import (
     NOT_KEPT,
     Answer,
@@ -22,6 +23,7 @@ from coord.workers.flows.records import (
     Kind,
     Record,
     Status,
+    short_name,
 )
 from coord.workers.flows.replay.calls import Call, Strand
 from coord.workers.flows.replay.effects import (
@@ -33,7 +35,6 @@ from coord.workers.flows.replay.effects import (
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import (
     decode_value,
-    digest_of,
     encode_value,
 )
 from coord.workers.jobs.durable import (
@@ -134,9 +135,11 @@ class Children:
         if record.status is Status.FAILED:
             raise self._run.recorded(DuplicateJob(JobId.parse(found)), call.name)
         if len(found) != len(jobs):
-            call.is_strict = True
-            self._run.differs(call, record)
-        self._families.update(dict.fromkeys(found, family))
+            redo = f"coord job redo {self._run.link.id} --from '{short_name(call.name)}'"
+            problem = f"{call} has {len(jobs)} jobs, and its record {len(found)}"
+            self._run.suspend_for_fix(call.line, f"{problem}. Deploy a fix, or use `{redo}`")
+            raise Suspended
+        self._families.update(dict.fromkeys(found, self._family(call.name)))
         return [JobId(*job.split(":")) for job in found]
 
     def endings(

@@ -3,19 +3,19 @@
 from msgspec.structs import replace
 
 from coord.workers.app.context import NoRetry
-from coord.workers.flows.errors import StepFailed
+from coord.workers.flows.errors import StepFailed, Suspended
 from coord.workers.flows.records import (
     UNDOING,
-    Kind,
     Record,
     Status,
+    short_name,
 )
 from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.replay.children import Children
 from coord.workers.flows.replay.effects import (
     Effects,
 )
-from coord.workers.flows.replay.run import Run
+from coord.workers.flows.replay.run import Phase, Run
 from coord.workers.flows.replay.steps import StepCalls
 from coord.workers.flows.steps import (
     Step,
@@ -35,14 +35,29 @@ class Compensation:
     def plan(self, call: Call, step: Step) -> None:
         """Note a step that runs if the function fails for good or is cancelled."""
         self.undos.append((call, step))
-        self._run.called.add(call.name)
-        if call.name not in self._run.journal.records:
-            planned = Record(Kind.UNDO, Status.PLANNED, 0, self._run.now_unix_ms(), 0, call.line)
-            self._run.journal.keep(call.name, planned, is_lazy=True)
+        run = self._run
+        run.called.add(call.name)
+        if call.name not in run.journal.records:
+            planned = call.new_record(Status.PLANNED, run.now_unix_ms())
+            run.journal.keep(call.name, planned, is_lazy=True)
+
+    def check_complete(self, cause: str) -> None:
+        """Suspend the function if this run has not come to an undo that an earlier one planned."""
+        run = self._run
+        if missed := run.unreached_undos():
+            name, line = short_name(missed[0]), run.journal.records[missed[0]].line
+            note = (
+                f"it must be undone, but no longer comes to {name}, planned at {line}. "
+                "Deploy code that does, or undo that by hand and confirm it with "
+                f"`coord job answer {run.link.id} '{name}' null`"
+            )
+            run.suspend_for_fix(line, note, cause)
+            raise Suspended
 
     def compensate(self, undoing: Record) -> Effects[None]:
         """Run the undos, latest first, and raise the outcome."""
-        self._run.is_frozen = True
+        self._run.phase = Phase.FROZEN
+        cause = self._run.values.unseal_text(undoing.error)
         is_cancelled = undoing.status is Status.CANCELLED
         yield from self._children.stop(undoing)
         faults: list[str] = []
@@ -52,9 +67,9 @@ class Compensation:
             except StepFailed as error:
                 faults.append(str(error))
         if faults:
-            first = f"cancelled: {undoing.error}" if is_cancelled else undoing.error
+            first = f"cancelled: {cause}" if is_cancelled else cause
             raise NoRetry("\n".join((first, *faults)))
         self.ends_cancelled = is_cancelled
         if not is_cancelled:
             self._run.journal.amend(UNDOING, replace(undoing, status=Status.DONE))
-        raise NoRetry(undoing.error)
+        raise NoRetry(cause)

@@ -3,11 +3,12 @@
 from collections.abc import Generator
 from typing import Any, TypeVar
 
-from attrs import frozen
+from attrs import define, frozen
 
 from coord.workers.flows.messages import (
     Limit,
     Request,
+    StepStarted,
 )
 from coord.workers.flows.steps import (
     Step,
@@ -28,9 +29,35 @@ class Begin:
 
 @frozen
 class Turn:
-    """Wait until all calls of other tasks with an earlier record have returned."""
+    """Wait until all calls of other tasks with an earlier record have returned.
+
+    Attributes:
+        order: that of the call's final record.
+        is_shielded: whether the call returns even if its task is cancelled meanwhile. Version
+            0.3.0 did not do that, and its records replay as they ran.
+    """
 
     order: int
+    is_shielded: bool = True
+
+
+@frozen
+class Settled:
+    """Ask whether every other task has replayed all it can, and awaits nothing but the flow."""
+
+
+@define(eq=False)
+class Alarm:
+    """A timer of asyncio, which the clock of the event loop can end while the function runs.
+
+    Attributes:
+        delay_s: its length.
+        is_sleep: whether a task sleeps on it. A cancellation of the job ends only those.
+    """
+
+    delay_s: float
+    is_sleep: bool
+    has_elapsed: bool = False
 
 
 @frozen
@@ -63,6 +90,7 @@ class Wait:
     due_unix_ms: int = 0
     signals: tuple[str, ...] = ()
     jobs: tuple[tuple[str, ...], ...] = ()
+    alarm: Alarm | None = None
 
 
 @frozen
@@ -73,13 +101,20 @@ class Invoke:
         step: the step.
         key: its idempotency key.
         limit: to be sent before a step that cannot be cancelled at its time limit.
+        started: to be sent before it.
+        attempt, attempts_max: the number of this attempt, and of the last one.
+        is_cleanup: whether it starts although the job is known to be cancelled, or has failed.
     """
 
     step: Step
     key: str
     limit: Limit | None
+    started: StepStarted | None
+    attempt: int
+    attempts_max: int
+    is_cleanup: bool
 
 
-Effect = Flush | Begin | Turn | Race | Linger | Wait | Invoke | Request
+Effect = Flush | Begin | Turn | Settled | Race | Linger | Wait | Invoke | Request
 Effects = Generator[Effect, Any, T]
 FLUSH, BEGIN = Flush(), Begin()

@@ -7,6 +7,7 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from coord.workers.app.handle import AsyncJobHandle, JobHandle, results_of
+from coord.workers.flows.digests import digest_of
 from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.flows.replay.calls import Call, Strand
 from coord.workers.flows.replay.children import Children
@@ -58,10 +59,12 @@ class First:
         self._signals = signals
         self._children = children
 
-    def call(self, strand: Strand, choices: Choices) -> Call:
-        """Name a call."""
+    def call(self, strand: Strand, choices: Choices, lengths: object) -> Call:
+        """Name a call; `lengths` are its times as they were given."""
         self._children.check_awaitable(each.id for each in choices.jobs.values())
-        return self._run.call(strand, Kind.FIRST, "@first", choices.identity)
+        call = self._run.identify(Kind.FIRST, "@first", (choices.identity, lengths))
+        call.hint = digest_of((call.hint, choices.identity))  # only the times may change
+        return self._run.match(strand, call)
 
     def winner(self, call: Call, strand: Strand, choices: Choices) -> Effects[Winner]:
         """Return the choice whose event was the earliest; the others are left as they are."""

@@ -1,9 +1,12 @@
 """The start and the end of a run; the package describes the states between them."""
 
 import logging
+from asyncio import CancelledError
+from enum import Enum, auto
 
 from msgspec.structs import replace
 
+from coord.errors import Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.context import Declaration, Link, NoRetry, Snooze
 from coord.workers.flows.errors import Suspended
@@ -29,11 +32,11 @@ from coord.workers.flows.replay.effects import (
     FLUSH,
     Effects,
 )
-from coord.workers.flows.replay.failures import cause_of, chain, has_any, leaves
+from coord.workers.flows.replay.failures import bug_in, cause_of, chain, has_any, leaves
 from coord.workers.flows.replay.first import First
 from coord.workers.flows.replay.loops import Loops
 from coord.workers.flows.replay.publisher import Publisher
-from coord.workers.flows.replay.run import Run
+from coord.workers.flows.replay.run import Phase, Run
 from coord.workers.flows.replay.signals import Signals
 from coord.workers.flows.replay.steps import StepCalls
 from coord.workers.flows.replay.timers import Timers
@@ -46,6 +49,18 @@ from coord.workers.jobs.durable import (
     Mark,
     decode_act,
 )
+from coord.workers.jobs.job import JOURNAL_FORMAT
+from coord.workers.jobs.names import FLOW_GROUPS
+
+
+class Exit(Enum):
+    """What follows from the way in which the function has ended."""
+
+    RETURN = auto()
+    RETRY = auto()  #: a failed attempt, or a Snooze
+    SUSPEND = auto()  #: a mistake in the code
+    FAIL = auto()
+    CANCEL = auto()
 
 
 class Replay:
@@ -53,6 +68,7 @@ class Replay:
 
     def __init__(self, link: Link, declared: Declaration, timer: Timer, log: logging.Logger):
         self._timer = timer
+        self._exit: Exit | None = None
         self.run = run = Run(link, declared, timer, log)
         self.steps = StepCalls(run)
         self.timers = Timers(run)
@@ -74,8 +90,11 @@ class Replay:
             more = page.more
         if was_dead:
             yield from self._revive()
-        records = self.run.journal.records
-        self.run.is_frozen = UNDOING in records
+        self._start(Phase.FROZEN if UNDOING in self.run.journal.records else Phase.RUNNING)
+
+    def _start(self, phase: Phase) -> None:
+        self.run.phase = phase
+        self.run.matcher.restore()
         self.children.restore()
 
     def _restore(self, key: str, value: bytes) -> None:
@@ -95,13 +114,14 @@ class Replay:
         alive = Change(Edit.DELETE, DEAD)
         if undoing is not None and undoing.status is Status.DONE:
             version = self.run.declared.version
-            self.run.mark = Mark(version, self.run.mark.start + 1, version)
+            self.run.mark = Mark(version, self.run.mark.start + 1, version, JOURNAL_FORMAT)
             notes = Change(Edit.DELETE_PREFIX, NOTES)
             yield Write((journal.forget_all(""), notes, Change(Edit.FORGET_CHILDREN, ""), alive))
             return
         for name, record in list(journal.records.items()):
-            has_failed = record.kind is Kind.UNDO and record.status is Status.FAILED
-            if has_failed or (record.is_fatal and undoing is None):
+            if record.kind is Kind.UNDO and record.status is Status.FAILED:
+                journal.amend(name, replace(record, status=Status.PLANNED))
+            elif record.is_fatal and undoing is None:
                 journal.forget(name)
         yield FLUSH
         yield Write((alive,))
@@ -109,11 +129,48 @@ class Replay:
     def again(self) -> "Replay":
         """Return a run that replays the records of this one, and does no new work."""
         other = Replay(self.run.link, self.run.declared, self._timer, self.run.log)
-        other.run.mark, other.run.is_frozen = self.run.mark, True
+        other.run.mark = self.run.mark
         for name, record in self.run.journal.records.items():
             other.run.journal.restore(name, record)
-        other.children.restore()
+        other._start(Phase.FROZEN)
         return other
+
+    def on_exit(self, error: BaseException | None) -> bool:
+        """Note that the function has ended; return whether its other tasks are to clean up."""
+        run = self.run
+        if run.is_frozen:
+            return True
+        self._exit = self._classify(error)
+        is_final = self._exit not in (Exit.RETRY, Exit.SUSPEND)
+        run.phase = Phase.UNWINDING if is_final else Phase.FROZEN
+        return is_final
+
+    def _classify(self, error: BaseException | None) -> Exit:
+        run = self.run
+        if error is not None and self._is_mistake(error):
+            # A request to cancel is the way out if the data are at fault, and no fix will come.
+            is_given_up = run.must_cancel and not any(run.matcher.unreached())
+            return Exit.CANCEL if is_given_up else Exit.SUSPEND
+        if run.was_cancelled:
+            return Exit.CANCEL
+        if error is None:
+            return Exit.RETURN
+        attempt = 1 if run.journal.has_progressed else run.link.attempt
+        is_last = attempt >= run.link.job.attempts_max and not isinstance(error, Snooze)
+        is_hopeless = has_any(error, (NoRetry, *run.declared.no_retry_for))
+        return Exit.FAIL if is_last or is_hopeless or self._is_recorded(error) else Exit.RETRY
+
+    def _is_mistake(self, error: BaseException) -> bool:
+        run = self.run
+        if bug_in(error, run.declared) is not None:
+            return True
+        # A refused call fails the job as usual, unless that would undo its work or its parent's.
+        is_refused = any(isinstance(e, Misuse) and not run.records_of(e) for e in leaves(error))
+        is_child = run.link.job.group.startswith(FLOW_GROUPS)
+        return is_refused and bool(self.compensation.undos or is_child)
+
+    def _is_recorded(self, error: BaseException) -> bool:
+        return all(map(self.run.records_of, leaves(error)))
 
     def conclude(self, error: BaseException | None) -> Effects[None]:
         """End the run after the function was left; return if its result is that of the job.
@@ -124,39 +181,49 @@ class Replay:
         Raises:
             BaseException: the outcome of the attempt.
         """
-        records = self.run.journal.records
-        if self.run.is_frozen and UNDOING in records and isinstance(self.run.halt, Snooze):
-            self.run.halt = self.run.wake_on = None  # it has come as far as before
-        if error is not None and self.run.link.is_over:
-            self.run.halt = self.run.halt or error
-        self.run.check()
-        if UNDOING not in records:
-            if error is None and not self.run.was_cancelled:
+        run, records = self.run, self.run.journal.records
+        run.error = error
+        if UNDOING in records and isinstance(run.halt, Snooze) and not run.fault:
+            run.halt = run.wake_on = None  # it has come as far as before
+        if error is not None and run.link.is_over:
+            run.halt = run.halt or error
+        run.check()
+        if UNDOING in records:
+            self.compensation.check_complete("")
+        else:
+            how = self._exit or self._classify(error)
+            if how is Exit.RETURN:
+                run.clear_suspension()
                 self._log_unused()
                 return
-            if error is not None and not self.run.was_cancelled:
-                error = self._final(error)
-            cause = self.run.cancel if self.run.was_cancelled or error is None else cause_of(error)
-            status = Status.CANCELLED if self.run.was_cancelled else Status.FAILED
-            undoing = Record(Kind.UNDOING, status, 0, self.run.now_unix_ms(), error=cause or "")
-            self.run.journal.keep(UNDOING, undoing)
+            if how is Exit.CANCEL or error is None:
+                self.compensation.check_complete("")
+                status, cause = Status.CANCELLED, run.cancel or ""
+            else:
+                self._raise_unless_undone(how, error)
+                status, cause = Status.FAILED, run.values.seal_text(cause_of(error))
+            run.journal.keep(
+                UNDOING, Record(Kind.UNDOING, status, 0, run.now_unix_ms(), error=cause)
+            )
         yield from self.compensation.compensate(records[UNDOING])
 
-    def _final(self, error: BaseException) -> BaseException:
-        """Return an error after which the function is undone; raise any other."""
-        fatal = [name for each in chain(error) for name in self.run.records_of(each)]
-        is_recorded = all(map(self.run.records_of, leaves(error)))
-        attempt = 1 if self.run.journal.has_progressed else self.run.link.attempt
-        is_hopeless = is_recorded or has_any(error, (NoRetry, *self.run.declared.no_retry_for))
-        if isinstance(error, Snooze) or not (
-            is_hopeless or attempt >= self.run.link.job.attempts_max
-        ):
-            raise error
-        if self.compensation.undos:
-            return error
-        for name in fatal:
-            self.run.journal.amend(name, replace(self.run.journal.records[name], is_fatal=True))
-        if is_recorded:
+    def _raise_unless_undone(self, how: Exit, error: BaseException) -> None:
+        """Raise the outcome of a failure after which the job keeps its work."""
+        run, journal = self.run, self.run.journal
+        if how is Exit.SUSPEND:
+            run.suspend_for_bug(bug_in(error, run.declared) or next(leaves(error)))
+            raise Suspended
+        if how is Exit.FAIL:
+            self.compensation.check_complete(cause_of(error))
+            if self.compensation.undos:
+                return
+            for name in (name for each in chain(error) for name in run.records_of(each)):
+                journal.amend(name, replace(journal.records[name], is_fatal=True))
+        causes = {id(each) for each in (error, *chain(error))}
+        for handled, call in run.cleanups:
+            if id(handled) in causes or isinstance(handled, CancelledError):
+                run.matcher.detach(call.name)
+        if self._is_recorded(error):
             raise NoRetry(cause_of(error)) from None
         raise error
 

@@ -1,30 +1,78 @@
-"""Loops, which replace the records of each finished round by a position."""
+"""Loops, which replace the records of each finished round by a position.
 
+Loops are numbered as they begin, and no number is used twice in a job. The calls after the start of
+a loop belong to its current round, until it saves or another loop begins. A loop that saves also
+forgets all loops that have begun since it did, which is how they nest.
+"""
+
+from types import FrameType
 from typing import Any
 
+import msgspec
+from attrs import define
+from msgspec.structs import replace
+
 from coord.workers.flows.errors import misuse
-from coord.workers.flows.records import (
-    POSITIONS,
-    Kind,
-    Record,
-    Status,
-)
+from coord.workers.flows.loop_syntax import has_loop_between, lines_of, loops_around, next_variable
+from coord.workers.flows.messages import Change, Edit
+from coord.workers.flows.records import POSITIONS, Kind, Status
 from coord.workers.flows.replay.calls import Call, Strand
 from coord.workers.flows.replay.children import Children
 from coord.workers.flows.replay.compensation import Compensation
-from coord.workers.flows.replay.effects import (
-    BEGIN,
-    FLUSH,
-    Effects,
-    Wait,
-)
+from coord.workers.flows.replay.effects import BEGIN, FLUSH, Effects, Wait
+from coord.workers.flows.replay.matching import Ambiguity
 from coord.workers.flows.replay.run import Run
-from coord.workers.flows.steps import (
-    BadValue,
-    calling_line,
-    decode_value,
-    encode_value,
-)
+from coord.workers.flows.source import callers, calling_frame, short_hash
+from coord.workers.flows.steps import BadValue
+from coord.workers.jobs.durable import RECORDS
+
+OPENING_CALLS = 8
+_UNTYPED = (type(None), bool, int, float, str, bytes, list, tuple, dict)
+
+
+class Progress(msgspec.Struct, array_like=True):
+    """What a position holds beside its value.
+
+    Attributes:
+        loops: how many loops of the job have begun.
+        items: a hash of the items of the finished rounds, for `flow.loop`.
+        opening: hashes of the first calls of the first round.
+        following: a hash of the first call after the position was saved.
+    """
+
+    loops: int
+    items: bytes = b""
+    opening: list[bytes] = []
+    following: bytes = b""
+
+
+@define(eq=False)
+class OpenLoop:
+    """A loop that has begun in this run.
+
+    Attributes:
+        call: its beginning, with the name of its position.
+        kind: the type of its positions.
+        stack: the line of each frame that has called `saved`; empty for `flow.loop`.
+        undos, spawns: how many there were before it.
+        is_resumed: whether an earlier run has begun its current round.
+    """
+
+    number: int
+    call: Call
+    kind: Any
+    stack: dict[FrameType, int]
+    undos: int
+    spawns: int
+    progress: Progress
+    position: Any
+    round: int = 0
+    is_resumed: bool = False
+
+    @property
+    def prefix(self) -> str:
+        """Begins the names of the records of its current round."""
+        return f"{self.number}.{self.round}/"
 
 
 class Loops:
@@ -34,52 +82,142 @@ class Loops:
         self._run = run
         self._children = children
         self._compensation = compensation
-        self._loop, self._round, self._position_kind = 0, 0, Any
-        self._undos_before_loop = 0
+        self._open: list[OpenLoop] = []
+        self._count = 0
+        self._calls_in_round = 0
 
-    def saved(self, strand: Strand, start: object, kind: Any) -> Any:
-        """Begin a loop; return its last saved position, or `start`."""
-        self._check_alone(strand, "saved")
-        self._loop, self._position_kind = self._loop + 1, kind
-        self._undos_before_loop = len(self._compensation.undos)
-        call = Call(f"{POSITIONS}{self._loop}", Kind.POSITION, calling_line())
-        self._run.called.add(call.name)
-        record = self._run.journal.records.get(call.name)
-        self._round = record.attempts if record else 0
-        strand.restart(f"{self._loop}.{self._round}/")
-        return start if record is None else self._run.value(call, record, kind)
+    def begin(self, strand: Strand, start: object, kind: Any, word: str) -> Effects[OpenLoop]:
+        """Begin a loop at its last saved position, or at `start`; `word` is "saved" or "loop"."""
+        run, frame = self._run, calling_frame()
+        if kind is None:
+            kind = Any if isinstance(start, _UNTYPED) else type(start)
+        call = run.identify(Kind.POSITION, f"flow.{word}", None, frame)
+        call.function = f"{frame.f_code.co_name}:{next_variable(call.code, call.offset)}"[-100:]
+        stack = {each: each.f_lineno for each in callers(frame)} if word == "saved" else {}
+        yield BEGIN
+        self._check_alone(strand, word)
+        number, undos = self._count + 1, len(self._compensation.undos)
+        call.name, call.occurrence = f"{POSITIONS}{number}", 1
+        loop = OpenLoop(number, call, kind, stack, undos, run.spawns, Progress(number), start)
+        run.called.add(call.name)
+        if record := run.journal.records.get(call.name):
+            if record.function != call.function and (record.function or not stack):
+                run.resolve(call, Ambiguity.OTHER_LOOP, call.name)
+            if record.hint:
+                loop.progress = msgspec.msgpack.decode(record.hint, type=Progress)
+            loop.round, loop.is_resumed = record.attempts, True
+            loop.position = run.value(call, record, kind)
+        self._count = loop.progress.loops
+        self._open.append(loop)
+        self._enter_round(strand, loop)
+        return loop
 
-    def save(self, strand: Strand, position: object) -> Effects[Any]:
-        """Replace the records since the last position by a new one, and return that."""
-        call = Call(f"{POSITIONS}{self._loop}", Kind.POSITION, calling_line())
+    def check_items(self, loop: OpenLoop, items: bytes) -> None:
+        """Suspend the function unless the finished rounds of a loop have had these items."""
+        if loop.round and items != loop.progress.items:
+            self._run.resolve(loop.call, Ambiguity.OTHER_ITEMS, loop.call.name)
+        loop.progress.items = items
+
+    def save(self, strand: Strand, position: object, loop: OpenLoop | None = None) -> Effects[Any]:
+        """End a round of a loop, by default the caller's, and return the new position."""
+        run, word = self._run, "loop" if loop else "save"
+        loop = loop or self._loop_of_caller()
+        if loop not in self._open:
+            raise misuse("flow.loop cannot continue in a later round of the loop around it")
         try:
-            value = encode_value(position)
-            position = decode_value(value, self._position_kind)
+            value, shape = run.values.encode_as(position, loop.kind)
+            loop.position = run.values.decode(value, loop.kind, shape)
         except BadValue as error:
-            raise misuse(f"flow.save: the position cannot be kept: {error}") from None
-        if not self._loop:
-            raise misuse("flow.save needs flow.saved before it, which tells where to continue")
-        if len(self._compensation.undos) > self._undos_before_loop:
-            raise misuse("flow.save would forget the undos since flow.saved; plan them before it")
+            raise misuse(f"flow.{word}: the position cannot be kept: {error}") from None
+        if len(self._compensation.undos) > loop.undos:
+            raise misuse(f"flow.{word} would forget the undos of this round; plan them before it")
+        if run.spawns > loop.spawns:
+            raise misuse(f"flow.{word}: a replay would lose the spawns of this round; enqueue them")
         yield BEGIN
         yield FLUSH
-        self._check_alone(strand, "save")
-        if self._run.is_frozen:
-            self._run.unrecorded = self._run.unrecorded or call
+        while run.journal.has_unsent and run.halt is None:  # a timer has ended meanwhile
+            yield FLUSH
+        self._check_alone(strand, word)
+        if run.is_frozen:
+            run.unrecorded = run.unrecorded or loop.call
             yield Wait()
-        prefix, self._round = strand.prefix, self._round + 1
-        beside = [self._run.journal.forget_all(prefix), *self._children.forget(prefix)]
-        self._run.called = {name for name in self._run.called if not name.startswith(prefix)}
-        self._run.errors.clear()
-        now_unix_ms = self._run.now_unix_ms()
-        record = Record(
-            call.kind, Status.DONE, 0, now_unix_ms, 0, call.line, b"", self._round, value
-        )
-        self._run.journal.keep(call.name, record, *beside)
-        strand.restart(f"{self._loop}.{self._round}/")
-        return position
+        beside = self._forget_round(loop)
+        loop.round, loop.is_resumed = loop.round + 1, False
+        loop.progress.loops, loop.progress.following = self._count, b""
+        record = replace(
+            loop.call.new_record(Status.DONE, run.now_unix_ms()), attempts=loop.round, value=value,
+            types=shape, hint=msgspec.msgpack.encode(loop.progress),
+        )  # fmt: skip
+        run.journal.keep(loop.call.name, record, *beside)
+        self._enter_round(strand, loop)
+        return loop.position
+
+    def _forget_round(self, loop: OpenLoop) -> list[Change]:
+        run, at, changes = self._run, self._open.index(loop), list[Change]()
+        for each in self._open[at:]:
+            changes += (run.journal.forget_all(each.prefix), *self._children.forget(each.prefix))
+            if each is not loop and run.journal.drop(each.call.name):
+                changes.append(Change(Edit.DELETE, RECORDS + each.call.name))
+        del self._open[at + 1 :]
+        run.called.intersection_update(run.journal.records)
+        run.errors.clear()
+        run.cleanups.clear()
+        return changes
+
+    def _loop_of_caller(self) -> OpenLoop:
+        """Return the latest loop of `saved` that the caller of `save` has not left."""
+        loops = [each for each in reversed(self._open) if each.stack]
+        if not loops:
+            raise misuse("flow.save needs flow.saved before it, which tells where to continue")
+        if len(loops) == 1:
+            return loops[0]
+        frames = list(callers(calling_frame()))
+        return next((each for each in loops if not _is_left(each, frames)), loops[0])
+
+    def _enter_round(self, strand: Strand, loop: OpenLoop) -> None:
+        strand.restart(loop.prefix)
+        self._calls_in_round = 0
+        self._run.on_call = self._refuse_repetition if loop.stack else None
+
+    def _refuse_repetition(self, strand: Strand, call: Call) -> None:
+        """Check that `saved` leads to where `save` was, and not to work that it has forgotten."""
+        loop, journal = self._open[-1], self._run.journal
+        progress, mark = loop.progress, short_hash(call.label.encode() + call.digest)
+        self._calls_in_round += 1
+        is_first = self._calls_in_round == 1
+        if not loop.round:
+            if len(progress.opening) < OPENING_CALLS:
+                progress.opening.append(mark)
+        elif not loop.is_resumed:
+            if is_first:
+                progress.following = mark
+                hint = msgspec.msgpack.encode(progress)
+                journal.amend(loop.call.name, replace(journal.records[loop.call.name], hint=hint))
+        else:
+            is_astray = call.is_inserted or (is_first and progress.following not in (b"", mark))
+            if is_astray and call.name not in journal.records and mark in progress.opening:
+                raise misuse(
+                    f"{call} would run again: flow.save has forgotten it, and flow.saved at "
+                    f"{loop.call.line} leads here again. Use flow.loop for a loop, and "
+                    "flow.set_state for what others read"
+                )
 
     def _check_alone(self, strand: Strand, word: str) -> None:
         self._run.check()
         if strand.is_subtask or self._run.open_calls:
             raise misuse(f"flow.{word} belongs in the function's own task, after its other tasks")
+
+
+def _is_left(loop: OpenLoop, frames: list[FrameType]) -> bool:
+    """Tell whether a loop has begun and ended within the loop statement that is saving now."""
+    shared = next((each for each in frames if each in loop.stack), None)
+    if shared is None:
+        return False
+    code, begun_line = shared.f_code, loop.stack[shared]
+    is_same_function = shared is next(iter(loop.stack))
+    around = loops_around(code, shared.f_lineno)
+    if not around:
+        return not is_same_function and shared is frames[0]
+    if begun_line not in lines_of(around[-1]):
+        return False
+    return not is_same_function or has_loop_between(code, begun_line, shared.f_lineno)

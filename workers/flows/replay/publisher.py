@@ -11,7 +11,8 @@ from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.sealing import seal, unseal
-from coord.workers.flows.steps import BadValue, calling_line, encode_value
+from coord.workers.flows.source import calling_line
+from coord.workers.flows.steps import BadValue, encode_value
 from coord.workers.jobs.durable import STATES, STREAM_ENDS
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.published import StreamItem, item_name

@@ -2,15 +2,21 @@
 
 import hashlib
 import logging
+import sys
 from asyncio import CancelledError
 from collections.abc import Callable, Iterable
+from enum import Enum, auto
+from types import FrameType
 from typing import Any, NoReturn
 
+from attrs import evolve
 from msgspec.structs import replace
 
 from coord.recipes.parts.timer import Timer
+from coord.workers.app.arguments import checkable
 from coord.workers.app.context import Declaration, Link, NoRetry, Retry, Snooze
 from coord.workers.errors import JobFailed, UnknownJob, WorkerStopping
+from coord.workers.flows.digests import Digester
 from coord.workers.flows.errors import Cancelled, Suspended
 from coord.workers.flows.journal import Journal
 from coord.workers.flows.messages import (
@@ -21,6 +27,8 @@ from coord.workers.flows.messages import (
 from coord.workers.flows.records import (
     JOURNAL_BYTES_MAX,
     RECORDS_MAX,
+    RESOLUTIONS,
+    SUSPENDED,
     UNREADABLE_NOTE,
     Kind,
     Record,
@@ -33,22 +41,42 @@ from coord.workers.flows.replay.effects import (
     FLUSH,
     Effects,
     Linger,
+    Settled,
+    T,
     Turn,
     Wait,
 )
-from coord.workers.flows.steps import (
-    BadValue,
-    calling_line,
-    decode_value,
-    digest_of,
+from coord.workers.flows.replay.failures import bug_in, is_expected, origin_of
+from coord.workers.flows.replay.matching import Ambiguity, Matcher
+from coord.workers.flows.source import (
+    call_site,
+    callers,
+    calling_frame,
+    code_version,
+    line_text,
+    short_hash,
 )
+from coord.workers.flows.steps import encode_value, message_of, trace_of
+from coord.workers.flows.values import UNREADABLE_VALUE, Values
 from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.durable import (
     mark_of,
 )
+from coord.workers.jobs.job import JOURNAL_FORMAT
 
 LINGER_MS = 1_000
 MISFIT_MS = 2_000  # after which any worker tries again to read a record that this one cannot
+RECHECK_MS_MAX = 3_600_000  # a suspended function is replayed ever more rarely, down to this
+_ADVICE = {"same": "to go on with the record", "new": "to make the call"}
+
+
+class Phase(Enum):
+    """The state of a run that has not halted; the package describes them."""
+
+    LOADING = auto()
+    RUNNING = auto()
+    UNWINDING = auto()
+    FROZEN = auto()
 
 
 class _MustCancel(Exception):
@@ -63,7 +91,12 @@ class Run:
         mark: the mark that the job is to have.
         cancel: the reason, once the cancellation of the job was requested.
         halt: the outcome of the run, once that is decided. Every call then raises Suspended.
-        is_frozen: whether new work waits for ever, because the function has already failed.
+        phase: its state until then.
+        fault: why it has halted to wait for a fix; "" if it has not.
+        error: what the function has raised, once it has ended.
+        spawns: how many jobs it has spawned.
+        cleanups: the calls that were made while an exception was being handled.
+        on_call: is shown each call after it was matched.
         has_begun: whether the run has come to new work.
         unrecorded: the first call without a record that was frozen.
         differing: calls whose arguments differ from the recorded ones.
@@ -71,11 +104,21 @@ class Run:
 
     def __init__(self, link: Link, declared: Declaration, timer: Timer, log: logging.Logger):
         self.journal = Journal()
-        self.mark = mark_of(link.job, declared.version)
+        self.matcher = Matcher(self.journal, self.resolve)
+        self.values = Values(declared.codecs, link.job.name)
+        self.digester = Digester()
+        self.mark = replace(mark_of(link.job, declared.version), format=JOURNAL_FORMAT)
         self.main = Strand()
         self.cancel: str | None = None
         self.halt: BaseException | None = None
-        self.is_frozen = False
+        self.phase = Phase.LOADING
+        self.fault = ""
+        self.error: BaseException | None = None
+        self.spawns = 0
+        self.warnings: list[str] = []
+        self.cleanups: list[tuple[BaseException, Call]] = []
+        self.on_call: Callable[[Strand, Call], None] | None = None
+        self._suspended_unix_ms = 0
         self.has_begun = False
         self.unrecorded: Call | None = None
         self.differing: list[Call] = []
@@ -92,9 +135,14 @@ class Run:
         """The records behind recorded errors, by the identity of the error or the failed job."""
 
     @property
+    def is_frozen(self) -> bool:
+        """Whether new work waits for ever, because the function has already failed."""
+        return self.phase is Phase.FROZEN
+
+    @property
     def must_cancel(self) -> bool:
         """Whether waiting calls are to raise Cancelled now."""
-        return self.cancel is not None and not (self.was_cancelled or self.is_frozen)
+        return self.cancel is not None and not self.was_cancelled and self.phase is Phase.RUNNING
 
     def on_answer(self, answer: Answer) -> None:
         """Take the news that come with any answer of the worker."""
@@ -115,26 +163,100 @@ class Run:
         said = f"{self.link.id}/{self.link.job.created_unix_ms}/{self.mark.start}/{name}"
         return hashlib.sha256(said.encode()).hexdigest()[:32]
 
+    # --- naming a call ---
+
     def call(self, strand: Strand, kind: Kind, label: str, arguments: object = None) -> Call:
-        """Name a call, at the moment when the function makes it."""
+        """Identify a call and find its record, at the moment when the function makes it."""
+        return self.match(strand, self.identify(kind, label, arguments))
+
+    def identify(
+        self, kind: Kind, label: str, arguments: object, frame: FrameType | None = None
+    ) -> Call:
+        """Return a call that has no name yet; `frame` makes it, by default the calling one."""
         self.check()
-        digest = b"" if arguments is None else digest_of(arguments)
-        return Call(strand.name(label), kind, calling_line(), digest, strand.is_subtask)
+        frame = frame or calling_frame()
+        line = line_text(frame.f_code.co_filename, frame.f_lineno)
+        call = Call(kind, label, line, frame.f_code, frame.f_lasti)
+        if arguments is not None:
+            call.digest = self.digester.digest(arguments)
+        if kind in (Kind.SLEEP, Kind.SIGNAL, Kind.FIRST):
+            call.hint = call_site(frame)
+        return call
+
+    def match(self, strand: Strand, call: Call) -> Call:
+        """Give a call the name of its record, and return it."""
+        codecs = self.declared.codecs
+        if codecs and call.digest and (secret := codecs.fingerprint(call.digest)) != call.digest:
+            call.former_digests += (call.digest,)  # from which short arguments could be guessed
+            call.digest = short_hash(secret)
+            if call.hint and call.kind in (Kind.STEP, Kind.UNDO):
+                call.hint = short_hash(codecs.fingerprint(call.hint))
+        handled = sys.exception()
+        bug = None if handled is None else self._unexpected_bug(handled)
+        if bug is not None and not self.matcher.may_have_record(strand, call):
+            self.suspend_for_bug(bug)  # before `finally` or `except Exception` undoes anything
+            raise Suspended
+        self.matcher.match(strand, call)
+        if handled is not None:
+            self.cleanups.append((handled, call))
+        if self.on_call is not None:
+            self.on_call(strand, call)
+        return call
+
+    def _unexpected_bug(self, handled: BaseException) -> BaseException | None:
+        bug, trace = bug_in(handled, self.declared), handled.__traceback__
+        is_caught = bug is not None and is_expected(bug, callers(trace and trace.tb_frame))
+        return None if is_caught else bug
+
+    def resolve(self, call: Call, ambiguity: Ambiguity, name: str) -> bool:
+        """Tell whether a record is that of a call; suspend the function if nobody has decided."""
+        record, job = self.journal.records[name], self.link.id
+        problem = f"{call} {ambiguity.value} {short_name(name)}, recorded at {record.line}"
+        redo = f"coord job redo {job} --from '{short_name(name)}'"
+        if ambiguity is Ambiguity.ARGUMENTS and call.strict is False:
+            if not record.note:
+                note = f"called with other arguments at {call.line}"
+                self.journal.amend(name, replace(record, note=note))
+                self.log.warning("%s; the record stands", problem)
+                self.has_begun = True  # which keeps this line in the log
+            return True
+        # A decision holds for this place in this code, so also for the other rounds of a loop.
+        place = f"{call.label} {call.offset} {ambiguity.name}".encode() + code_version(call.code)
+        resolution = RESOLUTIONS + short_hash(place).hex()
+        decided = self.journal.records.get(resolution)
+        if decided is not None and decided.note in ambiguity.choices:
+            return decided.note == "same"
+        if ambiguity is Ambiguity.ARGUMENTS:
+            self.differing.append(evolve(call, name=name))
+            if call.strict:
+                self.stop(
+                    NoRetry(f"{problem}. Fix the code and retry, or forget the record: {redo}")
+                )
+        ways = [f"`coord job resolve {job} {each}` {_ADVICE[each]}" for each in ambiguity.choices]
+        advice = ", or ".join(ways) or f"`{redo}` to repeat the work from there"
+        note = f"{problem}. Deploy code that fits the journal, or use {advice}"
+        self.suspend_for_fix(call.line, note, "", resolution if ways else None, ambiguity.choices)
+        raise Suspended
+
+    # --- making a call ---
 
     def perform(self, call: Call, work: Callable[[Record], Effects[Record]]) -> Effects[Record]:
         """Return the final record of a call; `work` makes it from the record so far."""
         self.check()
-        self.called.add(call.name)
-        record = self.journal.records.get(call.name)
-        if record is not None and record.digest != call.digest and record.digest and call.digest:
-            record = self.differs(call, record)
-        self.open_calls += 1
+        records, is_counted = self.journal.records, call.kind is not Kind.TIMEOUT
+        self.open_calls += is_counted
         try:
+            if call.name not in records and self.matcher.is_recorded_elsewhere(call):
+                yield BEGIN
+                if self.matcher.is_recorded_elsewhere(call) and (yield Settled()):
+                    self.matcher.match_elsewhere(call)
+            self.called.add(call.name)
+            record = records.get(call.name)
             if record is None or not record.is_final:
                 record = yield from self._work(call, record, work)
-            yield Turn(record.order)
+            yield Turn(record.order, record.occurrence > 0)
         finally:
-            self.open_calls -= 1
+            self.open_calls -= is_counted
         self.check()
         if record.status is Status.CANCELLED:
             self.was_cancelled = True
@@ -145,11 +267,10 @@ class Run:
         self, call: Call, record: Record | None, work: Callable[[Record], Effects[Record]]
     ) -> Effects[Record]:
         since_ms = self.now_unix_ms()
-        new = Record(call.kind, Status.WAITING, 0, since_ms, 0, call.line, call.digest)
         if record is not None and record.status is Status.ABANDONED:
-            yield Linger(record.ended_unix_ms - record.started_unix_ms + LINGER_MS)
+            yield from self._await_cancellation(call, record)
         if record is None or record.status is Status.PLANNED:
-            record = new
+            record = call.new_record(Status.WAITING, since_ms)
         try:
             return (yield from work(record))
         except _MustCancel:
@@ -161,13 +282,38 @@ class Run:
                 self.finish(call, record, Status.ABANDONED, started_unix_ms=since_ms)
             raise
 
+    def _await_cancellation(self, call: Call, record: Record) -> Effects[None]:
+        """Let the function cancel a call again; return if it may be made after all."""
+
+        def has_consequences() -> bool:
+            return any(each.order > record.order for _, each in self.matcher.unreached())
+
+        yield BEGIN  # by then, recorded timers and races have cancelled it
+        if has_consequences() and call.kind is not Kind.TIMEOUT:
+            yield Linger(record.ended_unix_ms - record.started_unix_ms + LINGER_MS)
+            if has_consequences() and call.kind in (Kind.STEP, Kind.ENQUEUE, Kind.SIGNAL):
+                self.resolve(call, Ambiguity.NOT_CANCELLED, call.name)
+
+    def unreached_undos(self) -> list[str]:
+        """Return the undos that earlier runs have planned, and this one has not."""
+        unreached = self.matcher.unreached()
+        return [name for name, each in unreached if each.kind is Kind.UNDO and not each.is_final]
+
+    def _must_not_begin(self, call: Call) -> bool:
+        if call.kind is Kind.UNDO or not (self.is_frozen or self.must_cancel):
+            return False
+        if call.kind is Kind.TIMEOUT:
+            return self.is_frozen
+        # Only a step that a release has added may stand between the function and its undos.
+        return not (call.is_inserted and self.unreached_undos())
+
     def begin(self, call: Call, *, is_lazy: bool = False) -> Effects[None]:
         """Wait until new work may be done."""
         yield BEGIN
         if not is_lazy:
             yield FLUSH
         self.check()
-        if call.kind is not Kind.UNDO and (self.is_frozen or self.must_cancel):
+        if self._must_not_begin(call):
             if self.unrecorded is None and call.name not in self.journal.records:
                 self.unrecorded = call
             yield from self.wait(Wait())
@@ -177,9 +323,14 @@ class Run:
             yield from self.wait(Wait())
         if self.journal.is_full and call.kind is not Kind.UNDO:
             most = f"{RECORDS_MAX} records or {JOURNAL_BYTES_MAX >> 20} MiB"
-            self.stop(NoRetry(f"{call}: the journal has {most}; use flow.saved and flow.save"))
+            self.stop(
+                NoRetry(
+                    f"{call}: the journal has {most}; use flow.saved and flow.save, or flow.loop"
+                )
+            )
         if not self.has_begun:
             self.has_begun = True
+            self.clear_suspension()
             if self.link.job.is_durable:
                 self.link.forget_output()  # the earlier runs have logged it
 
@@ -213,38 +364,25 @@ class Run:
         self.halt = self.halt or outcome
         raise Suspended
 
-    def differs(self, call: Call, record: Record) -> Record:
-        """Handle a call with other arguments than recorded."""
-        self.differing.append(call)
-        said = f"{call} has other arguments than when it was recorded at {record.line}"
-        if call.is_strict:
-            redo = f"coord job redo {self.link.id} --from '{short_name(call.name)}'"
-            self.stop(
-                NoRetry(
-                    f"{said}. If a call was put before it, give the new one a key; give "
-                    "as_completed tasks, not bare coroutines. Then replay the job, or forget the "
-                    f"record: {redo}"
-                )
-            )
-        if not record.note:
-            record = replace(record, note=f"called with other arguments at {call.line}")
-            self.journal.amend(call.name, record)
-            self.log.warning("%s; the record stands", said)
-            self.has_begun = True  # which keeps this line in the log
-        return record
-
     def value(self, call: Call, record: Record, kind: Any) -> Any:
         """Return a recorded value; if this release cannot read it, leave the job to another."""
+        if not (record.occurrence or record.by or record.types):
+            kind = checkable(kind)  # as version 0.3.0 did, so that the function goes the same way
+        shape = b"" if record.by else record.types  # an answer replaces only the value
+        return self.read(call, record, lambda: self.values.decode(record.value, kind, shape))
+
+    def read(self, call: Call, record: Record, decode: Callable[[], T]) -> T:
+        """Return what `decode` makes of a record; see `value`."""
         try:
-            value = decode_value(record.value, kind)
-        except BadValue as error:
+            value = decode()
+        except UNREADABLE_VALUE as error:
             note = (
                 f"{UNREADABLE_NOTE} at {call.line}: {error!s:.200}. Start a worker of the "
                 "earlier release, or use `coord job answer` or `coord job redo`"
             )
             if record.note != note:
                 self.journal.amend(call.name, replace(record, note=note))
-            self.is_frozen = False  # its undos are unknown, too
+            self.fault = self.fault or note
             self.suspend([Wait(self.now_unix_ms() + MISFIT_MS)])
             raise Suspended from None
         if record.is_unreadable:
@@ -261,6 +399,61 @@ class Run:
         about = error.job_id if isinstance(error, JobFailed | UnknownJob) else id(error)
         _, names = self.errors.get(about, (None, ()))
         return names
+
+    def warn(self, problem: str) -> None:
+        """Log something that may keep the function from working, and tell the test kit."""
+        self.warnings.append(problem)
+        self.log.warning("%s", problem)
+
+    # --- halting ---
+
+    def suspend_for_bug(self, error: BaseException, line: str = "") -> None:
+        """Decide that the run ends, and that the job waits for a release without a mistake."""
+        line, trace = line or origin_of(error, self.declared), trace_of(error)
+        is_secret = self.declared.codecs is not None and self.declared.codecs.covers_output
+        message = "" if is_secret else ": " + " ".join(message_of(error).split())[:300]
+        advice = f"Deploy a fix; `coord job wake {self.link.id}` then continues it at once"
+        self.suspend_for_fix(line, f"{type(error).__name__} at {line}{message}. {advice}", trace)
+
+    def suspend_for_fix(
+        self,
+        line: str,
+        note: str,
+        trace: str = "",
+        resolution: str | None = None,
+        choices: tuple[str, ...] = (),
+    ) -> None:
+        """Decide that the run ends, and that the job keeps its work until it can continue.
+
+        Args:
+            line: where it cannot.
+            note: why, and what helps.
+            trace: the traceback of the cause.
+            resolution: the name of the record with which a person can decide.
+            choices: the possible decisions.
+        """
+        if self.halt is not None:
+            return
+        self.clear_suspension()
+        now_unix_ms = self.now_unix_ms()
+        is_same = self._suspended_unix_ms and not self.journal.has_progressed
+        since_unix_ms = self._suspended_unix_ms if is_same else now_unix_ms
+        after_ms = min(max((now_unix_ms - since_unix_ms) // 4, MISFIT_MS), RECHECK_MS_MAX)
+        record = Record(
+            Kind.SUSPENSION, Status.WAITING, 0, since_unix_ms, 0, line,
+            value=encode_value(resolution), due_unix_ms=now_unix_ms + after_ms,
+            error=self.values.seal_text(trace), note=note, hint=" ".join(choices).encode(),
+        )  # fmt: skip
+        self.journal.keep(SUSPENDED, record)
+        self.log.error("suspended: %s", f"{note}\n{trace}".strip())
+        self.fault = note
+        self.suspend([Wait(record.due_unix_ms)])
+
+    def clear_suspension(self) -> None:
+        """Forget that an earlier run has waited for a fix."""
+        if not self.fault and (record := self.journal.records.get(SUSPENDED)):
+            self._suspended_unix_ms = record.started_unix_ms
+            self.journal.forget(SUSPENDED)
 
     def suspend(self, waits: Iterable[Wait]) -> None:
         """Decide that the run ends, until the first of some waits is over."""

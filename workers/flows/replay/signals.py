@@ -11,8 +11,7 @@ from coord.workers.flows.records import Record, Status
 from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.replay.effects import Effects, Race, Wait
 from coord.workers.flows.replay.run import Run
-from coord.workers.flows.sealing import unseal
-from coord.workers.flows.steps import BadValue, decode_value
+from coord.workers.flows.steps import BadValue
 from coord.workers.jobs.durable import SentSignal, decode_signal
 
 NO_DEFAULT: Any = object()
@@ -96,7 +95,7 @@ class Signals:
     def _fault(self, signal: SentSignal, kind: Any) -> str:
         """Return why a signal is not of a type; "" if it is, or if this worker cannot tell."""
         try:
-            decode_value(unseal(self._run.declared.codecs, signal.value), kind)
+            self._run.values.decode(signal.value, kind)
         except BadValue as error:
             return str(error)
         except CoordError:  # it is recorded, and waits there for a worker that has its key

@@ -1,15 +1,19 @@
 """Steps: their attempts, results and failures."""
 
 import random
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
 
-from coord.workers.app.context import NoRetry, Retry, Snooze
-from coord.workers.flows.errors import StepFailed, misuse
+from coord.workers.app.context import Context, NoRetry, Retry, Snooze
+from coord.workers.codecs.codec import StorageUnavailable
+from coord.workers.flows.digests import state_of
+from coord.workers.flows.errors import StepFailed, Suspended, misuse
 from coord.workers.flows.journal import putting
 from coord.workers.flows.messages import (
     Limit,
+    StepStarted,
     Write,
 )
 from coord.workers.flows.records import (
@@ -20,21 +24,26 @@ from coord.workers.flows.records import (
 )
 from coord.workers.flows.replay.calls import Call, Strand
 from coord.workers.flows.replay.effects import (
+    BEGIN,
     Effects,
     Invoke,
     Wait,
 )
 from coord.workers.flows.replay.failures import has_any
 from coord.workers.flows.replay.run import Run
+from coord.workers.flows.source import short_hash
 from coord.workers.flows.steps import (
     BadValue,
     Step,
-    decode_value,
-    encode_value,
     trace_of,
 )
+from coord.workers.flows.values import can_be_kept
+from coord.workers.jobs.encoded import described
 from coord.workers.jobs.job import wait_ms
 from coord.workers.jobs.tracebacks import headline
+
+OBJECTS_MAX = 1_000
+LARGE_VALUE_BYTES = 1000 * 1024  # a record with such a value has no room for details
 
 
 class StepCalls:
@@ -42,59 +51,112 @@ class StepCalls:
 
     def __init__(self, run: Run) -> None:
         self._run = run
+        self._states: dict[int, tuple[object, bytes]] = {}
+        """For the latest objects without a plain form, their state when they were first passed."""
 
     def call(self, strand: Strand, kind: Kind, step: Step) -> Call:
         """Name a step or an undo."""
         label = step.label if kind is Kind.STEP else f"@undo.{step.label}"
-        call = self._run.call(strand, kind, label, (step.args, step.kwargs))
+        run = self._run
+        call = run.identify(kind, label, (step.args, step.kwargs))
         if step.options.strict and not call.digest:
             raise misuse(f"{call} is strict, but its arguments cannot be encoded to compare them")
-        call.is_strict |= step.options.strict
-        return call
+        values, objects = step.bound()
+        objects += run.digester.opaque
+        if values:
+            call.former_digests = (call.digest,)
+            call.digest = run.digester.digest((call.digest, values))
+            objects += run.digester.opaque
+        if objects:
+            call.hint = short_hash(b"".join(map(self._state, objects)))
+        call.function = "" if step.options.key else step.qualified_name
+        call.strict = step.options.strict
+        return run.match(strand, call)
+
+    def _state(self, found: object) -> bytes:
+        if isinstance(found, Context):
+            return b""
+        if id(found) not in self._states:
+            if len(self._states) >= OBJECTS_MAX:
+                self._states.popitem()
+            self._states[id(found)] = found, state_of(found)
+        return self._states[id(found)][1]
 
     def step(self, call: Call, step: Step) -> Effects[Any]:
         """Return the result of a step, which is run unless it is recorded."""
-        record = yield from self._run.perform(
-            call, lambda record: self._attempts(call, step, record)
-        )
+        run, kind = self._run, step.returns
+        record = yield from run.perform(call, partial(self._attempts, call, step, kind))
         if record.status is Status.DONE:
-            return self._run.value(call, record, step.returns)
-        name, line = short_name(call.name), headline(record.error)
+            return None if call.kind is Kind.UNDO else run.value(call, record, kind)
+        trace = run.values.unseal_text(record.error)
+        name, line = short_name(call.name), headline(trace)
         tried = f" after {record.attempts} attempts" if record.attempts > 1 else ""
         message = f"step {name} at {record.line} failed{tried}: {line}"
         error = StepFailed(message, name, record.error_kind, record.attempts)
-        if line != record.error:
-            error.add_note(record.error)
-        raise self._run.recorded(error, call.name)
+        if line != trace:
+            error.add_note(trace)
+        if record.types:
+            error = run.read(call, record, partial(run.values.decode_error, record.types, error))
+        raise run.recorded(error, call.name)
 
-    def _attempts(self, call: Call, step: Step, record: Record) -> Effects[Record]:
+    def _attempts(self, call: Call, step: Step, kind: Any, record: Record) -> Effects[Record]:
+        run = self._run
+        if call.kind is Kind.STEP and not can_be_kept(kind):
+            raise misuse(f"{call}: a {kind.__name__} cannot be kept; return a data class or an id")
+        record = replace(record, arguments=run.values.summarize(step.named_arguments))
+        if record.status is Status.CRASHED:
+            yield BEGIN
+            crash = ChildProcessError(record.error)
+            record = run.journal.keep(call.name, self._failed(call, step, record, crash))
         while not record.is_final:
-            yield from self._run.begin(call, is_lazy=step.options.lazy)
-            if record.due_unix_ms and not self._run.is_due(record):
-                yield from self._run.wait(Wait(record.due_unix_ms))
+            yield from run.begin(call, is_lazy=step.options.lazy)
+            if record.due_unix_ms and not run.is_due(record):
+                yield from run.wait(Wait(record.due_unix_ms))
                 continue
-            invoke = Invoke(step, self._run.key(call.name), self._limit(call, step, record))
             try:
-                result = yield invoke
+                result = yield self._invoke(call, step, record)
             except Exception as error:  # noqa: BLE001 - any error of a step is recorded
-                self._run.check()
-                record = self._run.journal.keep(call.name, self._failed(call, step, record, error))
+                if isinstance(error, TypeError) and not step.fits_signature:
+                    run.suspend_for_bug(error, call.line)  # of the body: the step has not run
+                run.check()
+                record = run.journal.keep(call.name, self._failed(call, step, record, error))
             else:
-                record = self._returned(call, step, record, result)
+                record = self._returned(call, step, kind, record, result)
         return record
 
-    def _returned(self, call: Call, step: Step, record: Record, result: object) -> Record:
-        record = replace(record, attempts=record.attempts + 1, due_unix_ms=0)
-        try:
-            value = encode_value(result)
-            decode_value(value, step.returns)
-        except BadValue as error:
-            cause = f"its result cannot be kept: {error}"
-            return self._run.finish(call, record, Status.FAILED, error=cause, error_kind="")
-        error_line = headline(record.error)[:200]  # the value needs the room
-        return self._run.finish(
-            call, record, Status.DONE, value=value, error=error_line, is_lazy=step.options.lazy
+    def _invoke(self, call: Call, step: Step, record: Record) -> Invoke:
+        run, started = self._run, None
+        if not step.options.lazy or record.attempts or run.link.attempt > 1:
+            started = StepStarted(call.name, run.journal.numbered(record))
+        limit = self._limit(call, step, record)
+        attempts_max = step.options.attempts_max or run.link.job.attempts_max
+        is_cleanup = run.cancel is not None or run.is_frozen
+        return Invoke(
+            step, run.key(call.name), limit, started, record.attempts + 1, attempts_max, is_cleanup
         )
+
+    def _returned(
+        self, call: Call, step: Step, kind: Any, record: Record, result: object
+    ) -> Record:
+        run = self._run
+        try:
+            value, shape = run.values.encode_as(result, kind)
+        except StorageUnavailable as error:
+            run.suspend_for_fix(
+                call.line, f"{call} runs again when its result can be kept: {error}"
+            )
+            raise Suspended from None
+        except BadValue as error:
+            cause = run.values.seal_text(f"its result cannot be kept: {error}")
+            record = replace(record, attempts=record.attempts + 1, due_unix_ms=0, error_kind="")
+            return run.finish(call, record, Status.FAILED, error=cause)
+        if len(value) + len(shape) > LARGE_VALUE_BYTES:
+            record = replace(record, arguments=b"", error="")
+        return run.finish(
+            call, record, Status.DONE, attempts=record.attempts + 1, due_unix_ms=0, value=value,
+            types=shape, error=record.error and described(headline(record.error))[:200],
+            is_lazy=step.options.lazy,
+        )  # fmt: skip
 
     def _failed(self, call: Call, step: Step, record: Record, error: Exception) -> Record:
         """Return the record of a step after a failed attempt."""
@@ -104,11 +166,13 @@ class StepCalls:
             return replace(record, due_unix_ms=now_unix_ms + error.after_ms)
         attempts = record.attempts + 1
         kind = type(error).__name__[:100]
-        record = replace(record, attempts=attempts, error=trace_of(error), error_kind=kind)
+        trace = self._run.values.seal_text(trace_of(error))
+        record = replace(record, attempts=attempts, error=trace, error_kind=kind)
         hopeless: tuple[type[BaseException], ...] = options.no_retry_for
         hopeless += (NoRetry, *self._run.declared.no_retry_for)
         if attempts >= (options.attempts_max or job.attempts_max) or has_any(error, hopeless):
-            return replace(record, status=Status.FAILED, due_unix_ms=0)
+            types = self._run.values.encode_error(error)
+            return replace(record, status=Status.FAILED, due_unix_ms=0, types=types)
         after_ms = error.after_ms if isinstance(error, Retry) else None
         if after_ms is None:
             draw = random.Random(self._run.key(f"{call.name}/{attempts}")).random

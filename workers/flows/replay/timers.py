@@ -1,12 +1,12 @@
-"""Timers: the recorded clock, and sleeps."""
+"""Timers: the recorded clock, sleeps, and the timeouts of asyncio."""
 
 from coord.workers.flows.records import (
-    Kind,
     Record,
     Status,
 )
 from coord.workers.flows.replay.calls import Call
 from coord.workers.flows.replay.effects import (
+    Alarm,
     Effects,
     Race,
     Wait,
@@ -25,20 +25,20 @@ class Timers:
         self._run.called.add(call.name)
         record = self._run.journal.records.get(call.name)
         if record is None:
-            record = Record(Kind.NOW, Status.DONE, 0, self._run.now_unix_ms(), 0, call.line)
+            record = call.new_record(Status.DONE, self._run.now_unix_ms())
             self._run.journal.keep(call.name, record, is_lazy=True)
         return record.started_unix_ms
 
-    def sleep(self, call: Call, due_unix_ms: int) -> Effects[None]:
+    def sleep(self, call: Call, due_unix_ms: int, alarm: Alarm | None = None) -> Effects[None]:
         """Return when the time has come that the first execution of the call has asked for."""
 
         def work(record: Record) -> Effects[Record]:
             while True:
                 yield from self._run.begin(call, is_lazy=True)
                 record = self._run.pending(call, record, max(due_unix_ms, 1))
-                if self._run.is_due(record):
+                if self._run.is_due(record) or (alarm is not None and alarm.has_elapsed):
                     yield Race(record.due_unix_ms)
                     return self._run.finish(call, record, Status.DONE)
-                yield from self._run.wait(Wait(record.due_unix_ms))
+                yield from self._run.wait(Wait(record.due_unix_ms, alarm=alarm))
 
         yield from self._run.perform(call, work)

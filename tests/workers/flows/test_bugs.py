@@ -1,0 +1,99 @@
+"""A bug suspends a function and keeps its work; only a decision undoes it."""
+
+import pytest
+
+from coord.workers import State
+from tests.workers.flows.releases import Releases
+
+PAID = "flow.step(did, 'charged'); flow.undo(did, 'refunded')\n"
+
+
+@pytest.mark.parametrize(
+    ("bug", "kind"),
+    [
+        ("flow.step(shipp)", "NameError"),
+        ("flow.stepp", "AttributeError"),
+        ("import shipping_v2", "ModuleNotFoundError"),
+        ("{}['hotel']", "KeyError"),
+        ("flow.step(count, 'one too many')", "TypeError"),
+        ("flow.step(lambda: 1)", "Misuse"),
+        ("raise OSError", "OSError"),
+        ("try: shipp\nexcept Exception: flow.step(did, 'sorry')", "NameError"),
+        ("try: shipp\nfinally: flow.step(did, 'released')", "NameError"),
+    ],
+)
+def test_a_bug_waits_for_the_fixed_release(releases: Releases, bug: str, kind: str) -> None:
+    releases.deploy(PAID + bug, max_attempts=1, suspend_for=[OSError])
+    releases.kit.advance(seconds=5)
+    assert releases.suspension.startswith(f"{kind} at shop1.py:9")
+    releases.deploy(PAID + "flow.step(count)")
+    assert (releases.state, releases.effects) == (State.DONE, ["charged", 1])
+
+
+def test_a_suspended_function_is_tried_again_by_itself(releases: Releases) -> None:
+    releases.deploy("return effects[0]")
+    releases.effects.append("fixed")
+    releases.kit.advance(seconds=2)
+    assert releases.handle.result() == "fixed"
+
+
+@pytest.mark.parametrize(
+    "decision",
+    ["raise KeyError(7)", "raise ValueError", "raise NoRetry", "flow.step(len, 5)", "1 / 0"],
+)
+def test_a_decision_undoes(releases: Releases, decision: str) -> None:
+    releases.deploy(PAID + decision, max_attempts=1, no_retry_for=[ZeroDivisionError])
+    assert (releases.state, releases.effects) == (State.DEAD, ["charged", "refunded"])
+
+
+def test_an_exception_that_is_caught_by_name_is_no_bug(releases: Releases) -> None:
+    releases.deploy("try: {}[1]\nexcept LookupError: flow.step(did, 'default')")
+    assert (releases.state, releases.effects) == (State.DONE, ["default"])
+
+
+def test_a_bug_in_a_task_starts_no_cleanup_of_the_others(releases: Releases) -> None:
+    releases.deploy("""
+        async def rent():
+            try: await flow.sleep(days=1)
+            finally: await flow.step(did, 'returned')
+        async def faulty(): await flow.wait('go'); shipp
+        async with asyncio.TaskGroup() as group:
+            group.create_task(rent()); group.create_task(faulty())
+    """)
+    releases.go()
+    assert (releases.suspension[:9], releases.effects) == ("NameError", [])
+
+
+def test_a_suspended_function_can_be_cancelled(releases: Releases) -> None:
+    releases.deploy(PAID + "None + 1")
+    releases.handle.cancel()
+    assert releases.handle.wait().state is State.CANCELLED
+    assert releases.effects == ["charged", "refunded"]
+
+
+@pytest.mark.parametrize("mistake", ["{}['hotel']", "raise NoRetry"])
+def test_a_planned_undo_is_never_forgotten(releases: Releases, mistake: str) -> None:
+    trip = "flow.undo(did, 'flight')\n{}\nflow.undo(did, 'hotel'); flow.wait('go')"
+    releases.deploy(trip.format(""), max_attempts=1)
+    releases.deploy(trip.format(mistake))
+    releases.handle.cancel()
+    releases.kit.run()
+    assert (bool(releases.suspension), releases.effects) == (True, [])
+    releases.deploy(trip.format("flow.options(key='added').step(int)"))
+    assert (releases.state, releases.effects) == (State.CANCELLED, ["hotel", "flight"])
+
+
+def test_an_undo_that_a_release_has_removed_is_confirmed_by_hand(releases: Releases) -> None:
+    releases.deploy("flow.undo(did, 'flight'); flow.undo(count); flow.wait('go')")
+    releases.deploy("flow.undo(did, 'flight'); flow.wait('go'); flow.step(refuse)")
+    releases.go()
+    assert f"coord job answer {releases.handle.id} '@undo.count#1' null" in releases.suspension
+    releases.app.flows.answer(releases.handle.id, "@undo.count#1", None)
+    assert (releases.handle.wait().state, releases.effects) == (State.DEAD, ["flight"])
+
+
+def test_a_step_knows_its_own_attempt(releases: Releases) -> None:
+    step = "def flaky(flow): did((flow.attempt, flow.is_last_attempt)); raise OSError"
+    releases.deploy("flow.options(max_attempts=2).step(flaky, flow)", step)
+    releases.kit.advance(minutes=1)
+    assert releases.effects == [(1, False), (2, True)]

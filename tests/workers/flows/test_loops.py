@@ -1,0 +1,104 @@
+"""Loops keep the journal short, nest, and never repeat a step."""
+
+import pytest
+
+from coord.workers import State
+from tests.workers.flows.releases import Releases
+
+POLL = """
+def poll(flow, month):
+    nth = flow.saved(0)
+    while nth < 2:
+        flow.step(ask, flow, month, nth); flow.sleep(seconds=1)
+        nth = flow.save(nth + 1)
+def ask(flow, *what): did((what, flow.key))
+"""
+NESTED = {
+    "in a helper": """
+        month = flow.saved(0)
+        while month < 3:
+            flow.step(ask, flow, month); poll(flow, month)
+            month = flow.save(month + 1)
+    """,
+    "in one function": """
+        month = flow.saved(0)
+        while month < 3:
+            flow.step(ask, flow, month)
+            nth = flow.saved(0)
+            while nth < 2:
+                flow.step(ask, flow, month, nth); flow.sleep(seconds=1)
+                nth = flow.save(nth + 1)
+            month = flow.save(month + 1)
+    """,
+    "mixed": "for month in flow.loop(range(3)): flow.step(ask, flow, month); poll(flow, month)",
+    "async with break": """
+        async for month in flow.loop([0, 1, 2]):
+            await flow.step(ask, flow, month)
+            async for nth in flow.loop():
+                async with asyncio.timeout(600):
+                    await flow.step(ask, flow, month, nth); await flow.sleep(seconds=1)
+                if nth == 1: break
+    """,
+}
+
+
+@pytest.mark.parametrize("form", NESTED)
+def test_nested_loops_run_each_step_once_with_its_own_key(releases: Releases, form: str) -> None:
+    releases.deploy(NESTED[form], POLL)
+    releases.kit.advance(seconds=5)
+    assert len(releases.records) <= 6
+    releases.kit.advance(seconds=1)
+    calls, keys = zip(*releases.effects, strict=True)
+    assert list(calls) == [(month, *nth) for month in range(3) for nth in ((), (0,), (1,))]
+    assert (releases.state, len(set(keys))) == (State.DONE, 9)
+
+
+def test_the_state_of_a_loop_survives_replays(releases: Releases) -> None:
+    releases.deploy("""
+        loop = flow.loop({'b', 'c', 'a'}, state='')
+        for letter in loop:
+            loop.state += flow.step(did, letter); flow.sleep(seconds=1)
+        flow.sleep(seconds=1)
+        return loop.state
+    """)
+    releases.kit.advance(seconds=4)
+    assert (releases.handle.result(), releases.effects) == ("abc", list("abc"))
+
+
+@pytest.mark.parametrize("adding", ["all += [x]", "all.append(x)", "all = all + [x]", "all[:] = x"])
+def test_a_variable_that_a_replay_would_lose_is_refused(releases: Releases, adding: str) -> None:
+    releases.deploy(
+        f"all = []\nfor x in flow.loop('ab'): flow.step(did, x); {adding}", max_attempts=1
+    )
+    assert "shop1.py:9 adds to `all`" in releases.handle.wait().cause
+    assert releases.effects == []
+
+
+@pytest.mark.parametrize(
+    ("loop", "problem"),
+    [("x in flow.loop('bac')", "other items"), ("y in flow.loop('abc')", "another loop")],
+)
+def test_a_loop_does_not_get_the_position_of_another(
+    releases: Releases, loop: str, problem: str
+) -> None:
+    releases.deploy("for x in flow.loop('abc'): flow.wait('go')")
+    releases.go()
+    releases.deploy(f"for {loop}: flow.wait('go')")
+    assert problem in releases.suspension
+
+
+def test_save_as_a_status_is_refused_before_it_repeats_a_step(releases: Releases) -> None:
+    body = "flow.saved('new'); flow.step(did, 'charged'); flow.save('paid'); flow.wait('go')"
+    releases.deploy(body, max_attempts=1)
+    releases.go()
+    assert "did#1 at shop1.py:8 would run again" in releases.handle.wait().cause
+    assert releases.effects == ["charged"]
+
+
+def test_a_position_can_choose_a_branch(releases: Releases) -> None:
+    releases.deploy("""
+        if flow.saved('new') == 'new': flow.step(did, 'charged'); flow.save('paid')
+        flow.wait('go')
+    """)
+    releases.go()
+    assert (releases.state, releases.effects) == (State.DONE, ["charged"])

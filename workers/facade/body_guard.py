@@ -1,0 +1,49 @@
+"""Keeps the body of a durable function from changes that each replay would repeat."""
+
+import functools
+import inspect
+from typing import Any
+
+from coord.errors import ErrorCode, Misuse
+from coord.workers.app.context import body_here
+
+READS = frozenset((
+    "changes", "counts", "drift", "endings", "every", "explain", "failures", "find", "firings",
+    "get", "get_backfill", "history", "ids", "list", "new_firings", "next", "plan_backfill",
+    "queues", "results", "runs", "saved", "show", "spec", "standing", "status", "view", "wait",
+))  # fmt: skip
+"""The methods of stores that change nothing."""
+
+
+def refuse_in_body(what: str) -> None:
+    """Raise Misuse if the body of a durable function is calling."""
+    if body_here.get() is not None:
+        detail = f"each replay would repeat {what}; do it in a step"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
+def changing_methods(store: type) -> list[str]:
+    """Return the names of the methods of a store that may change something."""
+    methods = inspect.getmembers(store, inspect.iscoroutinefunction)
+    return [name for name, _ in methods if name not in READS and not name.startswith("_")]
+
+
+class GuardedStore:
+    """An asyncio store that a body has asked for; only steps can change anything through it."""
+
+    def __init__(self, store: object) -> None:
+        self._store = store
+
+    def __getattr__(self, name: str) -> Any:
+        found, kind = getattr(self._store, name), type(self._store)
+        if name == "client":
+            refuse_in_body("what is done with the client of a store")
+        if name not in changing_methods(kind):
+            return found
+
+        @functools.wraps(found)
+        async def change(*args: Any, **kwargs: Any) -> Any:
+            refuse_in_body(f"{kind.__name__}.{name}()")
+            return await found(*args, **kwargs)
+
+        return change

@@ -1,0 +1,185 @@
+"""Makes the tasks and timers that a body starts through asyncio those of its function.
+
+Every timeout and sleep of asyncio ends in `call_later` or `call_at` of the event loop. If the
+application has asked for it, it becomes a recorded call. The timers that libraries use for their
+own purposes, and all tasks and timers outside of bodies, are left alone.
+"""
+
+import asyncio
+import contextvars
+import math
+import sys
+from collections.abc import Callable, Coroutine
+from functools import partial
+from types import FrameType
+from typing import Any
+
+from attrs import frozen
+
+from coord.workers.app.context import body_here
+from coord.workers.flows.base import strand_here
+from coord.workers.flows.errors import Cancelled, Suspended, misuse
+from coord.workers.flows.records import Kind
+from coord.workers.flows.replay.effects import Alarm, Effects
+from coord.workers.flows.replay.lifecycle import Replay
+from coord.workers.flows.scheduler import Scheduler
+from coord.workers.flows.source import is_library
+from coord.workers.flows.tasks import FlowTask, task_here
+from coord.workers.jobs.checks import TIME_MS_MAX
+
+_ON_BEHALF = frozenset(("asyncio", "contextlib", "async_timeout", "backoff", "tenacity", "anyio"))
+"""Packages that start tasks and timers for their callers."""
+
+
+@frozen
+class Body:
+    """The parts of a running async function; `drive` carries out the effects of a call."""
+
+    replay: Replay
+    scheduler: Scheduler
+    drive: Callable[[Effects[Any]], Coroutine[Any, Any, Any]]
+
+
+def install(loop: Any) -> None:
+    """Install the hooks in an event loop, unless it has them."""
+    factory = loop.get_task_factory()
+    if getattr(factory, "func", None) is not _create_task:
+        loop.set_task_factory(partial(_create_task, factory))
+    if getattr(loop.call_at, "func", None) is not _create_timer:
+        loop.call_later = partial(_create_timer, loop.call_later, None)
+        loop.call_at = partial(_create_timer, loop.call_at, loop.time)
+
+
+def _running_body() -> Body | None:
+    return getattr(body_here.get(), "_body", None)
+
+
+def _requester(body: Body, frame: FrameType) -> FrameType | None:
+    """Return the frame of the application for which a frame acts; None if it is a library."""
+    while _package(frame) in _ON_BEHALF and frame.f_back is not None:
+        if frame.f_code is asyncio.Handle._run.__code__:
+            return None
+        frame = frame.f_back
+    if frame.f_code is FlowTask._resume.__code__:  # as in `create_task(asyncio.sleep(1))`
+        task = task_here.get()
+        return task.creator if task else None
+    return None if is_library(frame, body.replay.run.declared.module) else frame
+
+
+def _package(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
+
+
+# --- tasks ---
+
+
+def _create_task(other: Any, loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> Any:
+    body = _running_body()
+    if body is None:
+        return other(loop, work, **options) if other else asyncio.Task(work, loop=loop, **options)
+    strand, frame = strand_here.get(), sys._getframe(1)
+    if _needs_name(work, frame):
+        strand = strand.subtask(getattr(work, "__name__", "task"))
+    if (parent := task_here.get()) is not None:
+        parent.handled = sys.exception()
+    options.pop("eager_start", None)
+    return body.scheduler.start(work, strand, body_here.get(), _requester(body, frame), **options)
+
+
+def _needs_name(work: object, frame: FrameType) -> bool:
+    """Tell whether a new task counts its calls by itself, under the name of its coroutine."""
+    if getattr(work, "__name__", "") == "_drive":  # a call of the flow, which has its name
+        return False
+    # Only Python 3.11 makes a task in `wait_for`; names must not change with an upgrade of Python.
+    for _ in range(4):
+        if frame.f_code is asyncio.wait_for.__code__:
+            return False
+        frame = frame.f_back or frame
+    return True
+
+
+# --- timers ---
+
+
+def _create_timer(
+    original: Callable[..., asyncio.TimerHandle],
+    clock: Callable[[], float] | None,
+    time_s: float,
+    callback: Callable[..., object],
+    *args: Any,
+    context: contextvars.Context | None = None,
+) -> object:
+    body = _running_body()
+    if body is None or (requester := _requester(body, sys._getframe(1))) is None:
+        return original(time_s, callback, *args, context=context)
+    caller, run = sys._getframe(1), body.replay.run
+    if _package(caller) == "anyio":  # it asks the clock again when the timer fires
+        raise misuse("the deadlines of anyio are not durable; use asyncio.timeout")
+    delay_s = min(max(time_s - clock() if clock else time_s, 0), TIME_MS_MAX / 1000)
+    alarm = Alarm(delay_s, caller.f_code is asyncio.sleep.__code__)
+    if alarm.is_sleep:
+        call = run.identify(Kind.SLEEP, "@asyncio.sleep", float(delay_s), requester)
+    else:
+        call = run.identify(Kind.TIMEOUT, "@timeout", None, requester)
+    run.match(strand_here.get(), call)
+    sleeper = args[0] if alarm.is_sleep else None
+    if (task := task_here.get()) is not None:
+        task.uses_flow()
+    due_unix_ms = run.now_unix_ms() + math.ceil(1000 * delay_s)
+    fire = partial((context or contextvars.copy_context()).run, callback, *args)
+    return _DurableTimer(
+        body, body.replay.timers.sleep(call, due_unix_ms, alarm), alarm, fire, sleeper
+    )
+
+
+class _DurableTimer:
+    """Stands for an asyncio.TimerHandle; `sleeper` is the future of an `asyncio.sleep`."""
+
+    def __init__(
+        self,
+        body: Body,
+        sleep: Effects[None],
+        alarm: Alarm,
+        fire: Callable[[], object],
+        sleeper: asyncio.Future[None] | None,
+    ) -> None:
+        loop = asyncio.get_running_loop()
+        self._body = body
+        self._is_cancelled = False
+        self._when_s = loop.time() + alarm.delay_s
+        self._clock = loop.call_later(alarm.delay_s, self._elapse, alarm)
+        work = self._run(sleep, fire, sleeper)
+        self._task = body.scheduler.start(work, strand_here.get(), body_here.get())
+        self._task.is_own = True
+        if sleeper is not None and self._task.parent is not None:
+            self._task.parent.timer = sleeper, self._task
+        self._task.add_done_callback(lambda _: self._clock.cancel())
+
+    def cancel(self) -> None:
+        self._is_cancelled = True
+        self._task.cancel()
+
+    def cancelled(self) -> bool:
+        return self._is_cancelled
+
+    def when(self) -> float:
+        return self._when_s
+
+    def _elapse(self, alarm: Alarm) -> None:
+        alarm.has_elapsed = True
+        self._body.scheduler.stir()
+
+    async def _run(
+        self, sleep: Effects[None], fire: Callable[[], object], sleeper: asyncio.Future[None] | None
+    ) -> None:
+        try:
+            await self._body.drive(sleep)
+        except Suspended:
+            return  # the scheduler ends the other tasks
+        except Cancelled as cancelled:
+            if sleeper is not None and not sleeper.done():
+                sleeper.set_exception(cancelled)
+            return
+        if not self._is_cancelled:
+            self._body.scheduler.is_timing_out = sleeper is None
+            fire()

@@ -1,0 +1,131 @@
+"""Keeps the classes in a value, where its annotation alone would not restore them.
+
+The value is stored in plain form beside a *shape*, a tree with the names of its classes. A name is
+only looked up among loaded classes, and nothing but a data class is instantiated from fields.
+"""
+
+import dataclasses
+import typing
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import attrs
+import msgspec
+
+from coord.workers.app.arguments import from_plain, to_plain
+from coord.workers.flows.source import find_loaded, qualified_name
+
+SCALARS = frozenset((type(None), bool, int, float, str, bytes))
+_COLLECTIONS: dict[str, Any] = {each.__name__: each for each in (list, tuple, set, frozenset)}
+
+
+def field_names(cls: type) -> tuple[str, ...] | None:
+    """Return the fields of a data class of any library; None for another class."""
+    if dataclasses.is_dataclass(cls):
+        return tuple(each.name for each in dataclasses.fields(cls))
+    if attrs.has(cls):
+        return tuple(each.name for each in attrs.fields(cls))
+    if issubclass(cls, msgspec.Struct):
+        return cls.__struct_fields__
+    if hasattr(cls, "model_construct"):
+        return tuple(cls.model_fields)  # type: ignore[attr-defined]
+    return getattr(cls, "_fields", None) if issubclass(cls, tuple) else None
+
+
+def classes_in(annotation: Any) -> Iterator[type]:
+    """Yield the classes that an annotation mentions."""
+    if isinstance(annotation, type):
+        yield annotation
+    for each in typing.get_args(annotation):
+        yield from classes_in(each)
+
+
+def find_class(name: str, base: type = object, likely: tuple[type, ...] = ()) -> Any:
+    """Return the subclass of `base` with a name, or None; `likely` ones may have moved."""
+    found: object = next((each for each in likely if qualified_name(each) == name), None)
+    found = found or find_loaded(name)
+    if isinstance(found, type):
+        return found if issubclass(found, base) else None
+    is_local, path = "<locals>" in name, name.partition(":")[2]
+    classes = [base] * is_local + list(likely)
+    while classes:  # the newest first: a local class is defined anew by each call
+        cls = classes.pop()
+        if qualified_name(cls) == name or (not is_local and cls.__qualname__ == path):
+            return cls
+        if is_local or cls is not object:
+            classes += type.__subclasses__(cls)
+    return None
+
+
+def has_lost_class(original: Any, restored: Any) -> bool:
+    """Tell whether an object of a data class within a value has come back as one of another."""
+    if type(restored) in SCALARS:
+        return False
+    if (names := field_names(type(restored))) is not None:
+        if type(original) is not type(restored):
+            return field_names(type(original)) is not None
+        return any(
+            has_lost_class(getattr(original, n, None), getattr(restored, n, None)) for n in names
+        )
+    if isinstance(original, Mapping) and isinstance(restored, dict):
+        return any(map(has_lost_class, original.values(), restored.values()))
+    if isinstance(original, set | frozenset) and isinstance(restored, set | frozenset):
+        return any(map(field_names, set(map(type, original)) - set(map(type, restored))))
+    are_sequences = isinstance(original, list | tuple) and isinstance(restored, list | tuple)
+    return are_sequences and any(map(has_lost_class, original, restored))
+
+
+def split(value: Any) -> tuple[Any, Any]:
+    """Return the plain form and the shape of a value; raises as `to_plain` does."""
+    cls = type(value)
+    if cls in SCALARS:
+        return value, None
+    if (names := field_names(cls)) is not None:
+        names += tuple(getattr(value, "model_extra", None) or ())
+        fields = {name: split(getattr(value, name)) for name in names}
+        shapes = {name: shape for name, (_, shape) in fields.items() if shape}
+        return {name: plain for name, (plain, _) in fields.items()}, (qualified_name(cls), shapes)
+    if isinstance(value, dict):
+        pairs = [(split(key), split(item)) for key, item in value.items()]
+        return {k[0]: v[0] for k, v in pairs}, ("dict", [(k[1], v[1]) for k, v in pairs])
+    for name, collection in _COLLECTIONS.items():
+        if isinstance(value, collection):
+            items = list(map(split, value))
+            return tuple(plain for plain, _ in items), (name, [shape for _, shape in items])
+    return to_plain(value), (qualified_name(cls), None)
+
+
+def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
+    """Return the value that `split` was given.
+
+    Raises:
+        Exception: a class does not exist, or does not take these fields.
+    """
+    if shape is None:
+        return plain
+    name, inner = shape
+    if name == "dict":
+        pairs = zip(plain.items(), inner, strict=True)
+        return {join(k, ks, likely): join(v, vs, likely) for (k, v), (ks, vs) in pairs}
+    if name in _COLLECTIONS:
+        return _COLLECTIONS[name](join(p, s, likely) for p, s in zip(plain, inner, strict=True))
+    if (cls := find_class(name, likely=likely)) is None:
+        raise LookupError(f"the class {name} does not exist, or is not imported")
+    if inner is None:
+        return from_plain(plain, cls)
+    return _instance(cls, {key: join(each, inner.get(key), likely) for key, each in plain.items()})
+
+
+def _instance(cls: Any, fields: dict[str, object]) -> object:
+    if (names := field_names(cls)) is None:
+        raise TypeError(f"{qualified_name(cls)} is not a data class")
+    is_complete = fields.keys() >= set(names)
+    if hasattr(cls, "model_construct"):
+        return cls.model_construct(**fields) if is_complete else cls(**fields)
+    fields = {name: fields[name] for name in names if name in fields}
+    if not is_complete or issubclass(cls, tuple | msgspec.Struct):
+        return cls(**fields)
+    made = object.__new__(cls)  # as msgspec does it: not all fields are arguments of `__init__`
+    for name, value in fields.items():
+        object.__setattr__(made, name, value)
+    return made

@@ -1,0 +1,63 @@
+"""Hashes of arguments that are the same in every process."""
+
+import msgspec
+
+from coord.workers.app.arguments import to_plain
+from coord.workers.flows.source import short_hash
+
+_SCALARS = (type(None), bool, int, float, str, bytes)
+_pack = msgspec.msgpack.Encoder().encode
+
+
+class Digester:
+    """Hashes arguments.
+
+    Attributes:
+        opaque: the objects without a plain form in the last arguments, such as connections. They
+            are other ones at each replay, so only their class counts.
+    """
+
+    def __init__(self) -> None:
+        self.opaque: list[object] = []
+        self._pack = msgspec.msgpack.Encoder(enc_hook=self._plain, order="deterministic").encode
+
+    def digest(self, arguments: object) -> bytes:
+        """Return the hash of some arguments; b"" if there is none."""
+        self.opaque = []
+        try:
+            return short_hash(self._canonical(arguments))
+        except Exception:  # noqa: BLE001 - arguments of steps need not be encodable
+            return b""
+
+    def _plain(self, found: object) -> object:
+        try:
+            return to_plain(found)
+        except TypeError:
+            self.opaque.append(found)
+            return type(found).__name__
+
+    def _canonical(self, value: object) -> bytes:
+        try:
+            return self._pack(value)
+        except (TypeError, OverflowError):  # keys that are no texts, mixed sets, very large numbers
+            if isinstance(value, dict):
+                return _pack(sorted(map(self._canonical, value.items())))
+            if isinstance(value, set | frozenset):
+                return _pack(sorted(map(self._canonical, value)))
+            if isinstance(value, list | tuple):
+                return _pack(list(map(self._canonical, value)))
+            if isinstance(value, int):
+                return _pack(hex(value))
+            raise
+
+
+def digest_of(arguments: object) -> bytes:
+    """Return the hash of some arguments; b"" if there is none."""
+    return Digester().digest(arguments)
+
+
+def state_of(found: object) -> bytes:
+    """Return a hash of the numbers and texts among the attributes of an object."""
+    names = [*getattr(found, "__dict__", ()), *getattr(type(found), "__slots__", ())]
+    values = (getattr(found, name, None) for name in names)
+    return digest_of([each for each in values if isinstance(each, _SCALARS)])

@@ -1,0 +1,110 @@
+"""The iterators of `flow.loop`."""
+
+import itertools
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from typing import Any, Generic, NoReturn, TypeVar
+
+from coord.workers.flows.digests import digest_of
+from coord.workers.flows.errors import misuse
+from coord.workers.flows.loop_syntax import accumulators, loops_around
+from coord.workers.flows.ordered_sets import in_stable_order
+from coord.workers.flows.replay.calls import Strand
+from coord.workers.flows.replay.effects import Effects
+from coord.workers.flows.replay.loops import Loops, OpenLoop
+from coord.workers.flows.source import calling_frame, line_text
+
+T = TypeVar("T")
+_OWN_CLASSES: Any = T  # a TypeVar keeps the classes of any value
+
+
+class _Rounds(Generic[T]):
+    def __init__(
+        self,
+        loops: Loops,
+        strand: Callable[[], Strand],
+        drive: Callable[[Effects[Any]], Any],
+        items: Iterable[T] | None,
+        state: Any,
+        kind: Any,
+    ) -> None:
+        if not isinstance(items, Iterable | None):
+            raise misuse(f"flow.loop({items!r:.100}): give it items, such as range(12), or nothing")
+        self.state = state
+        self._loops = loops
+        self._strand = strand
+        self._drive = drive
+        self._items: Iterable[Any] = range(2**63) if items is None else items
+        self._kind = kind or _OWN_CLASSES
+        self._is_used = False
+
+    def _begin(self) -> Effects[tuple[OpenLoop, Iterator[T]]]:
+        """Return the loop, and the items of the rounds that are not finished."""
+        if self._is_used:
+            raise misuse("a flow.loop serves one `for`; call it again for another")
+        self._is_used = True
+        self._refuse_accumulators()
+        loop = yield from self._loops.begin(self._strand(), self.state, self._kind, "loop")
+        self.state, items = loop.position, self._items
+        if isinstance(items, range):
+            self._loops.check_items(loop, digest_of((items.start, items.step)))
+            return loop, iter(items[loop.round :])  # type: ignore[arg-type]
+        left = iter(in_stable_order(items) if isinstance(items, set | frozenset) else items)
+        digest = b""
+        for item in itertools.islice(left, loop.round):
+            digest = digest_of((digest, item))
+        self._loops.check_items(loop, digest)
+        return loop, _hashed(loop, left)
+
+    def _save(self, loop: OpenLoop) -> Effects[None]:
+        self.state = yield from self._loops.save(self._strand(), self.state, loop)
+
+    @staticmethod
+    def _refuse_accumulators() -> None:
+        frame = calling_frame()
+        code = frame.f_code
+        for statement in loops_around(code, frame.f_lineno)[-1:]:
+            for name, number in accumulators(statement).items():
+                if name in code.co_varnames + code.co_cellvars:
+                    raise misuse(
+                        f"a replay skips the finished rounds of flow.loop, and would lose what "
+                        f"{line_text(code.co_filename, number)} adds to `{name}`. Write "
+                        f"`loop = flow.loop(items, state={name})`, and change `loop.state`"
+                    )
+
+
+def _hashed(loop: OpenLoop, items: Iterator[T]) -> Iterator[T]:
+    for item in items:
+        loop.progress.items = digest_of((loop.progress.items, item))
+        yield item
+
+
+class Loop(_Rounds[T]):
+    """The rounds of `Flow.loop`; `state` is saved after each of them."""
+
+    def __iter__(self) -> Iterator[T]:
+        loop, items = self._drive(self._begin())
+        for item in items:
+            yield item
+            self._drive(self._save(loop))
+
+
+class AsyncLoop(_Rounds[T]):
+    """The rounds of `AsyncFlow.loop`; `state` is saved after each of them."""
+
+    _begun: tuple[OpenLoop, Iterator[T]] | None
+
+    def __iter__(self) -> NoReturn:
+        raise misuse("in an async def, write `async for` with flow.loop")
+
+    def __aiter__(self) -> AsyncIterator[T]:
+        self._begun = None
+        return self
+
+    async def __anext__(self) -> T:  # a generator would be closed by a task, at any time
+        if (begun := self._begun) is None:
+            begun = self._begun = await self._drive(self._begin())
+        else:
+            await self._drive(self._save(begun[0]))
+        for item in begun[1]:
+            return item
+        raise StopAsyncIteration

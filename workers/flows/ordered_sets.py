@@ -1,0 +1,70 @@
+"""Sets that every process iterates in the same order, so that a replay repeats a loop over one."""
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from coord.workers.flows.classes import SCALARS, field_names
+from coord.workers.flows.digests import digest_of
+
+
+class SortedSet(set[Any]):
+    """A set with a stable order; those that are computed from it are ordinary ones."""
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(in_stable_order(super().__iter__()))
+
+    def __repr__(self) -> str:
+        return "{" + ", ".join(map(repr, self)) + "}" if self else "set()"
+
+
+class SortedFrozenSet(frozenset[Any]):
+    """See SortedSet."""
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(in_stable_order(super().__iter__()))
+
+    def __repr__(self) -> str:
+        return f"frozenset({SortedSet(self)!r})"
+
+
+def in_stable_order(items: Iterable[Any]) -> list[Any]:
+    """Return items in an order that does not depend on the hash seed."""
+    found = list(items)
+    is_sortable = set(map(type, found)) in ({str}, {int})
+    return sorted(found) if is_sortable else sorted(found, key=digest_of)
+
+
+def with_stable_arguments(call: Callable[[], Any]) -> Callable[[], Any]:
+    """Return a call of a job function with a stable order in the sets among its arguments."""
+    assert isinstance(call, partial)
+    flow, *args = call.args
+    return partial(call.func, flow, *with_stable_sets(args), **with_stable_sets(call.keywords))
+
+
+def with_stable_sets(value: Any) -> Any:
+    """Return a newly decoded value, changed in place, with a stable order in each of its sets."""
+    cls = type(value)
+    if cls in SCALARS:
+        return value
+    if cls in (set, frozenset):
+        if all(type(each) in (int, float) for each in value):  # their hashes have no seed
+            return value
+        return SortedSet(value) if cls is set else SortedFrozenSet(value)
+    if cls in (list, tuple):
+        return cls(map(with_stable_sets, value))
+    if cls is dict:
+        return {key: with_stable_sets(each) for key, each in value.items()}
+    names = field_names(cls) or ()
+    if names and isinstance(value, tuple):
+        return cls(*map(with_stable_sets, value))
+    for name in names:
+        if type(field := getattr(value, name, None)) in SCALARS:
+            continue
+        if isinstance(value, msgspec.Struct):
+            msgspec.structs.force_setattr(value, name, with_stable_sets(field))
+        else:
+            object.__setattr__(value, name, with_stable_sets(field))
+    return value

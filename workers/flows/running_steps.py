@@ -1,0 +1,65 @@
+"""The steps that a durable function is running, as its worker knows them.
+
+A record before each step would double the writes. So the worker keeps it in memory, and writes it
+only if the step takes a while, or its process dies.
+"""
+
+import asyncio
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from coord.workers.flows.journal import putting
+from coord.workers.flows.messages import StepStarted, Write
+from coord.workers.flows.records import Status
+from coord.workers.jobs.durable import RECORDS
+
+SHOW_AFTER_S = 0.5
+STEPS_MAX = 100  # in one write
+CAUSE_CHARS_MAX = 500
+
+
+class RunningSteps:
+    """The steps of one run that have started, and have no record of their end."""
+
+    def __init__(self, write: Callable[[Write], None], clocks: list[asyncio.TimerHandle]) -> None:
+        """Take the way to write, and the timers that end with the run of the job."""
+        self._write = write
+        self._clocks = clocks
+        self._steps: dict[str, StepStarted] = {}
+        self._unwritten: dict[str, StepStarted] = {}
+        self._timer: asyncio.TimerHandle | None = None
+
+    def start(self, step: StepStarted) -> None:
+        """Note that a step starts."""
+        self._steps[RECORDS + step.name] = self._unwritten[RECORDS + step.name] = step
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(SHOW_AFTER_S, self._show)
+            self._clocks.append(self._timer)
+
+    def on_write(self, write: Write) -> None:
+        """Forget the steps whose records the function writes."""
+        for change in write.changes:
+            if self._steps.pop(change.name, None):
+                self._unwritten.pop(change.name, None)
+
+    def close(self, crash: str = "") -> bool:
+        """End the run; return whether steps were recorded as ended by the given crash."""
+        if self._timer is not None:
+            self._timer.cancel()
+        steps = list(self._steps.values()) if crash else []
+        self._record(steps, Status.CRASHED, error=crash[-CAUSE_CHARS_MAX:])
+        return bool(steps)
+
+    def _show(self) -> None:
+        self._clocks[:] = (each for each in self._clocks if each is not self._timer)
+        steps, self._unwritten, self._timer = list(self._unwritten.values()), {}, None
+        self._record(steps, Status.RUNNING)
+
+    def _record(self, steps: list[StepStarted], status: Status, **fields: str) -> None:
+        changes = [
+            putting(step.name, replace(step.record, status=status, due_unix_ms=0, **fields))
+            for step in steps
+        ]
+        for first in range(0, len(changes), STEPS_MAX):
+            self._write(Write(tuple(changes[first : first + STEPS_MAX])))

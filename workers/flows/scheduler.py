@@ -1,0 +1,319 @@
+"""Decides which call of an async durable function goes on next, and when all its tasks wait.
+
+Calls return one at a time, in the order of their records, and each only when the tasks have reacted
+to the one before. A replay thus sees the same winner of every race. New work begins after the
+replay, and waits that could complete do so in the order of their events.
+"""
+
+import asyncio
+import heapq
+import itertools
+from collections.abc import Callable, Coroutine
+from contextlib import AbstractContextManager, nullcontext, suppress
+from types import FrameType
+from typing import Any, TypeVar
+
+from coord.recipes.parts.timer import Timer
+from coord.recipes.parts.waiting import until_told
+from coord.workers.flows.replay.calls import Strand
+from coord.workers.flows.replay.effects import Wait
+from coord.workers.flows.replay.failures import bug_in, is_expected
+from coord.workers.flows.replay.lifecycle import Replay
+from coord.workers.flows.tasks import FlowTask
+
+QUIET_TURNS = 4  # of the event loop; a result passes one `gather` or callback per turn
+TURNS_MAX = 100  # for tasks that never rest
+GRACE_S = 2.0  # for tasks that await something else, before the function is suspended anyway
+POLL_MS = 1_000  # while steps run, other tasks poll for their signals and jobs so often at most
+R = TypeVar("R")
+
+
+class Scheduler:
+    """Decides which call of a function goes on next.
+
+    Attributes:
+        working: how many calls run a step, or wait for the worker.
+        reading: how many of these wait for an answer that may enter them in a race.
+        is_timing_out: whether a timer has just fired, and cancellations are its consequence.
+        around: returns a context for all code of the tasks.
+    """
+
+    def __init__(self, replay: Replay, timer: Timer) -> None:
+        self.working = 0
+        self.reading = 0
+        self.around: Callable[[], AbstractContextManager[object]] = nullcontext
+        self.is_timing_out = False
+        self._replay = replay
+        self._run = replay.run
+        self._is_unwinding = self._has_failed = False
+        self._threads: set[asyncio.Future[Any]] = set()
+        self._hashes = itertools.count(int(replay.run.key("")[:12], 16))
+        self._timer = timer
+        self._loop = asyncio.get_running_loop()
+        self._tasks: dict[FlowTask[Any], None] = {}
+        self._turns: list[tuple[int, int, asyncio.Future[None]]] = []
+        self._racing: list[tuple[tuple[int, int], int, asyncio.Future[None]]] = []
+        self._numbers = itertools.count()
+        self._beginning: list[asyncio.Future[None]] = []
+        self._waits: dict[asyncio.Future[bool], Wait] = {}
+        self._stirs = 0
+        self._stirred = asyncio.Event()
+        self._polled_unix_ms = timer.now_unix_ms()
+        self._idle_since_s: float | None = None
+        self._resident_until_s = self._loop.time() + GRACE_S
+
+    # --- tasks ---
+
+    def start(
+        self,
+        work: Coroutine[Any, Any, R],
+        strand: Strand,
+        body: object,
+        creator: FrameType | None = None,
+        **options: Any,
+    ) -> FlowTask[R]:
+        """Start a task; see FlowTask."""
+        task = FlowTask(work, self, strand, body, creator, next(self._hashes), **options)
+        self._tasks[task] = None
+        return task
+
+    def ended(self, task: FlowTask[Any], error: BaseException) -> None:
+        """Note that a task has ended; after a bug, before others can react and clean up."""
+        self._tasks.pop(task, None)
+        self.stir(is_body=True)
+        if task.creator is None or isinstance(error, StopIteration) or self._run.is_frozen:
+            return
+        bug = bug_in(error, self._run.declared)
+        frames = (frame for each in task.ancestors() for frame in each.frames())
+        if bug is not None and not is_expected(bug, frames):
+            self._run.suspend_for_bug(bug)
+
+    def track(self, thread: asyncio.Future[Any]) -> None:
+        """Let no undo overtake the thread of a step that has timed out."""
+
+        def forget(_: object) -> None:
+            self._threads.discard(thread)
+            self.stir()
+
+        self._threads.add(thread)
+        thread.add_done_callback(forget)
+
+    @property
+    def finishes_steps(self) -> bool:
+        """Whether running steps are completed, so that their results and undos are known."""
+        return self._has_failed or bool(self._run.fault)
+
+    def stir(self, *, is_body: bool = False) -> None:
+        """Note that something has happened; `is_body` if other tasks may react to it."""
+        self._stirs += is_body
+        self._stirred.set()
+
+    # --- calls ---
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether there is no other task that a call would have to wait for."""
+        return len(self._tasks) <= 1 and not any(each.owes_cancel for each in self._tasks)
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether no task awaits anything but the flow or other tasks."""
+        return not any(each.is_busy for each in self._tasks)
+
+    async def turn(self, order: int) -> None:
+        """Wait until the call with the record of this order may return."""
+        turn = self._loop.create_future()
+        heapq.heappush(self._turns, (order, next(self._numbers), turn))
+        await turn
+        self._stirs += 1
+
+    async def race(self, unix_ms: int, sequence: int) -> None:
+        """Wait until no other call could complete with an earlier event."""
+        won = self._loop.create_future()
+        heapq.heappush(self._racing, ((unix_ms, sequence), next(self._numbers), won))
+        await won
+
+    async def begin(self) -> None:
+        """Wait until all records that the tasks ask for are replayed."""
+        self._beginning.append(begun := self._loop.create_future())
+        await begun
+
+    async def wait(self, wait: Wait) -> bool:
+        """Wait until it is worth looking again; return whether the call must raise Cancelled."""
+        over: asyncio.Future[bool] = self._loop.create_future()
+        self._waits[over] = wait
+        try:
+            return await over
+        finally:
+            del self._waits[over]
+
+    # --- the loop ---
+
+    async def run(self, main: FlowTask[Any]) -> None:
+        """Return when the function and its tasks have ended, or it is suspended."""
+        run, has_exited = self._run, False
+        while run.halt is None:
+            self._stirred.clear()
+            if not self.is_alone or (main.done() and self._tasks):
+                await self._quiet()
+            if run.halt is not None:
+                break  # type: ignore[unreachable]
+            if main.done() and not has_exited:
+                has_exited, self._has_failed = True, main.error is not None or run.was_cancelled
+                self._is_unwinding = self._replay.on_exit(main.error)
+            if has_exited and self._is_finished():
+                return
+            self.is_timing_out = False
+            if self._cancel_orphans() or self._release() or self._cancel():
+                self._idle_since_s = None
+                await asyncio.sleep(0)
+            elif self._stirred.is_set():
+                await asyncio.sleep(0)
+            elif self.working or self._threads:
+                self._idle_since_s = None
+                await self._until_stirred()
+            elif has_exited and run.is_frozen:
+                return
+            else:
+                await self._idle()
+        while run.fault and self.working:
+            self._stirred.clear()
+            await self._stirred.wait()
+
+    def _is_finished(self) -> bool:
+        return not (
+            any(each.is_own for each in self._tasks) or (self._has_failed and self._threads)
+        )
+
+    def _cancel_orphans(self) -> bool:
+        """Cancel the tasks that outlive the function; one that cleans up keeps its own tasks."""
+        if not self._is_unwinding:
+            return False
+        orphans = [
+            task
+            for task in self._tasks
+            if task.is_own and not (task.cancelling() or task.owes_cancel or task.is_orphan)
+            if not any(each in self._tasks for each in task.ancestors())
+        ]
+        for task in orphans:
+            task.is_orphan = True
+            task.cancel()
+        return bool(orphans)
+
+    async def _idle(self) -> None:
+        """Suspend the function, unless something that is not durable may let it go on soon."""
+        now_s, waits = self._loop.time(), self._waits.values()
+        busy = [each for each in self._tasks if each.is_busy]
+        if not (waits or busy):
+            for task in list(self._tasks):
+                task.deliver_cancel()  # nothing else will end its cleanup
+        own = [each for each in busy if each.is_own or each.creator]
+        are_timeouts = all(wait.alarm and not wait.alarm.is_sleep for wait in waits)
+        if not waits or (own and are_timeouts) or any(each.awaits_thread for each in own):
+            await self._until_stirred()
+            return
+        if self._idle_since_s is None:
+            self._idle_since_s = now_s
+        end_s = self._idle_since_s + GRACE_S
+        # A short sleep costs less than a replay, but a loop of them must not hold the slot.
+        if now_s < self._resident_until_s and any(map(_is_short_sleep, waits)):
+            await self._until_stirred()
+        elif busy and now_s < end_s:
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(end_s):
+                    await self._until_stirred()
+        else:
+            for task in own:
+                self._run.warn(f"what {task.line} awaits cannot wake the function; make it a step")
+            self._run.suspend(waits)
+
+    async def _until_stirred(self) -> None:
+        await until_told(self._stirred, self._timer, self._next_unix_ms())
+
+    async def _quiet(self) -> None:
+        quiet = 0
+        for _ in range(TURNS_MAX):
+            stirs = self._stirs
+            self._stirred.clear()
+            await asyncio.sleep(0)
+            quiet = quiet + 1 if stirs == self._stirs else 0
+            if quiet == QUIET_TURNS:
+                return
+
+    def _release(self) -> bool:
+        """Let the next calls go on; return whether there were any."""
+        if _release_first(self._turns):
+            return True
+        beginning, self._beginning = self._beginning, []
+        for begun in beginning:
+            if not begun.done():
+                begun.set_result(None)
+        if beginning or self._poll():
+            return True
+        return not self.reading and _release_first(self._racing)
+
+    def _poll(self) -> bool:
+        """End the waits that are due, or should check for their events; tell if there were any."""
+        now_unix_ms = self._timer.now_unix_ms()
+
+        def is_due(wait: Wait) -> bool:
+            return 0 < wait.due_unix_ms <= now_unix_ms or bool(
+                wait.alarm and wait.alarm.has_elapsed
+            )
+
+        is_time = (
+            bool(self.working or self._threads) and now_unix_ms >= self._polled_unix_ms + POLL_MS
+        )
+        if not (is_time or any(map(is_due, self._waits.values()))):
+            return False
+        # An event that came before a timer was due must get the chance to win against it.
+        self._polled_unix_ms = now_unix_ms
+        return self._end_waits(lambda wait: is_due(wait) or _awaits_event(wait))
+
+    def _cancel(self) -> bool:
+        """Let all calls raise Cancelled once no step runs, so that each completed one is undone."""
+        is_due = self._run.must_cancel and not self.working and not self._stirred.is_set()
+        return is_due and self._end_waits(_can_be_cancelled, is_cancelled=True)
+
+    def _end_waits(self, is_over: Callable[[Wait], bool], *, is_cancelled: bool = False) -> bool:
+        over = [each for each, wait in self._waits.items() if not each.done() and is_over(wait)]
+        for each in over:
+            each.set_result(is_cancelled)
+        return bool(over)
+
+    def _next_unix_ms(self) -> int | None:
+        """Return when a wait must be looked at, while the function cannot be suspended."""
+        waits = self._waits.values()
+        times = [wait.due_unix_ms for wait in waits if wait.due_unix_ms]
+        if (self.working or self._threads) and any(map(_awaits_event, waits)):
+            times.append(self._polled_unix_ms + POLL_MS)
+        return min(times, default=None)
+
+    async def close(self) -> None:
+        """Cancel the function's own tasks, and wait until they have ended."""
+        while tasks := [each for each in self._tasks if each.is_own]:
+            for task in tasks:
+                task.abort()
+            await asyncio.gather(*tasks, return_exceptions=True)
+        self._tasks.clear()
+
+
+def _awaits_event(wait: Wait) -> bool:
+    return bool(wait.signals or wait.jobs)
+
+
+def _can_be_cancelled(wait: Wait) -> bool:
+    return wait.alarm is None or wait.alarm.is_sleep
+
+
+def _is_short_sleep(wait: Wait) -> bool:
+    return wait.alarm is not None and wait.alarm.is_sleep and wait.alarm.delay_s <= GRACE_S
+
+
+def _release_first(heap: list[tuple[Any, int, asyncio.Future[None]]]) -> bool:
+    while heap:
+        first = heapq.heappop(heap)[2]
+        if not first.done():
+            first.set_result(None)
+            return True
+    return False

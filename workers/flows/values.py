@@ -1,0 +1,286 @@
+"""The values and exceptions in a journal: sealed by codecs, and restored with their types."""
+
+import functools
+import inspect
+import sys
+import types
+import typing
+import zlib
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from coord.errors import CoordError
+from coord.workers.app.arguments import checkable, to_plain
+from coord.workers.app.context import Retry
+from coord.workers.codecs.chain import OUTPUT, Codecs
+from coord.workers.codecs.codec import StorageUnavailable, Undecodable
+from coord.workers.flows.classes import (
+    SCALARS,
+    classes_in,
+    field_names,
+    find_class,
+    has_lost_class,
+    join,
+    split,
+)
+from coord.workers.flows.errors import StepFailed
+from coord.workers.flows.ordered_sets import with_stable_sets
+from coord.workers.flows.sealing import seal, unseal
+from coord.workers.flows.source import qualified_name
+from coord.workers.flows.steps import BadValue, check_size, decode_value, message_of, pack_value
+
+ARGUMENTS_MAX = 10
+ARGUMENT_BYTES_MAX = 200
+ERROR_BYTES_MAX = 64 * 1024  # for the fields of an exception
+_pack = msgspec.msgpack.Encoder().encode
+_unpack = msgspec.msgpack.Decoder().decode
+
+
+class Values:
+    """Encodes and decodes for the function `job`, with the codecs of its application."""
+
+    def __init__(self, codecs: Codecs | None, job: str) -> None:
+        self._codecs = codecs
+        self._job = job
+
+    def encode(self, value: object) -> bytes:
+        """Return a value as it is stored.
+
+        Raises:
+            BadValue: it has no plain form, or is too large.
+            StorageUnavailable: see Codec.
+        """
+        return self._seal(pack_value(value))
+
+    def encode_as(self, value: object, kind: Any) -> tuple[bytes, bytes]:
+        """Return a value as it is stored, and its shape if `kind` would not restore its classes.
+
+        Raises:
+            BadValue, StorageUnavailable: as `encode`; or it is not of that type.
+        """
+        packed = pack_value(value)
+        if kind is Any or (type(value) is kind and kind in SCALARS):
+            return self._seal(packed), b""
+        if _is_restored(value, packed, kind):
+            return self._seal(packed), b""
+        try:
+            plain, tree = split(value)
+            packed, shape = _pack(plain), zlib.compress(_pack(tree))
+        except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
+            raise BadValue(message_of(error)) from None
+        _joined(packed, shape, kind)
+        return self._seal(packed, len(shape)), shape
+
+    def decode(self, stored: bytes, kind: Any = Any, shape: bytes = b"") -> Any:
+        """Return a stored value as the type `kind`.
+
+        Raises:
+            BadValue: it is of another type.
+            Undecodable, StorageUnavailable: see Codec.
+        """
+        packed = unseal(self._codecs, stored)
+        if shape:
+            return with_stable_sets(_joined(packed, shape, kind))
+        if kind is Any or (type(kind) is type and kind in SCALARS):
+            return decode_value(packed, kind)
+        if _is_vague(kind):
+            return with_stable_sets(_only_member(packed, kind))
+        return with_stable_sets(decode_value(packed, kind))
+
+    def summarize(self, arguments: Mapping[str, object]) -> bytes:
+        """Return arguments for people to read, each of them cut short; b"" without any."""
+        shown = {name: _summary(arguments[name]) for name in list(arguments)[:ARGUMENTS_MAX]}
+        return seal(self._codecs, _pack(shown)) if shown else b""
+
+    def seal_text(self, text: str) -> str:
+        """Return the text of an error as it is stored."""
+        if self._codecs is None or not (text and self._codecs.covers_output):
+            return text
+        return str(self._codecs.encode(self._job, OUTPUT, text))
+
+    def unseal_text(self, text: str) -> str:
+        """Return what `seal_text` was given, as far as that is possible."""
+        return self._codecs.decode_output(self._job, text) if self._codecs else text
+
+    def encode_error(self, error: BaseException) -> bytes:
+        """Return the classes of an exception, and those of its fields that can be kept."""
+        names = [qualified_name(cls) for cls in type(error).__mro__ if _is_inheritable(cls)]
+        slots = [
+            name
+            for cls in type(error).__mro__
+            for name, member in vars(cls).items()
+            if inspect.ismemberdescriptor(member) and getattr(error, name, None) is not None
+        ]
+        fields, room = {}, ERROR_BYTES_MAX
+        for name in (*vars(error), *slots, "args"):
+            with suppress(Exception):  # such as a response or a socket: the field is left out
+                packed = _pack(split(getattr(error, name)))
+                join(*_unpack(packed))
+                if len(packed) <= room and not name.startswith("__"):
+                    fields[name], room = msgspec.Raw(packed), room - len(packed)
+        return seal(self._codecs, _pack((names, fields)))
+
+    def decode_error(self, stored: bytes, failed: StepFailed) -> StepFailed:
+        """Return a failure that also has the class and the fields of a stored exception.
+
+        Raises:
+            BadValue: this release lacks one of its classes.
+            Undecodable, StorageUnavailable: see Codec.
+        """
+        names, fields = _unpack(unseal(self._codecs, stored))
+        # The body cannot name a class of a module that only the step imports.
+        name = next((each for each in names if each.partition(":")[0] in sys.modules), None)
+        if name is None:
+            return failed
+        try:
+            cls = _failure_class(_exception_class(name))
+            values = {field: join(*pair) for field, pair in fields.items()}
+        except Exception as error:  # noqa: BLE001 - see `join`
+            raise BadValue(message_of(error)) from None
+        both = _blank(cls)
+        for field, value in (vars(failed) | {"args": failed.args} | values).items():
+            with suppress(AttributeError):  # a property of the class
+                object.__setattr__(both, field, value)
+        vars(both).update(vars(failed), details=values)
+        return both
+
+    def _seal(self, packed: bytes, beside_bytes: int = 0) -> bytes:
+        try:
+            stored = seal(self._codecs, packed)
+        except StorageUnavailable:
+            raise
+        except CoordError as error:
+            raise BadValue(message_of(error)) from None
+        check_size(len(stored) + beside_bytes)
+        return stored
+
+
+UNREADABLE_VALUE = (BadValue, Undecodable, StorageUnavailable)
+
+
+def can_be_kept(kind: Any) -> bool:
+    """Tell whether a value of an annotated type may have a plain form."""
+    is_simple_class = type(kind) is type and kind.__bases__ == (object,)
+    if not is_simple_class or kind in SCALARS or kind.__module__ == "builtins":
+        return True
+    hooks = ("__index__", "__float__", "__get_pydantic_core_schema__", "item")
+    if type.__subclasses__(kind) or any(hasattr(kind, each) for each in hooks):
+        return True
+    is_data = field_names(kind) is not None
+    return is_data or not isinstance(msgspec.inspect.type_info(kind), msgspec.inspect.CustomType)
+
+
+def _is_vague(kind: Any) -> bool:
+    """Tell whether an annotation leaves it open which class a plain value has."""
+    is_variable = isinstance(kind, typing.TypeVar) or bool(getattr(kind, "__parameters__", ()))
+    return is_variable or checkable(kind) is Any
+
+
+def _is_restored(value: object, packed: bytes, kind: Any) -> bool:
+    """Tell whether an annotation suffices to restore a value."""
+    if _is_vague(kind):
+        return False
+    is_mentioned = not set(type(value).__mro__).isdisjoint(classes_in(kind))
+    is_data = field_names(type(value)) is not None
+    try:
+        restored = decode_value(packed, kind)
+    except BadValue:
+        if is_data and is_mentioned and type(value) is not kind:  # as for an abstract base
+            return False
+        raise
+    is_converted = is_data and not is_mentioned and isinstance(kind, type)
+    return is_converted or not has_lost_class(value, restored)
+
+
+def _joined(packed: bytes, shape: bytes, kind: Any) -> Any:
+    try:
+        return join(_unpack(packed), _unpack(zlib.decompress(shape)), tuple(classes_in(kind)))
+    except Exception as error:  # noqa: BLE001 - see `join`
+        raise BadValue(message_of(error)) from None
+
+
+def _only_member(packed: bytes, kind: Any) -> Any:
+    """Return a value without a shape, such as a signal, as the one member of a union it fits."""
+    if typing.get_origin(kind) not in (typing.Union, types.UnionType):
+        if checkable(kind) is not Any:
+            return decode_value(packed, kind)
+        if any(map(field_names, classes_in(kind))):
+            raise BadValue(f"it does not tell its classes within {kind}")
+        return _unpack(packed)
+    fitting = []
+    for member in typing.get_args(kind):
+        with suppress(BadValue):
+            fitting.append(decode_value(packed, checkable(member)))
+    if len(fitting) > 1:
+        fitting = [each for each in fitting if _unpack(pack_value(each)) == _unpack(packed)]
+    if len(fitting) != 1:
+        raise BadValue(f"it does not fit exactly one of {kind}")
+    return fitting[0]
+
+
+def _summary(value: Any) -> object:
+    name = type(value).__name__
+    if isinstance(value, list | tuple | dict | set | bytes) and len(value) > ARGUMENT_BYTES_MAX:
+        return f"<{name} of {len(value)}>"
+    try:
+        if type(value) in SCALARS:
+            plain = value[: ARGUMENT_BYTES_MAX + 1] if type(value) is str else value
+        else:  # without the hooks of `to_plain`, which reveal secrets
+            plain = msgspec.to_builtins(value, enc_hook=_shown)
+        packed = _pack(plain)
+    except Exception:  # noqa: BLE001 - arguments of steps need not be encodable
+        return f"<{name}>"
+    is_short = len(packed) <= ARGUMENT_BYTES_MAX
+    return msgspec.Raw(packed) if is_short else f"{plain!s:.{ARGUMENT_BYTES_MAX}}…"
+
+
+def _shown(found: Any) -> object:
+    if hasattr(found, "model_dump"):
+        return found.model_dump(mode="json")
+    return "***" if hasattr(found, "get_secret_value") else to_plain(found)
+
+
+# --- exceptions ---
+
+
+def _is_inheritable(cls: type) -> bool:
+    """Tell whether a failure can have a class without changing how Python or a worker treats it."""
+    special = (
+        StepFailed,
+        Retry,
+        BaseExceptionGroup,
+        StopIteration,
+        StopAsyncIteration,
+        SyntaxError,
+    )
+    if cls is Exception or not issubclass(cls, Exception) or issubclass(cls, special):
+        return False
+    try:
+        _blank(_failure_class(_exception_class(qualified_name(cls))))
+    except (TypeError, LookupError):  # it is final, or generated at run time
+        return False
+    return True
+
+
+def _exception_class(name: str) -> type:
+    found: type | None = find_class(name, Exception)
+    if found is None:
+        raise LookupError(f"the exception class {name} does not exist")
+    return found
+
+
+@functools.lru_cache(maxsize=256)
+def _failure_class(cls: type) -> type[StepFailed]:
+    return type("StepFailed", (StepFailed, cls), {"__module__": StepFailed.__module__})
+
+
+def _blank(cls: type[StepFailed]) -> StepFailed:
+    """Return an exception without calling a constructor of the application."""
+    native: Any = cls
+    while native.__module__ != "builtins":
+        native = native.__base__
+    made: StepFailed = native.__new__(cls)
+    return made
