@@ -15,6 +15,7 @@ from coord.errors import MaybeDone, Misuse, Refused, Unavailable
 from coord.recipes.errors import Contended
 from coord.simulation.cluster.loop_process import LoopProcess
 from coord.simulation.jobs.combinations.application import Application
+from coord.simulation.jobs.combinations.deployments import Deployments
 from coord.simulation.jobs.combinations.features import JobFeature
 from coord.simulation.jobs.combinations.links import LinkedClient
 from coord.simulation.jobs.combinations.plan import (
@@ -54,7 +55,7 @@ _SCHEDULE = "regular"
 _ENQUEUE_MS = 280  # the mean time between two calls, each of one or several jobs
 _MEDDLE_MS = 900  # likewise, for each kind of meddling
 _NO_ANSWER = (MaybeDone, Unavailable, Contended)
-_TOO_LATE = (NothingToRetry, PipelineEnded, PipelineRuns, UnknownGate, UnknownJob)
+_TOO_LATE = (NothingToRetry, PipelineEnded, PipelineRuns, UnknownGate, UnknownJob, UnknownSchedule)
 Act = Callable[[], Awaitable[object]]
 
 
@@ -79,6 +80,7 @@ class User:
         self._jobs, self._limits, self._gates = JobStore(*site), LimitStore(*site), GateStore(*site)
         self._pipelines, self._schedules = PipelineStore(*site), ScheduleStore(*site)
         self._started: list[str] = []
+        self._sharing: list[Act] = []
         self._labels = 0
         self._waits = asyncio.TaskGroup()
         self.process.start(self._live())
@@ -88,7 +90,7 @@ class User:
         async with self._waits:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._repeat(self._enqueue, _ENQUEUE_MS))
-                for act in self._meddling():
+                for act in (*self._meddling(), *self._sharing):
                     group.create_task(self._repeat(act, _MEDDLE_MS))
             with contextlib.suppress(UnknownSchedule):
                 await self._schedules.remove(_SCHEDULE)
@@ -110,6 +112,9 @@ class User:
                 overlap=plan.overlap,
                 by="user",
             )
+            declared = (await self._schedules.find(_SCHEDULE)).schedule
+            deployments = Deployments(self._record, self._jobs, declared)
+            self._sharing = luck.choice(([], [deployments.edit, deployments.deploy] * 2))
         if plan.faults:
             self._client.lossy_until_ms, self._client.loss = FAULTS_END_MS, luck.choice((0, 0.1))
 
@@ -227,7 +232,7 @@ class User:
             partial(gates.withdraw, name, SIGNAL),
             partial(gates.open, name),
             partial(gates.shut, name),
-            partial(gates.set, draw_gate(luck, name, self._plan.queues)),
+            partial(gates.set, draw_gate(luck, name, self._plan.queues), keep=False),
             partial(gates.remove, name),
         )
         await luck.choices(acts, (12, 1, 1, 2, 1, 0.5))[0]()

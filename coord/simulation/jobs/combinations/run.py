@@ -18,6 +18,7 @@ from coord.simulation.cluster.schedule import Schedule, Trace
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.checks import JobLog
 from coord.simulation.jobs.combinations.coverage import count_pairs
+from coord.simulation.jobs.combinations.deployments import check_deployments
 from coord.simulation.jobs.combinations.fleet import Fleet
 from coord.simulation.jobs.combinations.gate_checks import check_gates
 from coord.simulation.jobs.combinations.history import PLACES, History
@@ -144,7 +145,7 @@ class _Run:
     def _check_safety(self) -> None:
         record, log = self.record, self.record.cluster.log
         told = Told(log, record.cluster.seen_ms, {}, record.journal)
-        for check in (check_jobs, check_limits, check_gates):
+        for check in (check_jobs, check_limits, check_gates, check_deployments):
             check(record)
         jobs, flows = JobLog(told, PLACES), FlowRules(PLACES)
         jobs.read()

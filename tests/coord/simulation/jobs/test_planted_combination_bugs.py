@@ -16,6 +16,7 @@ from coord.workers.limits import queue_access
 from coord.workers.limits.chore import _Metering
 from coord.workers.limits.revoker import Revoker
 from coord.workers.pipelines import job_explanation
+from coord.workers.schedules.edits import EditContext
 from coord.workers.worker.held_job import HeldJob
 
 pytestmark = pytest.mark.slow
@@ -102,6 +103,17 @@ def _pause_is_not_explained(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(job_explanation, "closed_by", nothing_closes)
 
 
+def _deployment_undoes_edits(patch: pytest.MonkeyPatch) -> None:
+    """A source that has changed in one setting sets all of them."""
+    patch.setattr("coord.workers.reconcile.plan.merge", lambda _, __, new, ___: (new, set()))
+
+
+def _edit_overwrites_a_deployment(patch: pytest.MonkeyPatch) -> None:
+    """An edit stores what it has made of a schedule that has changed since it was read."""
+    honest = EditContext.put
+    patch.setattr(EditContext, "put", lambda at, name, by, new, _: honest(at, name, by, new, None))
+
+
 @pytest.mark.parametrize(
     ("plant", "needs", "said"),
     [
@@ -114,6 +126,8 @@ def _pause_is_not_explained(patch: pytest.MonkeyPatch) -> None:
         (_rate_binds_admissions, {"rates"}, "jobs started within"),
         (_restart_needs_no_token, {"rates"}, "jobs started within"),
         (_closed_queue_keeps_its_slots, {"limits", "pause"}, "(?s)without a reason.*is full"),
+        (_deployment_undoes_edits, {"schedules"}, "the schedule was changed to"),
+        (_edit_overwrites_a_deployment, {"schedules"}, "the schedule was changed to"),
         (_order_is_only_a_limit, {"order"}, "is out of order"),
         (_pause_is_not_explained, {"pause"}, "but is explained as"),
     ],
