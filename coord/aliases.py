@@ -247,6 +247,8 @@ class AliasedMeta(msgspec.StructMeta):
 def from_data(data: object, kind: type[T]) -> T:
     """Like `msgspec.convert`, for what people write: see `resolved_names`, at any depth.
 
+    A struct can refuse more in `_check_written`, which gets its data as written and as resolved.
+
     Raises:
         msgspec.ValidationError: the data is not of this type; the message names the place.
     """
@@ -317,7 +319,9 @@ def _resolved(data: object, kind: msgspec.inspect.Type | None, path: str) -> obj
                     return data
                 types[struct.tag_field] = msgspec.inspect.LiteralType((str(tag),))
             try:
-                values = resolved_names(values, tuple(types))
+                written, values = values, resolved_names(values, tuple(types))
+                if check := getattr(struct.cls, "_check_written", None):
+                    check({field_name(key): each for key, each in written.items()}, values)
             except Misuse as error:
                 raise msgspec.ValidationError(f"{error} - at `{path}`") from None
             return {key: _resolved(values[key], types.get(key), f"{path}.{key}") for key in values}

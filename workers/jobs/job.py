@@ -6,14 +6,14 @@ msgpack if they contain bytes; the first byte distinguishes them.
 
 import math
 import re
-from collections.abc import Callable, Iterable, Iterator, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from itertools import repeat
 from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 
 from coord.aliases import ALIAS, AliasedMeta, Duration
-from coord.errors import ErrorCode, error_from
+from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.bad_arguments import not_kept
@@ -115,6 +115,14 @@ class Backoff(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=
     if TYPE_CHECKING:
         base: Duration = ALIAS
         max: Duration = ALIAS
+
+    @classmethod
+    def _check_written(cls, written: Mapping[str, Any], fields: Mapping[str, Any]) -> None:
+        """Refuse a `base` without a unit that the maximum would cut off: it was meant in ms."""
+        base, max_ms = written.get("base"), fields.get("max_ms", cls().max_ms)
+        if isinstance(base, int | float) and isinstance(max_ms, int) and base * 1000 > max_ms:
+            detail = f"base {base} is in seconds, and above the maximum of {max_ms / 1000:g}"
+            raise Misuse(f"{detail}; write {base}ms, or raise max", ErrorCode.INVALID_OPTION)
 
 
 def wait_ms(backoff: Backoff, attempt: int, draw: Callable[[], float]) -> int:

@@ -59,6 +59,9 @@ class _Common:
         """The current time in the kit."""
         return self._world.timer.now_unix_ms()
 
+    def _schedules(self, client: LocalClient, places: Places, timer: Timer) -> ScheduleStore:
+        return ScheduleStore(client, places, timer, self._world.app)
+
     def _pipelines(self, client: LocalClient, places: Places, timer: Timer) -> PipelineStore:
         app = self._world.app
         return PipelineStore(client, places, timer, app.before_start, app.codecs)
@@ -187,7 +190,7 @@ class Kit(_Common):
     @property
     def schedules(self) -> "blocking.ScheduleStore":
         """A blocking ScheduleStore."""
-        return cast("blocking.ScheduleStore", self._face(ScheduleStore))
+        return cast("blocking.ScheduleStore", self._face(self._schedules))
 
     @property
     def pipelines(self) -> "blocking.PipelineStore":
@@ -292,7 +295,7 @@ class AsyncKit(_Common):
     @property
     def schedules(self) -> ScheduleStore:
         """The schedules."""
-        return _made(ScheduleStore, self._world)
+        return _made(self._schedules, self._world)
 
     @property
     def pipelines(self) -> PipelineStore:

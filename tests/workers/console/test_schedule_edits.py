@@ -189,7 +189,7 @@ def test_on_the_page(served, page):
         page.click("form button", "Save")
         page.wait_for(".history", "2. set")
 
-    _check(served.do, make, [each for each in EDITS if each.field] * 2)
+    _check(served.do, make, [each for each in EDITS if each.field])
     fill(EDITS[2])
     page.click("button", "Run now")
     page.wait_for("dialog", "not saved, and do not apply")

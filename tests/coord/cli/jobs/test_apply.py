@@ -147,6 +147,7 @@ def test_a_file_means_the_same_however_it_is_saved(coord, saved):
         ("15m", "15 months", "write a duration"),
         ("max_attempts: 2", "max_attempts: 0", "max_attempts"),
         ("max_attempts: 2", "backoff: {bsae: 60}", "unknown field `bsae`"),
+        ("max_attempts: 2", "backoff: {base: 60000}", "base 60000 is in seconds"),
         ("type: signal", "type: sign", "Invalid value 'sign'"),
         ("rate: 100", "rate: -1", "rate"),
         ("limits:", "limit:", "unknown field `limit`"),
@@ -216,3 +217,15 @@ def test_all_commands_use_the_space_of_the_application(coord, monkeypatch):
 def test_an_empty_file_does_not_mean_no_arguments(coord):
     Path("args.toml").touch()
     assert "args.toml is empty" in coord("job", "submit", "push", "--json", "@args.toml", code=2)
+
+
+@pytest.mark.parametrize(
+    ("job", "cause"), [("backoff: {base: 60000}", "base 60000"), ("args: {text: 10115}", "'text'")]
+)
+def test_a_faulty_job_keeps_its_pipeline_from_starting(coord, job, cause):
+    head = "name: n\ndescription: nightly\nx-shared: {}\nstages:\n- name: s\n  jobs:\n"
+    Path("n.yaml").write_text(f"{head}  - name: push\n    {job}\n---\n")
+    told = coord("pipeline", "start", "n.yaml", "-A", "applied", code=2)
+    assert cause in told
+    assert "(line 8)" in told
+    assert not coord.stored("coord/")
