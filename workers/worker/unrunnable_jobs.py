@@ -316,7 +316,8 @@ class LeftJobs:
         reads = [ops.get(key) for key in held.values()]
         steps: list[TxnOp] = [ops.claim(place + item, key, lease) for item, key in held.items()]
         # A new steward may have written an entry again, which this worker could not claim twice.
-        steps += [ops.delete(self._at.left(wanted.kind) + item) for item in held]
+        left = self._at.left(wanted.kind)
+        steps += [ops.delete(left + item) for item in held]
         missed = []
         self._expected.update(held.values())
         try:
