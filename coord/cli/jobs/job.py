@@ -14,12 +14,13 @@ from coord.cli.jobs.job_submit import submit
 from coord.cli.jobs.job_wait import wait
 from coord.cli.jobs.redrawing import shown, watch_option
 from coord.cli.output import Format, print_json, print_table, write_out
+from coord.errors import Refused
 from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.durable import mark_of
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import first_jobs
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import Found, find_surely
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
 from coord.workers.views.flow_text import journal_json, journal_lines
@@ -224,6 +225,34 @@ async def retry(store: JobStore, form: Format, job_ids: Sequence[JobId]) -> None
         await store.replay(job_id)
         found = await store.find(job_id)
         _print_state(job_id, found.state if found else State.READY, form)
+
+
+@job.command(name="delete")
+@click.argument("job_ids", type=JOB_ID, nargs=-1, required=True, metavar="ID...")
+@YES
+@write_out()
+@with_job_store
+async def delete(store: JobStore, form: Format, job_ids: Sequence[JobId], yes: bool) -> None:
+    """Delete dead jobs for good; the jobs behind them in an order key go on.
+
+    If one of them is not dead, none is deleted. For a job that has not ended see
+    `coord job cancel`, and for all jobs of a state `coord queue purge`.
+
+    \b
+    Example:
+        coord job delete mail:5000000000000012a0000 --yes
+    """
+    wanted = list(dict.fromkeys(job_ids))
+    for job_id in wanted:
+        if (state := (await find_surely(store.site, job_id)).state) is not State.DEAD:
+            raise Refused(f"job {job_id} is {state.label}; only dead jobs can be deleted")
+    confirm(f"delete {len(wanted)} dead job{'s' if len(wanted) > 1 else ''}", yes)
+    for job_id in wanted:
+        await store.delete(job_id, only_dead=True)
+        if form is Format.JSON:
+            print_json({"id": str(job_id), "deleted": True})
+        else:
+            click.echo(f"{job_id} deleted")
 
 
 def _print_jobs(jobs: Sequence[Found], form: Format, *, ids: bool) -> None:

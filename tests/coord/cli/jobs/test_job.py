@@ -195,7 +195,7 @@ def test_a_running_job_shows_its_worker_and_how_far_it_is(coord_command: Any) ->
     asyncio.run(look())
 
 
-@pytest.mark.parametrize("command", ["show", "cancel", "retry", "logs", "wait"])
+@pytest.mark.parametrize("command", ["show", "cancel", "retry", "delete", "logs", "wait"])
 def test_a_job_that_is_not_there_is_not_done_and_no_id_is_misuse(
     coord_command: Any, command: str
 ) -> None:
@@ -272,6 +272,17 @@ def test_a_dead_job_is_shown_with_its_cause_and_can_be_tried_again(coord_command
     assert "ValueError: bad" in coord_command("job", "show", str(job_id)).stdout
     again = coord_command("job", "retry", str(job_id))
     assert again.stdout == f"{job_id} ready\n"
+
+
+def test_only_dead_jobs_are_deleted_and_only_after_a_confirmation(coord_command: Any) -> None:
+    dead = str(submitted(coord_command, "send", "--queue", "mail"))
+    asyncio.run(buried(coord_command))
+    ready = str(submitted(coord_command, "send", "--queue", "mail"))
+    mixed = coord_command("job", "delete", dead, ready, "--yes")
+    assert (mixed.exit_code, "is ready; only dead jobs" in mixed.stderr) == (1, True)
+    assert coord_command("job", "delete", dead).exit_code == 2
+    assert coord_command("job", "delete", dead, dead, "--yes").stdout == f"{dead} deleted\n"
+    assert coord_command("job", "list", "--ids").stdout.split() == [ready]
 
 
 def test_what_attempts_logged_and_why_they_failed_can_be_read(coord_command: Any) -> None:
