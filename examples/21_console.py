@@ -4,6 +4,7 @@ import asyncio
 import sys
 import time
 from asyncio.subprocess import DEVNULL
+from datetime import timedelta
 from pathlib import Path
 
 from coord import aio
@@ -51,7 +52,9 @@ async def edit(schedules: ScheduleStore, jobs: JobStore) -> None:
     firings = schedules.new_firings("greeting")
     fired = asyncio.ensure_future(anext(firings))
     pushed_s = time.monotonic()
-    await schedules.set(greeting(Every(200), "bob"), by="bob", why="too early")
+    await schedules.set(
+        greeting(Every(timedelta(milliseconds=200)), "bob"), by="bob", why="too early"
+    )
     job_id = (await fired).job_id
     print("fired within a second:", time.monotonic() - pushed_s < 1)
     ending = await jobs.wait(job_id)

@@ -3,7 +3,7 @@
 import builtins
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import Any
+from typing import Any, Literal
 
 from coord.aliases import Duration
 from coord.client.blocking import Client
@@ -14,6 +14,7 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.store import FlowView
 from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.gate import Gate, GateEvent, GateState
+from coord.workers.jobs import signals
 from coord.workers.jobs.activity import Activity, Source
 from coord.workers.jobs.job import Ending, Job, JobId
 from coord.workers.jobs.keys import Places
@@ -65,6 +66,10 @@ class FlowStore:
         """Forget the records from a step on, and let the job continue there."""
     def answer(self, job_id: JobId | str, step: str, value: object, *, by: str = ...) -> str:
         """Set the result of a step or a wait, and let the job continue."""
+    def resolve(
+        self, job_id: JobId | str, choice: Literal["same", "new"], *, by: str = ...
+    ) -> None:
+        """Decide about the call at which a job is suspended, and let the job continue."""
 
 class GateStore:
     """The gates of one space, accessed through one client."""
@@ -103,7 +108,13 @@ class GateStore:
 class JobStore:
     """The jobs of one space, accessed through one client."""
     def __init__(
-        self, client: Client | Face, /, places: Places | None = ..., timer: Timer | None = ...
+        self,
+        client: Client | Face,
+        /,
+        places: Places | None = ...,
+        timer: Timer | None = ...,
+        *,
+        seal: signals.Seal | None = ...,
     ) -> None: ...
     @property
     def site(self) -> Site: ...
@@ -146,8 +157,26 @@ class JobStore:
         """Cancel a job: at once if it waits, by a stored request to its worker if it runs."""
     def wake(self, job_id: JobId | str, *, by: str = ...) -> State:
         """Let a job that waits for a time go on now. If it runs, its next snooze ends at once."""
-    def signal(self, job_id: JobId | str, name: str, value: object = ..., *, by: str = ...) -> None:
+    def signal(
+        self,
+        job_id: JobId | str,
+        name: str,
+        value: object = ...,
+        *,
+        by: str = ...,
+        idempotency_key: str | None = ...,
+    ) -> None:
         """Send a signal to a durable function, for its next `wait` of this name."""
+    def signal_or_start(
+        self,
+        new: NewJob,
+        name: str,
+        value: object = ...,
+        *,
+        by: str = ...,
+        idempotency_key: str | None = ...,
+    ) -> JobId:
+        """Signal the durable function with the unique key of `new`; without one, enqueue that too."""
     def replay(self, job_id: JobId | str, *, by: str = ...) -> None:
         """Return a dead job to its old place in the queue, with its attempts counted from 0."""
     def list(self, queue: str, state: State, limit: int = ..., after: str = ...) -> Page:
