@@ -86,9 +86,10 @@ class Collect(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class CancelChildren(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """Cancel the children that have not ended."""
+    """Cancel the children that have not ended, except some; return those that need time."""
 
     reason: str
+    spared: tuple[str, ...] = ()
 
 
 class Limit(msgspec.Struct, frozen=True, array_like=True, tag=7):

@@ -54,6 +54,7 @@ from coord.workers.jobs.job import encode_ending as encode_whole
 from coord.workers.jobs.lookup import Found, find_all
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.run_info import inherit_run
+from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.steward.bulk_reads import read_keys
 
@@ -511,23 +512,32 @@ class Recorder:
         return list(endings.items())
 
     async def _cancel_children(self, keys: FlowKeys, request: CancelChildren) -> Answer:
+        stopping: list[tuple[str, bytes]] = []
+
         async def cancel(job: JobId) -> None:
             with suppress(UnknownJob):
-                await self._store.cancel(job, request.reason)
+                if await self._store.cancel(job, request.reason) is State.HELD:
+                    stopping.append((str(job), b""))
 
-        start, end, more = keys.children, ops.prefix_end(keys.children), True
-        while more:
-            page = await ask(
-                self._client, ops.get(start, range_end=end, limit=JOBS_AT_ONCE, keys_only=True)
-            )
-            names = [kv.key.decode().rpartition("/") for kv in page.kvs]
-            jobs = [JobId.parse(job) for place, _, job in names if place.endswith("/open")]
-            for error in filter(
-                None, await asyncio.gather(*map(cancel, jobs), return_exceptions=True)
-            ):
+        jobs = await self._open_children(keys) - set(request.spared)
+        # The newest go first, or each end would let the next child of a fan-out start.
+        newest = sorted(jobs, key=lambda job: job.item[1:], reverse=True)
+        for first in range(0, len(newest), JOBS_AT_ONCE):
+            some = map(cancel, newest[first : first + JOBS_AT_ONCE])
+            for error in filter(None, await asyncio.gather(*some, return_exceptions=True)):
                 raise error
-            start, more = ops.key_after(page.kvs[-1].key) if page.kvs else end, page.more
-        return Answer(0)
+        return Answer(0, tuple(stopping))
+
+    async def _open_children(self, keys: FlowKeys) -> set[JobId]:
+        jobs: set[JobId] = set()
+        start, end = keys.children, ops.prefix_end(keys.children)
+        while start:
+            read = ops.get(start, range_end=end, limit=PAGE_KEYS, keys_only=True)
+            page = await ask(self._client, read)
+            names = [kv.key.decode().rpartition("/") for kv in page.kvs]
+            jobs.update(JobId.parse(job) for place, _, job in names if place.endswith("/open"))
+            start = ops.key_after(page.kvs[-1].key) if page.more else b""
+        return jobs
 
 
 async def _retried(request: Callable[[], Awaitable[T]]) -> T:
@@ -556,7 +566,8 @@ def _operation(keys: FlowKeys, change: Change) -> TxnOp:
         case Edit.TAKE_SIGNAL:
             return ops.delete(keys.signals + name)
         case Edit.FORGET_CHILDREN:
-            return ops.delete(keys.children + name + b"/" * bool(name), prefix=True)
+            # Those that have not ended stay known, for a cancellation.
+            return ops.delete(keys.children + (name and name + b"/ended/"), prefix=True)
 
 
 def _beside_ending(conduct: Conduct, claimed: bytes) -> list[TxnOp] | None:

@@ -1,5 +1,6 @@
 """Child jobs: enqueuing them once, waiting for them, and stopping them."""
 
+from asyncio import CancelledError
 from collections.abc import Collection, Iterable, Sequence
 
 from msgspec.structs import replace
@@ -32,6 +33,7 @@ from coord.workers.flows.replay.effects import (
     Race,
     Wait,
 )
+from coord.workers.flows.replay.failures import leaves
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import (
     decode_value,
@@ -40,7 +42,7 @@ from coord.workers.flows.steps import (
 from coord.workers.jobs.durable import (
     NOTES,
 )
-from coord.workers.jobs.encoded import described_args
+from coord.workers.jobs.encoded import described_args, is_marked
 from coord.workers.jobs.job import (
     Ending,
     JobId,
@@ -53,6 +55,7 @@ from coord.workers.jobs.order import order_limit
 
 CHILDREN_AT_ONCE = 1_000  # per record of their ids, and per request for their endings
 CHILDREN_BYTES_MAX = 32 * 1024 * 1024  # in one message
+_WORK = (Kind.STEP, Kind.SLEEP, Kind.SIGNAL, Kind.RESULT, Kind.FIRST, Kind.POSITION)
 
 
 class Children:
@@ -66,6 +69,8 @@ class Children:
         """The children with the order key of this job, which it must not wait for."""
         self._endings: dict[str, str] = {}
         """For each job that has ended, the name of its record."""
+        self._after_cancel: set[str] = set()
+        """The enqueues that were made after Cancelled was raised."""
 
     def restore(self) -> None:
         """Index the endings in the journal, once that is loaded."""
@@ -87,10 +92,31 @@ class Children:
         return beside
 
     def stop(self, undoing: Record) -> Effects[None]:
-        """Cancel the children of a function that is about to be undone."""
-        if undoing.status is Status.CANCELLED:
-            yield FLUSH
-            yield CancelChildren(f"its parent {self._run.link.id} was cancelled")
+        """Cancel the children of a function that is about to be undone, and wait for their ends."""
+        how = "was cancelled" if undoing.status is Status.CANCELLED else "has failed"
+        request = CancelChildren(f"its parent {self._run.link.id} {how}", self._spared(undoing))
+        yield FLUSH
+        while stopping := (yield request).found:
+            yield Wait(jobs=(tuple(job for job, _ in stopping),))
+
+    def _spared(self, undoing: Record) -> tuple[str, ...]:
+        """Return the children that react to the failure, such as a mail to the customer."""
+        run, records = self._run, self._run.journal.records
+        causes = _contexts(run.error)
+        calls = self._after_cancel | {
+            call.name
+            for handled, call in run.cleanups
+            if id(handled) in causes or isinstance(handled, CancelledError)
+        }
+        if undoing.status is not Status.CANCELLED:  # those directly before a `raise`
+            last = max((each.order for each in records.values() if each.kind in _WORK), default=0)
+            calls.update(name for name, each in records.items() if each.order > last)
+        return tuple(
+            job
+            for name, each in records.items()
+            if name in calls and each.kind is Kind.ENQUEUE and each.status is Status.DONE
+            for job in decode_value(each.value)
+        )
 
     @staticmethod
     def _family(name: str) -> str:
@@ -102,13 +128,22 @@ class Children:
         ids: list[JobId] = []
         for first in range(0, len(jobs), CHILDREN_AT_ONCE):
             some = jobs[first : first + CHILDREN_AT_ONCE]
-            arguments = [(new.job.name, described_args(new.job.args)) for new in some]
-            call = self._run.call(strand, Kind.ENQUEUE, f"@enqueue.{some[0].job.name}", arguments)
-            ids += yield from self._enqueue(call, some)
+            ids += yield from self._enqueue(self._call(strand, some), some)
         if own := order_limit(self._run.link.job):
             made = zip(ids, jobs, strict=True)
             self._behind.update(job_id for job_id, new in made if order_limit(new.job) == own)
         return ids
+
+    def _call(self, strand: Strand, jobs: Sequence[NewJob]) -> Call:
+        """Identify an enqueue by its plain arguments; encrypted ones differ at each replay."""
+        run, codecs = self._run, self._run.declared.codecs
+        described = [(new.job.name, described_args(new.job.args)) for new in jobs]
+        call = run.identify(Kind.ENQUEUE, f"@enqueue.{jobs[0].job.name}", described)
+        if codecs and any(is_marked(new.job.args) for new in jobs):
+            plain = [(new.job.name, codecs.decode_args(new.job.name, new.job.args)) for new in jobs]
+            call.former_digests += (call.digest,)  # as version 0.3.0 has recorded it
+            call.digest = run.digester.digest(plain)
+        return run.match(strand, call)
 
     def _enqueue(self, call: Call, jobs: Sequence[NewJob]) -> Effects[list[JobId]]:
         family = self._family(call.name)
@@ -118,6 +153,9 @@ class Children:
             if sum(len(child.value) for child in children) > CHILDREN_BYTES_MAX:
                 most = f"{CHILDREN_BYTES_MAX >> 20} MiB"
                 raise misuse(f"{call}: these jobs take more than {most}; enqueue fewer at once")
+            # The notes of its children go by its name, which no other call may get after a crash.
+            yield from self._run.begin(call, is_lazy=True)
+            record = self._run.pending(call, record, 0)
             yield from self._run.begin(call)
             answer: Answer = yield Enqueue(call.name, family, children)
             noted = Change(Edit.DELETE_PREFIX, f"{NOTES}{call.name}/")
@@ -139,6 +177,8 @@ class Children:
             problem = f"{call} has {len(jobs)} jobs, and its record {len(found)}"
             self._run.suspend_for_fix(call.line, f"{problem}. Deploy a fix, or use `{redo}`")
             raise Suspended
+        if self._run.was_cancelled:
+            self._after_cancel.add(call.name)
         self._families.update(dict.fromkeys(found, self._family(call.name)))
         return [JobId(*job.split(":")) for job in found]
 
@@ -221,6 +261,17 @@ class Children:
         if not is_done(stored):
             self._run.errors[job] = job, (*self._run.errors.get(job, (job, (name,)))[1], call.name)
         return decode_ending(stored) or (NotKept.of(job) if stored == NOT_KEPT else UnknownJob(job))
+
+
+def _contexts(error: BaseException | None) -> set[int]:
+    """Return the ids of an exception, and of all that were being handled when it was raised."""
+    found: set[int] = set()
+    for each in (error, *leaves(error)) if error else ():
+        context: BaseException | None = each
+        while context is not None and id(context) not in found:
+            found.add(id(context))
+            context = context.__context__
+    return found
 
 
 def _record_of(stored: bytes) -> Record:
