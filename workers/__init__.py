@@ -39,6 +39,8 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.flows.async_flow": "AsyncFlow",
         "coord.workers.flows.errors": "Cancelled NotMendable StepFailed",
         "coord.workers.flows.flow": "Flow",
+        "coord.workers.flows.history": "HistoryEntry",
+        "coord.workers.flows.replay.first": "OnSignal Winner",
         "coord.workers.flows.store": "FlowStore FlowView",
         "coord.workers.gates.conditions": (
             "AllOf AnyOf Drained Ended JobThere PipelineDone QueueSize RunTime Signal Size Time "
@@ -52,6 +54,7 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.jobs.options": "Unique",
         "coord.workers.jobs.events": "EventType LifecycleEvent",
         "coord.workers.jobs.order": "Order",
+        "coord.workers.jobs.published": "StreamItem",
         "coord.workers.jobs.run_info": "RunInfo",
         "coord.workers.jobs.states": "State",
         "coord.workers.jobs.store": "JobStore",

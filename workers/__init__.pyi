@@ -51,6 +51,9 @@ from coord.workers.flows.errors import Cancelled as Cancelled
 from coord.workers.flows.errors import NotMendable as NotMendable
 from coord.workers.flows.errors import StepFailed as StepFailed
 from coord.workers.flows.flow import Flow as Flow
+from coord.workers.flows.history import HistoryEntry as HistoryEntry
+from coord.workers.flows.replay.first import OnSignal as OnSignal
+from coord.workers.flows.replay.first import Winner as Winner
 from coord.workers.flows.store import FlowStore as FlowStore
 from coord.workers.flows.store import FlowView as FlowView
 from coord.workers.gates.conditions import AllOf as AllOf
@@ -80,6 +83,7 @@ from coord.workers.jobs.new_job import NewJob as NewJob
 from coord.workers.jobs.new_job import WhenTaken as WhenTaken
 from coord.workers.jobs.options import Unique as Unique
 from coord.workers.jobs.order import Order as Order
+from coord.workers.jobs.published import StreamItem as StreamItem
 from coord.workers.jobs.run_info import RunInfo as RunInfo
 from coord.workers.jobs.states import State as State
 from coord.workers.jobs.store import JobStore as JobStore

@@ -11,6 +11,7 @@ from coord.recipes.face import Face as Face
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.catalog import Application
 from coord.workers.codecs.chain import Codecs
+from coord.workers.flows.history import HistoryEntry
 from coord.workers.flows.store import FlowView
 from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.gate import Gate, GateEvent, GateState
@@ -52,16 +53,23 @@ class ActivityLog:
 class FlowStore:
     """The durable jobs of one space. To signal, wake and cancel them, see JobStore."""
     def __init__(
-        self, client: Client | Face, /, places: Places | None = ..., timer: Timer | None = ...
+        self,
+        client: Client | Face,
+        /,
+        places: Places | None = ...,
+        timer: Timer | None = ...,
+        codecs: Codecs | None = ...,
     ) -> None: ...
     @property
     def activity(self) -> ActivityLog: ...
     def view(self, job_id: JobId | str) -> FlowView:
-        """Return the journal of a job; it is empty if the job is not durable, or has ended well."""
+        """Return the journal of a job, which is kept as long as its ending; empty if it has none."""
+    def history(self, job_id: JobId | str) -> list[HistoryEntry]:
+        """Return the calls of a job, in the order of their last change; a loop forgets old rounds."""
     def saved(self, job_id: JobId | str, kind: Any = ...) -> Any:
         """Return the position that a job has last saved; None if it has none, or has ended."""
     def ids(self, limit: int) -> Iterator[JobId]:
-        """Iterate over up to `limit` jobs that have a journal."""
+        """Iterate over up to `limit` jobs that have a journal, and have not finished."""
     def redo(self, job_id: JobId | str, step: str, *, by: str = ...) -> int:
         """Forget the records from a step on, and let the job continue there."""
     def answer(self, job_id: JobId | str, step: str, value: object, *, by: str = ...) -> str:

@@ -188,6 +188,10 @@ class Signature:
             given = dict(zip(self._usual, args, strict=True))
         else:
             given = self._by_name(args, kwargs)
+        return self.bind_some(given)
+
+    def bind_some(self, given: Mapping[str, object]) -> dict[str, object]:
+        """Like `bind`, for named arguments of which any may be missing."""
         plain = {each: self._plain(each, value) for each, value in given.items()}
         for each, value in plain.items():
             self._real(each, value)

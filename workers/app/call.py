@@ -52,7 +52,7 @@ def new_job(
         created_unix_ms=now_unix_ms,
         due_unix_ms=_due(options, now_unix_ms),
         expires_unix_ms=_after(now_unix_ms, options.expires_after_ms),
-        unique=_unique_hash(name, options.queue, unique, args, codecs) if unique else "",
+        unique=unique_hash(name, options.queue, unique, args, codecs) if unique else "",
         unique_until_unix_ms=_after(now_unix_ms, unique.window_ms) if unique else 0,
         limits=limit_names(name, with_order(options.limits, options.order), args),
         skip_if_dead=skips_dead(options.order),
@@ -77,9 +77,10 @@ def _after(now_unix_ms: int, span_ms: int) -> int:
     return now_unix_ms + span_ms if span_ms else 0
 
 
-def _unique_hash(
+def unique_hash(
     name: str, queue: str, unique: Unique, args: dict[str, object], codecs: Codecs | None
 ) -> str:
+    """Return the hash under which the unique key of a call is stored."""
     if callable(unique.key):
         key = str(unique.key(**args)).encode(errors="surrogatepass")
     elif unique.key == ARGS:

@@ -402,6 +402,13 @@ class Declaration:
     module: str = ""
 
 
+def refuse_in_body(what: str) -> None:
+    """Raise Misuse if the body of a durable function is calling."""
+    if body_here.get() is not None:
+        detail = f"each replay would repeat {what}; do it in a step"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
 class DurableContext(Context):
     """What an application needs of the context of a durable function; see `coord.workers.flows`.
 

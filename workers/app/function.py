@@ -2,7 +2,7 @@
 
 import functools
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from types import CodeType
 from typing import (
     TYPE_CHECKING,
@@ -20,13 +20,17 @@ from attrs import frozen
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature, signature_of
-from coord.workers.app.call import Call
+from coord.workers.app.call import Call, unique_hash
+from coord.workers.app.context import refuse_in_body
 from coord.workers.app.handle import AsyncJobHandle, JobHandle
 from coord.workers.codecs.chain import Codecs
+from coord.workers.jobs.bad_arguments import BadArguments
+from coord.workers.jobs.business_keys import find_by_key
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.option_types import OptionChanges
-from coord.workers.jobs.options import JobOptions
+from coord.workers.jobs.options import ARGS, JobOptions
+from coord.workers.jobs.store import JobStore
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -45,6 +49,14 @@ class Enqueuing(Protocol):
 
     async def enqueue_async(self, call: Call[R]) -> AsyncJobHandle[R]:
         """Enqueue a call."""
+        ...
+
+    async def store(self) -> JobStore:
+        """Return the job store for the running event loop."""
+        ...
+
+    def wait(self, work: Coroutine[Any, Any, R]) -> R:
+        """Run a coroutine, blocking."""
         ...
 
 
@@ -116,6 +128,41 @@ class JobType(Generic[P, R]):
                 policy "keep".
         """
         return await self._app.enqueue_async(self.call(*args, **kwargs))
+
+    def find(self, /, **arguments: object) -> JobHandle[R] | None:
+        """Return the job with a business key, blocking; see `find_async`."""
+        refuse_in_body("find")
+        handle = self._app.wait(self.find_async(**arguments))
+        return handle and JobHandle(self._app.wait, handle)
+
+    async def find_async(self, /, **arguments: object) -> AsyncJobHandle[R] | None:
+        """Return the job that has a unique key, else the newest durable one that had it, or None.
+
+        Args:
+            arguments: those that the unique key is made of, such as `order=17` for "{order}".
+
+        Raises:
+            BadArguments: the key needs other arguments.
+            Misuse: the function has no unique key, or the body of a durable function is calling.
+        """
+        refuse_in_body("find")
+        options, codecs = self.default_options, self._app.codecs
+        if options.unique is None:
+            detail = f"job {self.name} has no unique key; declare one: Unique(key='{{order}}')"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        try:
+            is_whole = options.unique.key == ARGS
+            args = (
+                self.signature.bind((), arguments)
+                if is_whole
+                else self.signature.bind_some(arguments)
+            )
+            unique = unique_hash(self.name, options.queue, options.unique, args, codecs)
+        except TypeError as error:
+            raise BadArguments(f"{self.name}: its unique key cannot be made: {error}") from error
+        store = await self._app.store()
+        found = await find_by_key(store.site, unique)
+        return found and AsyncJobHandle(store, found.id, self.signature.returns, codecs=codecs)
 
 
 if TYPE_CHECKING:

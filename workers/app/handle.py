@@ -1,8 +1,16 @@
 """Handles of jobs: their state and result, of one or of many, and cancelling them."""
 
 import sys
-from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Generator,
+    Iterator,
+    Sequence,
+)
+from contextlib import aclosing, contextmanager
 from datetime import timedelta
 from functools import partial
 from typing import Any, Generic, TypeVar, cast
@@ -12,17 +20,25 @@ from attrs import frozen
 
 from coord.aliases import Duration, to_seconds
 from coord.client.event_loop import refuse_to_stop_loop
-from coord.errors import CoordError, ErrorCode, Misuse
+from coord.errors import CoordError, ErrorCode, Misuse, Refused
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import only
 from coord.recipes.progress import Progress
 from coord.workers.app.arguments import from_plain, to_plain
-from coord.workers.app.context import body_here, report_wait
+from coord.workers.app.context import body_here, refuse_in_body, report_wait
 from coord.workers.app.timeouts import explain_timeout
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
+from coord.workers.codecs.sealing import unseal_async
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
 from coord.workers.jobs.job import Ending, JobId
 from coord.workers.jobs.lookup import Found, find, find_surely
+from coord.workers.jobs.published import (
+    DEFAULT_STREAM,
+    StreamItem,
+    follow_state,
+    follow_stream,
+    read_state,
+)
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.waits import Told, time_limit
@@ -112,19 +128,78 @@ class AsyncJobHandle(Generic[R]):
             )
         return await (await self._reached()).cancel(self.id, reason, now=now)
 
-    async def signal(self, name: str, value: object = None, *, by: str = "") -> None:
+    async def signal(
+        self, name: str, value: object = None, *, by: str = "", idempotency_key: str | None = None
+    ) -> None:
         """Send a signal to a durable function; see `JobStore.signal`.
 
         Raises:
             Misuse: also in the body of a durable function, where each replay would send it again.
         """
-        _refuse_in_a_body()
-        try:
-            plain = to_plain(value)
-        except (TypeError, ValueError, OverflowError, RecursionError) as error:
-            detail = f"signal {name} cannot be kept: {error}"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
-        await (await self._reached()).signal(self.id, name, plain, by=by)
+        refuse_in_body("this signal")
+        store, plain = await self._reached(), plain_signal(name, value)
+        await store.signal(self.id, name, plain, by=by, idempotency_key=idempotency_key)
+
+    async def get_state(self, name: str, kind: Any = Any, *, default: object = None) -> Any:
+        """Return what a durable function has published with `flow.set_state`, or else `default`.
+
+        Raises:
+            UnknownJob: the job is unknown, or no longer known.
+            Misuse: the value is not of the type `kind`, or the body of a function is calling.
+            Undecodable, StorageUnavailable: the codecs cannot read it.
+        """
+        refuse_in_body("get_state")
+        stored = await read_state(await self._reached(), self.id, name)
+        return default if stored is None else await self._published(name, stored, kind)
+
+    async def wait_for_state(
+        self, name: str, kind: Any = Any, *, until: object = ..., timeout: Duration | None = None
+    ) -> Any:
+        """Wait until a state is set, or has a certain value, and return it as `get_state` does.
+
+        Args:
+            name: the name of the state.
+            kind: its type.
+            until: the value, or a function that tells whether a value is the awaited one. Values
+                that were replaced before this call are not seen.
+            timeout: the longest wait; None for no limit.
+
+        Raises:
+            TimeoutError: the time is up.
+            JobFailed: the job has ended without such a value, and has not succeeded.
+            Refused: it has succeeded without such a value.
+        """
+        refuse_in_body("wait_for_state")
+        values, last = follow_state(await self._reached(), self.id, name), "not set"
+        late = f"state {name!r} of job {self.id} is not as awaited"
+        async with time_limit(to_seconds("timeout", timeout, None), late), aclosing(values):
+            async for stored in values:
+                value = await self._published(name, stored, kind)
+                if until is ... or (until(value) if callable(until) else value == until):
+                    return value
+                last = f"{value!r:.100}"
+        raise Refused(f"job {self.id} is done, and its state {name!r} is {last}")
+
+    async def stream(
+        self, name: str = DEFAULT_STREAM, kind: Any = Any, *, offset: int = 0
+    ) -> AsyncGenerator[StreamItem[Any], None]:
+        """Yield what the steps of a durable function emit, in order, until the job has ended.
+
+        Args:
+            name: the name of the stream.
+            kind: the type of its values.
+            offset: the first item; to resume, one more than that of the last item seen.
+
+        Raises:
+            JobFailed: after the last item, if the job has not succeeded.
+            UnknownJob, Misuse, Undecodable, StorageUnavailable: as for `get_state`.
+        """
+        refuse_in_body("stream")
+        async with aclosing(follow_stream(await self._reached(), self.id, name, offset)) as batches:
+            async for items in batches:
+                for item in items:
+                    value = await self._published(name, item.value, kind)
+                    yield StreamItem(value, item.offset, item.step, item.index)
 
     async def progress(self) -> Progress | None:
         """Return the last progress report of a job that runs or snoozes; None if there is none."""
@@ -139,6 +214,13 @@ class AsyncJobHandle(Generic[R]):
         except UNREADABLE:
             return None
 
+    async def _published(self, name: str, stored: bytes, kind: Any) -> Any:
+        packed = await unseal_async(self.codecs, stored)
+        try:
+            return from_plain(msgspec.msgpack.decode(packed), kind)
+        except (msgspec.ValidationError, TypeError) as error:
+            raise Misuse(f"{name} of job {self.id}: {error}", ErrorCode.INVALID_OPTION) from None
+
     async def _reached(self) -> JobStore:
         return await self._store() if callable(self._store) else self._store
 
@@ -151,10 +233,12 @@ def _only(batches: list[list[Told]]) -> Ending:
     return end
 
 
-def _refuse_in_a_body() -> None:
-    if body_here.get() is not None:
-        detail = "each replay would send this signal again; send it in a step"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+def plain_signal(name: str, value: object) -> object:
+    """Return the value of a signal in plain form; raise Misuse if it has none."""
+    try:
+        return to_plain(value)
+    except (TypeError, ValueError, OverflowError, RecursionError) as error:
+        raise Misuse(f"signal {name} cannot be kept: {error}", ErrorCode.INVALID_OPTION) from None
 
 
 class JobHandle(Generic[R]):
@@ -217,10 +301,47 @@ class JobHandle(Generic[R]):
         state: State = self._wait(self._handle.cancel(reason, now=now))
         return state
 
-    def signal(self, name: str, value: object = None, *, by: str = "") -> None:
+    def signal(
+        self, name: str, value: object = None, *, by: str = "", idempotency_key: str | None = None
+    ) -> None:
         """See AsyncJobHandle.signal."""
-        _refuse_in_a_body()
-        self._wait(self._handle.signal(name, value, by=by))
+        refuse_in_body("this signal")
+        self._wait(self._handle.signal(name, value, by=by, idempotency_key=idempotency_key))
+
+    def get_state(self, name: str, kind: Any = Any, *, default: object = None) -> Any:
+        """See AsyncJobHandle.get_state."""
+        refuse_in_body("get_state")
+        return self._wait(self._handle.get_state(name, kind, default=default))
+
+    def wait_for_state(
+        self, name: str, kind: Any = Any, *, until: object = ..., timeout: Duration | None = None
+    ) -> Any:
+        """See AsyncJobHandle.wait_for_state; not while an event loop runs in this thread."""
+        refuse_in_body("wait_for_state")
+        self._refuse_to_stop_loop("wait_for_state")
+        return self._wait(self._handle.wait_for_state(name, kind, until=until, timeout=timeout))
+
+    def stream(
+        self, name: str = DEFAULT_STREAM, kind: Any = Any, *, offset: int = 0
+    ) -> Generator[StreamItem[Any], None, None]:
+        """See AsyncJobHandle.stream; not while an event loop runs in this thread."""
+        refuse_in_body("stream")
+        self._refuse_to_stop_loop("stream")
+        items = self._handle.stream(name, kind, offset=offset)
+
+        async def next_item() -> StreamItem[Any] | None:
+            return await anext(items, None)
+
+        async def close() -> None:
+            await items.aclose()
+
+        try:
+            while item := self._wait(next_item()):
+                yield item
+        except GeneratorExit:  # any other way out has ended `items`
+            if not sys.is_finalizing():
+                self._wait(close())
+            raise
 
     def progress(self) -> Progress | None:
         """See AsyncJobHandle.progress."""

@@ -116,6 +116,12 @@ class Codecs:
 
         return ENCODED.sub(decoded, text)
 
+    def blocks_for(self, text: str) -> bool:
+        """Tell whether decoding a stored text may block."""
+        found = ENCODED.fullmatch(text) if self.blocks else None
+        used = found[1].split() if found else []
+        return any(name in each.decoders for each in self._codecs if each.blocks for name in used)
+
     def fingerprint(self, key: bytes) -> bytes:
         """Return what is hashed in place of a unique key."""
         for each in self._codecs:

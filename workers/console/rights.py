@@ -40,6 +40,7 @@ _ACTIONS: dict[str, Callable[[Places], Iterable[bytes]]] = {
     "jobs/signal": lambda at: (at.signals,),
     "jobs/wake": lambda at: (at.space,),  # a running job is written under its worker's lease
     "jobs/redo": lambda at: (at.flows, at.queues, at.due),
+    "jobs/resolve": lambda at: (at.flows, at.queues, at.due),
     "jobs/answer": lambda at: (at.flows, at.queues, at.due),
     "pipelines": lambda at: (at.pipelines,),
     # An order is written under the worker's lease, which also holds its jobs. The cluster requires

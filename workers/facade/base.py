@@ -40,6 +40,7 @@ from coord.workers.app.plumbing import HidesPlumbing
 from coord.workers.app.running import Runnable
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.codec import Codec
+from coord.workers.codecs.sealing import sealer
 from coord.workers.events.subscription import Subscription
 from coord.workers.facade.body_guard import GuardedStore
 from coord.workers.facade.connections import Connect, Connections
@@ -103,7 +104,9 @@ class AppBase(HidesPlumbing):
         self._endpoints = tuple(endpoints) if isinstance(endpoints, Iterator) else endpoints
         self._read_from = read_from
         self._access = access
-        self._connections = Connections(connect or self._connect, self.places, self.timer)
+        self._connections = Connections(
+            connect or self._connect, self.places, self.timer, sealer(self.codecs)
+        )
         self._own_connections = self._connections
         self._stores: WeakKeyDictionary[JobStore, dict[object, object]] = WeakKeyDictionary()
         self._jobs: dict[str, JobType[..., Any]] = {}

@@ -4,8 +4,7 @@ import functools
 import inspect
 from typing import Any
 
-from coord.errors import ErrorCode, Misuse
-from coord.workers.app.context import body_here
+from coord.workers.app.context import refuse_in_body
 
 READS = frozenset((
     "changes", "counts", "drift", "endings", "every", "explain", "failures", "find", "firings",
@@ -13,13 +12,6 @@ READS = frozenset((
     "queues", "results", "runs", "saved", "show", "spec", "standing", "status", "view", "wait",
 ))  # fmt: skip
 """The methods of stores that change nothing."""
-
-
-def refuse_in_body(what: str) -> None:
-    """Raise Misuse if the body of a durable function is calling."""
-    if body_here.get() is not None:
-        detail = f"each replay would repeat {what}; do it in a step"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION)
 
 
 def changing_methods(store: type) -> list[str]:

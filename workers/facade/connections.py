@@ -31,6 +31,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.app.context import body_here
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
+from coord.workers.jobs.signals import Seal
 from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")
@@ -48,7 +49,10 @@ class _Connected:
 class Connections:
     """The clients of one application in one process."""
 
-    def __init__(self, connect: Connect, places: Places, timer: Timer) -> None:
+    def __init__(
+        self, connect: Connect, places: Places, timer: Timer, seal: Seal | None = None
+    ) -> None:
+        self._seal = seal
         self._connect = connect
         self._places = places
         self._timer = timer
@@ -135,7 +139,8 @@ class Connections:
 
     async def _enter(self) -> _Connected:
         leaving = self._kept_open()
-        return _Connected(JobStore(await anext(leaving), self._places, self._timer), leaving)
+        store = JobStore(await anext(leaving), self._places, self._timer, seal=self._seal)
+        return _Connected(store, leaving)
 
     async def _kept_open(self) -> AsyncGenerator[JobClient, None]:
         """Yield a client. A loop closes its generators when it ends, and so also this client."""

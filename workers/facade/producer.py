@@ -24,13 +24,14 @@ from coord.aliases import Duration, to_seconds
 from coord.client.event_loop import refuse_to_stop_loop
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call, Sending, hooked
-from coord.workers.app.context import DurableContext, body_here
+from coord.workers.app.context import DurableContext, body_here, refuse_in_body
 from coord.workers.app.handle import (
     AsyncJobHandle,
     JobHandle,
     JobResult,
     Reach,
     collected,
+    plain_signal,
     results_of,
 )
 from coord.workers.codecs.chain import unblocking
@@ -92,6 +93,53 @@ class Producer(AppBase):
             return [self._blocking(handle) for handle in children]
         self._warn_in_a_loop("enqueue_many")
         return [self._blocking(handle) for handle in self.wait(self.enqueue_many_async(calls))]
+
+    async def signal_or_start_async(
+        self,
+        call: Call[R],
+        name: str,
+        value: object = None,
+        *,
+        by: str = "",
+        idempotency_key: str | None = None,
+    ) -> AsyncJobHandle[R]:
+        """Signal the durable function with the unique key of a call; without one, enqueue the call.
+
+        See `JobStore.signal_or_start`.
+
+        Raises:
+            Misuse: also if the function is not durable, or the body of one is calling.
+        """
+        refuse_in_body("signal_or_start")
+        if not isinstance(call, Call):
+            detail = f"signal_or_start({call!r:.100}): a call, such as digest.call('ann')"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        if (known := self._runnables.get(call.name)) and not known.version:
+            detail = f"job {call.name} takes no signals: its first parameter is not a Flow"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        sending = Sending([call])
+        with sending.within(self.hooks) as given:
+            store, (new,) = await self.store(), await self.new_jobs_async(given)
+            job_id = await store.signal_or_start(
+                new, name, plain_signal(name, value), by=by, idempotency_key=idempotency_key
+            )
+            sending.ids = [job_id]
+        return self._handle(store, job_id, call)
+
+    def signal_or_start(
+        self,
+        call: Call[R],
+        name: str,
+        value: object = None,
+        *,
+        by: str = "",
+        idempotency_key: str | None = None,
+    ) -> JobHandle[R]:
+        """Signal a durable function or start it, blocking; see `signal_or_start_async`."""
+        refuse_in_body("signal_or_start")
+        self._warn_in_a_loop("signal_or_start")
+        sent = self.signal_or_start_async(call, name, value, by=by, idempotency_key=idempotency_key)
+        return self._blocking(self.wait(sent))
 
     async def results_async(
         self,

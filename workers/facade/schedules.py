@@ -8,8 +8,8 @@ from attrs import evolve
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call, hooked
+from coord.workers.app.context import refuse_in_body
 from coord.workers.app.hooks import Hooks
-from coord.workers.facade.body_guard import refuse_in_body
 from coord.workers.facade.stores import Stores
 from coord.workers.jobs.headers import TRACE_HEADERS
 from coord.workers.pipelines.spec import Pipeline

@@ -16,10 +16,11 @@ from typing import (
 
 from coord.client.event_loop import refuse_to_stop_loop
 from coord.recipes.face import Face, face, wrap
+from coord.workers.app.context import refuse_in_body
 from coord.workers.app.hooks import Hooks
 from coord.workers.app.stages import with_codecs, with_hooks
 from coord.workers.facade.base import AppBase
-from coord.workers.facade.body_guard import changing_methods, refuse_in_body
+from coord.workers.facade.body_guard import changing_methods
 from coord.workers.pipelines.spec import Pipeline
 
 if TYPE_CHECKING:
@@ -39,7 +40,7 @@ class Stores(AppBase):
         """The journals of durable functions, with blocking versions of all methods of FlowStore."""
         from coord.workers.flows.store import FlowStore
 
-        return cast("blocking.FlowStore", self._facing(FlowStore))
+        return cast("blocking.FlowStore", self._facing(FlowStore, self.codecs))
 
     @property
     def schedules(self) -> "blocking.ScheduleStore":

@@ -109,9 +109,11 @@ class _Cleaner:
         jobs = await find_all(self._site, [keys.id for keys in unkept])
         forwards = await self._client.get(self._places.forwards, prefix=True)
         forwarding = set(map(_forwarder, forwards.kvs))
+        # Signals can be shown for as long as the ending, also if the job has never been durable.
         return [
             Move(
-                (keys.unchanged_since(reply.revision), ops.missing(keys.history)), keys.forgetting()
+                (keys.unchanged_since(reply.revision), ops.missing(keys.history)),
+                keys.forgetting(signals=found is None),
             )
             for keys, found in zip(unkept, jobs, strict=True)
             if (found is None or found.state in _FINISHED) and keys.id not in forwarding

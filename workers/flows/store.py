@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Any, Literal
 
 import msgspec
-from attrs import frozen
+from attrs import Factory, field, frozen
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse
@@ -16,7 +16,10 @@ from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import ask
 from coord.recipes.parts.timer import Timer
+from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.sealing import seal
 from coord.workers.flows.errors import NotMendable
+from coord.workers.flows.history import HistoryEntry, entry_of
 from coord.workers.flows.records import (
     POSITIONS,
     RECORDS_MAX,
@@ -29,21 +32,34 @@ from coord.workers.flows.records import (
     encode_record,
     short_name,
 )
+from coord.workers.flows.redo import reopen, rewind_state
 from coord.workers.flows.steps import BadValue, decode_value, encode_value
+from coord.workers.flows.values import Values
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
-from coord.workers.jobs.durable import ACTS, RECORDS, FlowKeys, UserAction, decode_act, mark_of
+from coord.workers.jobs.durable import (
+    ACTS,
+    RECORDS,
+    STATES,
+    FlowKeys,
+    UserAction,
+    decode_act,
+    job_under,
+    mark_of,
+    signal_name,
+)
 from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lookup import Found, find_surely
+from coord.workers.jobs.lookup import Found, find_surely, range_replies
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import Move
 from coord.workers.jobs.wakeup import act, author, resuming
 
-FORGOTTEN_AT_ONCE = 900  # records per transaction
+FORGOTTEN_AT_ONCE = 450  # records per transaction, each of which may rewind a state
+PAGE_KEYS = 5_000
 RECORDS_PAGES = RECORDS_MAX // FORGOTTEN_AT_ONCE + 1
 NAMES_TOLD = 20
 _ANSWERABLE = (Kind.STEP, Kind.UNDO, Kind.SIGNAL, Kind.SLEEP)
@@ -60,6 +76,8 @@ class FlowView:
         signals: how many signals of each name no `wait` has taken yet.
         cancel: the request to cancel it, if there is one.
         size_bytes: the size of its records.
+        state: the values that it has published, as stored.
+        codecs: those of its application, if they are known.
     """
 
     found: Found
@@ -68,6 +86,18 @@ class FlowView:
     signals: dict[str, int]
     cancel: UserAction | None
     size_bytes: int
+    state: dict[str, bytes] = Factory(dict)
+    codecs: Codecs | None = field(default=None, eq=False, repr=False)
+
+    @property
+    def suspension(self) -> Record | None:
+        """The record that says why it waits for a fix; None if it does not."""
+        return self.records.get(SUSPENDED) if self.found.ending is None else None
+
+    @property
+    def choices(self) -> list[str]:
+        """What `FlowStore.resolve` accepts now."""
+        return self.suspension.hint.decode().split() if self.suspension else []
 
     @property
     def version(self) -> int:
@@ -113,15 +143,21 @@ class FlowStore:
     """The durable jobs of one space. To signal, wake and cancel them, see JobStore."""
 
     def __init__(
-        self, client: JobClient, places: Places | None = None, timer: Timer | None = None
+        self,
+        client: JobClient,
+        places: Places | None = None,
+        timer: Timer | None = None,
+        codecs: Codecs | None = None,
     ) -> None:
+        self._codecs = codecs
+        self._values = Values(codecs, "")
         self._jobs = JobStore(client, places, timer)
         self._client = client
         self._places = self._jobs.places
         self.activity: ActivityLog = self._jobs.activity
 
     async def view(self, job_id: JobId | str) -> FlowView:
-        """Return the journal of a job; it is empty if the job is not durable, or has ended well.
+        """Return the journal of a job, which is kept as long as its ending; empty if it has none.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.
@@ -129,7 +165,7 @@ class FlowStore:
         found = await find_surely(self._jobs.site, JobId.parse(job_id))
         keys = FlowKeys(self._places, found.id)
         kvs: dict[bytes, KeyValue] = {}
-        if found.job is not None and found.job.is_durable:
+        if found.job is None or found.job.is_durable:
             kvs, _ = await read_all(self._client, keys.prefix, prefix=True)
         named = {key[len(keys.prefix) :].decode(errors="replace"): kvs[key] for key in sorted(kvs)}
         records = [
@@ -144,10 +180,25 @@ class FlowStore:
             found,
             dict(sorted(records, key=lambda each: each[1].order)),
             tuple(filter(None, acts)),
-            Counter(kv.key.rsplit(b"/", 2)[1].decode(errors="replace") for kv in signals.kvs),
+            Counter(signal_name(kv.key) for kv in signals.kvs),
             decode_act(undo.value) if undo else None,
             sum(len(kv.value) for kv in kvs.values()),
+            {n.removeprefix(STATES): kv.value for n, kv in named.items() if n.startswith(STATES)},
+            self._codecs,
         )
+
+    async def history(self, job_id: JobId | str) -> list[HistoryEntry]:
+        """Return the calls of a job, in the order of their last change; a loop forgets old rounds.
+
+        Raises:
+            UnknownJob: the job is unknown, or no longer known.
+        """
+        view = await self.view(job_id)
+        return [
+            entry_of(view.found.name, name, record, self._codecs)
+            for name, record in view.records.items()
+            if record.kind is not Kind.ENDING
+        ]
 
     async def saved(self, job_id: JobId | str, kind: Any = Any) -> Any:
         """Return the position that a job has last saved; None if it has none, or has ended.
@@ -155,37 +206,47 @@ class FlowStore:
         Raises:
             Misuse: the position is not of the type `kind`.
         """
-        prefix = FlowKeys(self._places, JobId.parse(job_id)).prefix + (RECORDS + POSITIONS).encode()
-        kvs = (await self._client.get(prefix, prefix=True)).kvs
+        keys = FlowKeys(self._places, JobId.parse(job_id))
+        read = ops.get(keys.prefix + (RECORDS + POSITIONS).encode(), prefix=True)
+        reply = await self._client.txn([ops.missing(keys.history)], [read])
+        kvs = [kv for each in range_replies(reply) for kv in each.kvs]
         records = filter(None, (decode_record(kv.value) for kv in kvs))
         last = max(records, key=lambda record: record.order, default=None)
         try:
-            return None if last is None else decode_value(last.value, kind)
+            return (
+                None
+                if last is None
+                else self._values.decode(last.value, kind, b"" if kind is Any else last.types)
+            )
         except BadValue as error:
             raise Misuse(f"the position of {job_id}: {error}", ErrorCode.INVALID_OPTION) from None
 
     async def ids(self, limit: int) -> AsyncIterator[JobId]:
-        """Iterate over up to `limit` jobs that have a journal."""
+        """Iterate over up to `limit` jobs that have a journal, and have not finished."""
         prefix = start = self._places.flows
-        end = ops.prefix_end(prefix)
-        for _ in range(limit):
-            kv = only(
-                await ask(self._client, ops.get(start, range_end=end, limit=1, keys_only=True))
-            )
-            if kv is None:
+        end, histories = ops.prefix_end(prefix), self._places.histories
+        while limit > 0:
+            read = ops.get(start, range_end=end, limit=PAGE_KEYS, keys_only=True)
+            kvs = (await ask(self._client, read)).kvs
+            if not (jobs := sorted({job for kv in kvs if (job := job_under(prefix, kv.key))})):
                 return
-            name = kv.key[len(prefix) :].partition(b"/")[0]
-            start = ops.prefix_end(prefix + name + b"/")
-            yield JobId.parse(name.decode(errors="replace"))
+            first, last = (FlowKeys(self._places, jobs[at]) for at in (0, -1))
+            read = ops.get(first.history, range_end=ops.key_after(last.history), keys_only=True)
+            finished = {job_under(histories, kv.key) for kv in (await ask(self._client, read)).kvs}
+            for job in [job for job in jobs if job not in finished][:limit]:
+                limit -= 1
+                yield job
+            start = ops.prefix_end(last.prefix)
 
     @recorded("job", is_rare=True)
     async def redo(self, job_id: JobId | str, step: str, *, by: str = "") -> int:
         """Forget the records from a step on, and let the job continue there.
 
-        The steps keep their `flow.key`, and nothing is undone.
+        The steps keep their `flow.key`, and nothing is undone. A finished job runs again under its
+        id, and loses its ending.
 
         Args:
-            job_id: a job that waits or is dead.
+            job_id: a job that waits, is dead, or has finished.
             step: the name of the step; without a count, the first of that name.
             by: who does it; by default, the user of the cluster or of this process.
 
@@ -193,7 +254,8 @@ class FlowStore:
             How many records were forgotten.
 
         Raises:
-            NotMendable: the job runs, has ended or is being undone, or it has no such step.
+            NotMendable: the job runs or is undone, or it has no such step; or it has finished, and
+                belongs to a pipeline or another job has its unique key.
             UnknownJob: the job is unknown, or no longer known.
             MaybeDone: the last records may have been forgotten; it can be repeated.
         """
@@ -201,11 +263,12 @@ class FlowStore:
         for _ in range(TRIES_MAX + RECORDS_PAGES):
             view = await self._mendable(job_id)
             if UNDOING in view.records:
-                raise NotMendable(f"the work of job {job_id} is undone; a retry starts it anew")
+                raise NotMendable(f"the work of job {job_id} is undone; it can only start anew")
             names = view.following(step)
             # The latest go first, so that what is left is always a journal that once existed.
             some, prefix = names[-FORGOTTEN_AT_ONCE:], self._records(view)
             changes: list[TxnOp] = [ops.delete(prefix + name.encode()) for name in some]
+            changes += rewind_state(FlowKeys(self._places, view.found.id), view.records, some)
             is_last = len(some) == len(names)
             what = f"redo from {short_name(names[0])}" if is_last else ""
             if await self._change(view, changes, what, by):
@@ -234,20 +297,24 @@ class FlowStore:
             Misuse: the value cannot be kept.
         """
         try:
-            encoded = encode_value(value)
+            packed = encode_value(value)
         except BadValue as error:
             raise Misuse(f"the answer cannot be kept: {error}", ErrorCode.INVALID_OPTION) from None
         for _ in range(TRIES_MAX):
             view = await self._mendable(job_id)
             name = view.find(step, last=True)
             record, short = view.records[name], short_name(name)
+            if view.found.job is None:
+                raise NotMendable(f"job {job_id} is {view.found.state.value}; use redo")
             is_unneeded = record.status is Status.PLANNED and SUSPENDED not in view.records
             if record.kind not in _ANSWERABLE or is_unneeded:
                 raise NotMendable(f"{short} takes no answer; only steps and waits do")
             if UNDOING in view.records and record.kind is not Kind.UNDO:
                 raise NotMendable(f"the work of job {job_id} is undone; a retry starts it anew")
+            # A worker of 0.3.0 may continue its own records, without codecs.
+            stored = seal(self._codecs, packed) if record.occurrence else packed
             answered = msgspec.structs.replace(
-                record, status=Status.DONE, value=encoded, error="", note="", is_fatal=False,
+                record, status=Status.DONE, value=stored, error="", note="", is_fatal=False,
                 by=author(self._jobs.site, by), ended_unix_ms=self._jobs.site.timer.now_unix_ms(),
                 order=record.order if record.is_final else _next_order(view),
             )  # fmt: skip
@@ -295,7 +362,7 @@ class FlowStore:
         view = await self.view(job_id)
         if view.found.state is State.HELD:
             raise NotMendable(f"job {job_id} is running; try again when it waits")
-        if view.found.job is None:
+        if view.found.job is None and not view.records:
             raise NotMendable(f"job {job_id} is {view.found.state.value}, and has no records left")
         return view
 
@@ -303,8 +370,10 @@ class FlowStore:
         """Change the journal of a job that has not moved since; with `what`, it also continues."""
         site, found = self._jobs.site, view.found
         move = Move((ops.modified(found.kv.key, "==", found.kv.mod_revision),), ())
+        # Also without `what`: a job that cannot continue must be refused before any change.
+        resumed = await (reopen if found.job is None else resuming)(site, found)
         if what:
-            move = await resuming(site, found)
+            move = resumed
             changes = [*changes, FlowKeys(self._places, found.id).noting(act(site, what, by))]
         return (await send(site.client, site.places, move.compare, (*changes, *move.ops))).succeeded
 

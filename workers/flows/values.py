@@ -17,6 +17,7 @@ from coord.workers.app.arguments import checkable, to_plain
 from coord.workers.app.context import Retry
 from coord.workers.codecs.chain import OUTPUT, Codecs
 from coord.workers.codecs.codec import StorageUnavailable, Undecodable
+from coord.workers.codecs.sealing import seal, unseal
 from coord.workers.flows.classes import (
     SCALARS,
     classes_in,
@@ -28,7 +29,6 @@ from coord.workers.flows.classes import (
 )
 from coord.workers.flows.errors import StepFailed
 from coord.workers.flows.ordered_sets import with_stable_sets
-from coord.workers.flows.sealing import seal, unseal
 from coord.workers.flows.source import qualified_name
 from coord.workers.flows.steps import BadValue, check_size, decode_value, message_of, pack_value
 

@@ -205,6 +205,11 @@ class FlowKeys:
         """The key for as long as which its other keys are kept once it has finished."""
         return self.places.histories + self.id.encode()
 
+    @property
+    def suspension(self) -> bytes:
+        """The record that exists while it waits for a fix."""
+        return self.prefix + RECORDS.encode() + b"@suspended"
+
     def holder(self, unique: str) -> bytes:
         """Return the entry by which its unique key finds it after an ending."""
         return self.places.holders(unique) + self.id.item[1:].encode()
@@ -218,9 +223,9 @@ class FlowKeys:
         """The prefix of all those groups."""
         return self.places.groups + self.family("").encode()
 
-    def forgetting(self) -> tuple[TxnOp, ...]:
-        """Return the operations that delete all its keys."""
-        prefixes = (self.prefix, self.signals, self.streams, self.children)
+    def forgetting(self, *, signals: bool = True) -> tuple[TxnOp, ...]:
+        """Return the operations that delete all its keys, or all but its signals."""
+        prefixes = [self.prefix, self.streams, self.children] + ([self.signals] if signals else [])
         keys = (self.awaited, self.undo)
         return (*(ops.delete(each, prefix=True) for each in prefixes), *map(ops.delete, keys))
 

@@ -481,11 +481,13 @@ async def replay(site: Site, job_id: JobId, by: str = "") -> None:
     """Put a dead job back into its queue; see `JobStore.replay`."""
     for _ in range(TRIES_MAX):
         found = await find_surely(site, job_id)
-        if found.state is not State.DEAD or found.job is None:
+        keys = FlowKeys(site.places, job_id)
+        is_suspended = found.state is State.LATER and (await site.client.get(keys.suspension)).kvs
+        if not (found.state is State.DEAD or is_suspended) or found.job is None:
             raise NotReplayable(
                 f"job {job_id} is {found.state.label}; only dead jobs can be replayed"
             )
-        move, keys = await resuming(site, found), FlowKeys(site.places, job_id)
+        move = await resuming(site, found)
         noted = [keys.noting(act(site, "retry", by))] if found.job.is_durable else []
         if (await send(site.client, site.places, move.compare, (*move.ops, *noted))).succeeded:
             return

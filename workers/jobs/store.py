@@ -272,7 +272,7 @@ class JobStore:
     async def replay(self, job_id: JobId | str, *, by: str = "") -> None:
         """Return a dead job to its old place in the queue, with its attempts counted from 0.
 
-        A durable function continues where it has failed. For `by`, see `cancel`.
+        A durable function continues where it has failed or is suspended. For `by`, see `cancel`.
 
         Raises:
             UnknownJob: the job is unknown, or no longer known.

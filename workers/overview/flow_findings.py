@@ -33,6 +33,9 @@ def flow_findings(view: FlowView, now_unix_ms: int) -> Iterator[Finding]:
     """Yield what is wrong with one durable job."""
     about, name, job = f"job {view.found.id}", view.found.name, view.found.job
     see = f"see coord job show {view.found.id}"
+    if suspension := view.suspension:
+        yield warning(about, f"{name} is suspended at {suspension.line}; {see}", suspension.note)
+        return
     for step, record in view.records.items():
         where = f"{short_name(step)} at {record.line}"
         waited_ms = now_unix_ms - record.started_unix_ms

@@ -12,7 +12,7 @@ from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import Found, find
 from coord.workers.jobs.names import ORDER_LIMITS
-from coord.workers.jobs.order import first_in_line, line_key, order_limit
+from coord.workers.jobs.order import first_in_line, line_key, order_limit, width_of
 from coord.workers.jobs.queues import view
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.spawns import is_pending
@@ -152,6 +152,9 @@ async def order_reason(site: Site, found: Found) -> Reason | None:
         return None
     line, own = site.places.line(limit), line_key(site.places, limit, found.id)
     before = (await site.client.get(line, range_end=own, count_only=True)).count
+    if (width := width_of(limit)) > 1:
+        words = f"its fan-out runs {width} jobs at a time, and has {before} before it"
+        return Reason("order", words, before, name=first_id) if before >= width else None
     first = await find(site, first_id)
     words = f"order key {limit.removeprefix(ORDER_LIMITS)} has {before} jobs before it"
     words += f"; the first, {first_id}, is {first.state.label if first else 'gone'}"

@@ -13,6 +13,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import ReadOp, WriteOp
 from coord.testing.local import LocalClient, LocalCluster
+from coord.workers.codecs.sealing import seal
 from coord.workers.events.subscription import subscribe_ops
 from coord.workers.facade.app import App
 from coord.workers.jobs.lookup import Found
@@ -71,7 +72,9 @@ class KitWorld:
             self.cluster.write(ops.txn((), subscribe_ops(app.places, each)))
         self.timer = HandTimer(parse_time(start))
         self.client = _CountingClient(self.cluster)
-        self.store = JobStore(self.client, app.places, self.timer)
+        self.store = JobStore(
+            self.client, app.places, self.timer, seal=self._seal if app.codecs else None
+        )
         self._inspector = FlowInspector()
         self.functions = KitFunctions(app, self.timer, self._inspector if check_flows else None)
         self.nested = 0
@@ -153,6 +156,9 @@ class KitWorld:
         finally:
             await self._end()
         self._inspector.raise_faults()
+
+    async def _seal(self, packed: bytes) -> bytes:
+        return seal(self.app.codecs, packed)  # the kit waits for no thread
 
     async def _start(self) -> None:
         queues = {job.default_options.queue for job in map(self.app.job_type, self.app.names)}

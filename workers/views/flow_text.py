@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.flows.history import entry_of, plain
 from coord.workers.flows.records import UNDOING, Kind, Record, Status, line_of, short_name
 from coord.workers.flows.store import FlowView
 from coord.workers.jobs.job import JournalLine
@@ -17,7 +17,6 @@ from coord.workers.views.job_text import when
 
 ROWS_MAX = 100
 VALUE_CHARS = 60
-_WITH_VALUE = (Kind.STEP, Kind.UNDO, Kind.SIGNAL, Kind.POSITION, Kind.ENQUEUE)
 
 
 class Row(msgspec.Struct, frozen=True):
@@ -29,6 +28,7 @@ class Row(msgspec.Struct, frozen=True):
         source: where it was called, as FILE:LINE.
         signal: the name of the signal that it waits for, if any.
         can_answer: whether a person can set its result.
+        arguments: those of a step, each cut short; None if there are none.
     """
 
     line: JournalLine
@@ -36,20 +36,22 @@ class Row(msgspec.Struct, frozen=True):
     source: str = ""
     signal: str = ""
     can_answer: bool = False
+    arguments: Any = None
 
 
-def rows(view: FlowView) -> list[Row]:
-    """Return the last records and acts of a job, oldest first."""
+def rows(view: FlowView, *, full: bool = False) -> list[Row]:
+    """Return the last records and acts of a job, or with `full` all of them, oldest first."""
+    last = slice(None if full else -ROWS_MAX, None)
     ending = view.found.ending
     if not view.records and ending is not None:
         return [Row(line) for line in ending.journal]
     shown = [each for each in view.records.items() if each[1].kind is not Kind.ENDING]
-    found = [_row(view, name, record) for name, record in shown[-ROWS_MAX:]]
+    found = [_row(view, name, record) for name, record in shown[last]]
     acts = [act.line for act in view.acts]
     if view.cancel is not None:
         cancel = view.cancel
         acts.append(JournalLine("cancel", "act", cancel.unix_ms, by=cancel.by, note=cancel.what))
-    for act in acts[-ROWS_MAX:]:
+    for act in acts[last]:
         earlier = [
             at for at, row in enumerate(found) if row.line.started_unix_ms <= act.started_unix_ms
         ]
@@ -59,26 +61,23 @@ def rows(view: FlowView) -> list[Row]:
 
 def _row(view: FlowView, name: str, record: Record) -> Row:
     is_open = record.status in (Status.WAITING, Status.FAILED) or record.is_unreadable
-    waits = record.status is Status.WAITING and view.found.state is not State.DEAD
-    line = line_of(name, record)
+    waits = record.status is Status.WAITING and view.found.ending is None
+    line, entry = line_of(name, record), entry_of(view.found.name, name, record, view.codecs)
     if record.kind is Kind.POSITION:
         line = msgspec.structs.replace(line, attempts=0, note=f"round {record.attempts}")
     return Row(
         line,
-        _value(record),
+        entry.result,
         record.line,
         _signal_of(name) if waits and record.kind is Kind.SIGNAL else "",
         is_open and record.kind in (Kind.STEP, Kind.UNDO, Kind.SIGNAL),
+        entry.arguments,
     )
 
 
-def _value(record: Record) -> Any:
-    if record.status is not Status.DONE or record.kind not in _WITH_VALUE:
-        return None
-    try:
-        return msgspec.to_builtins(msgspec.msgpack.decode(record.value), str_keys=True)
-    except (*UNREADABLE, TypeError):
-        return "(JSON cannot show it)"
+def published_state(view: FlowView) -> dict[str, Any]:
+    """Return the values that a job has published, in plain form."""
+    return {name: plain(stored, view.codecs) for name, stored in view.state.items()}
 
 
 def _signal_of(name: str) -> str:
@@ -88,6 +87,11 @@ def _signal_of(name: str) -> str:
 def waits(view: FlowView) -> Iterator[str]:
     """Yield what a job waits for, or why it has stopped, each with the command that helps."""
     job = view.found.id
+    if view.found.job is None:
+        yield from _unconsumed(view)
+        return
+    if suspension := view.suspension:
+        yield f"is suspended: {suspension.note}"
     if (undoing := view.records.get(UNDOING)) and view.found.state is not State.DEAD:
         yield f"is being undone: {headline(undoing.error) or 'cancelled'}"
     for name, record in view.records.items():
@@ -99,18 +103,39 @@ def waits(view: FlowView) -> Iterator[str]:
                 yield f"or give its result: coord job answer {job} {step} VALUE"
         elif record.is_unreadable:
             yield f"waits at {short_name(name)}: {record.note}"
-    if view.found.state is State.LATER:
+        elif record.status is Status.RUNNING and view.found.state is State.HELD:
+            yield f"runs {short_name(name)} at {record.line} since {when(record.started_unix_ms)}"
+    if view.found.state is State.LATER and not suspension:
         for name, record in list(view.waiting())[:ROWS_MAX]:
-            yield _wait(job, name, record)
+            yield _wait(view, name, record)
     for name, count in sorted(view.signals.items()):
         yield f"has not yet taken {count} of the signal {name!r}"
 
 
-def _wait(job: str, name: str, record: Record) -> str:
+def _unconsumed(view: FlowView) -> Iterator[str]:
+    """Yield what has become of the signals that a finished job has left."""
+    ending = view.found.ending
+    for name in sorted({*view.signals, *(ending.unconsumed_signals if ending else ())}):
+        if count := view.signals.get(name):
+            yield f"has ended without consuming {count} of the signal {name!r}"
+        else:
+            is_done = view.found.state is State.DONE
+            fate = ", which went to the next job with its unique key" if is_done else ""
+            yield f"has ended without consuming the signal {name!r}{fate}"
+
+
+def _wait(view: FlowView, name: str, record: Record) -> str:
+    job = view.found.id
     until = f" until {when(record.due_unix_ms)}" if record.due_unix_ms else ""
     if record.kind is Kind.SIGNAL:
         signal = _signal_of(name)
         return f"waits for signal {signal!r}{until}: coord job signal {job} {signal} VALUE"
+    if record.kind is Kind.FIRST:
+        signals = "|".join(view.found.job.signals if view.found.job else ())
+        advice = f": coord job signal {job} {signals} VALUE" if signals else ""
+        return f"waits for the first of the choices at {record.line}{until}{advice}"
+    if record.kind is Kind.TIMEOUT:
+        return f"has a time limit at {record.line}{until}"
     if record.kind is Kind.SLEEP:
         return f"sleeps{until}"
     if record.kind is Kind.RESULT:
@@ -118,26 +143,41 @@ def _wait(job: str, name: str, record: Record) -> str:
     return f"waits{until} for attempt {record.attempts + 1} of {short_name(name)}, {record.line}"
 
 
-def journal_lines(view: FlowView) -> Iterator[str]:
+def journal_lines(view: FlowView, *, full: bool = False) -> Iterator[str]:
     """Yield the journal of a job as a table, and what it waits for; nothing for other jobs."""
-    table = [_cells(row) for row in rows(view)]
+    table = [_cells(row, full) for row in rows(view, full=full)]
     if view.version > 1:
         yield f"version   {view.version} at its start"
+    for name, value in published_state(view).items():
+        yield f"published {name} = {_text(value, full)}"
     if table:
-        earlier = sum(each.kind is not Kind.ENDING for each in view.records.values()) - ROWS_MAX
-        yield "journal" + (f"   without the first {earlier} records" if earlier > 0 else "")
+        earlier = _calls(view) - ROWS_MAX
+        cut = f"   without the first {earlier} records: coord job history {view.found.id}"
+        yield "journal" + (cut if earlier > 0 and not full else "")
         widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+        widths[-1] = 0
         for cells in table:
             padded = (cell.ljust(width) for cell, width in zip(cells, widths, strict=True))
             yield f"  {'  '.join(padded)}".rstrip()
     yield from waits(view)
 
 
-def _cells(row: Row) -> tuple[str, ...]:
-    line = row.line
-    value = "" if row.value is None else json.dumps(row.value, ensure_ascii=False)
+def _calls(view: FlowView) -> int:
+    return sum(each.kind is not Kind.ENDING for each in view.records.values())
+
+
+def _text(value: object, full: bool) -> str:
+    text = json.dumps(value, ensure_ascii=False)
+    return text if full or len(text) <= VALUE_CHARS else f"{text[: VALUE_CHARS - 1]}…"
+
+
+def _cells(row: Row, full: bool) -> tuple[str, ...]:
+    line, given = row.line, row.arguments
+    if isinstance(given, dict):
+        given = ", ".join(f"{name}={_text(value, full)}" for name, value in given.items())
+    call = (f"({given})" if given else "", "" if row.value is None else _text(row.value, full))
     remarks = (
-        value if len(value) <= VALUE_CHARS else f"{value[: VALUE_CHARS - 1]}…",
+        " -> ".join(filter(None, call)),
         f"by {line.by}" if line.by else "",
         f"{line.attempts} attempts" if line.attempts > 1 else "",
         line.note,
@@ -152,9 +192,9 @@ def _cells(row: Row) -> tuple[str, ...]:
     )
 
 
-def journal_json(view: FlowView) -> dict[str, Any] | None:
+def journal_json(view: FlowView, *, full: bool = False) -> dict[str, Any] | None:
     """Return the journal of a job for JSON; None if it has none."""
-    found = rows(view)
+    found = rows(view, full=full)
     if not found and not view.signals:
         return None
     details = [msgspec.structs.asdict(row) for row in found]
@@ -163,5 +203,9 @@ def journal_json(view: FlowView) -> dict[str, Any] | None:
         "records": len(view.records),
         "rows": [msgspec.structs.asdict(each.pop("line")) | each for each in details],
         "signals": dict(view.signals),
+        "state": published_state(view),
+        "is_cut": not full and _calls(view) > ROWS_MAX,
+        "is_suspended": view.suspension is not None,
+        "choices": view.choices,
         "waits": list(waits(view)),
     }

@@ -16,6 +16,7 @@ from coord.client.ops import key_bytes
 from coord.client.settings import names_cluster
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.app.catalog import Catalog, read_catalog
+from coord.workers.codecs.chain import Codecs
 from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
 from coord.workers.jobs.keys import SPACE_DEFAULT, Places
@@ -49,6 +50,11 @@ def named_app() -> LoadedApp | None:
     """Return the application of the running command; see `job_space`."""
     found: LoadedApp | None = click.get_current_context().meta.get(_LOADED)
     return found
+
+
+def named_codecs() -> Codecs | None:
+    """Return the codecs of that application, if there are any."""
+    return loaded.app.codecs if (loaded := named_app()) else None
 
 
 @asynccontextmanager

@@ -4,9 +4,10 @@ from collections.abc import Sequence
 
 import click
 
+from coord.cli.jobs import job_history
 from coord.cli.jobs.confirming import YES, confirm
 from coord.cli.jobs.job_codecs import codecs, decoded
-from coord.cli.jobs.job_flows import answer, flows_of, redo, signal, wake
+from coord.cli.jobs.job_flows import answer, flows_of, redo, resolve, signal, wake
 from coord.cli.jobs.job_logs import logs
 from coord.cli.jobs.job_reasons import reasons
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
@@ -59,6 +60,11 @@ job.add_command(answer)
 job.add_command(codecs)
 job.add_command(logs)
 job.add_command(redo)
+job.add_command(resolve)
+job.add_command(job_history.find)
+job.add_command(job_history.history)
+job.add_command(job_history.state)
+job.add_command(job_history.stream)
 job.add_command(signal)
 job.add_command(wake)
 job.add_command(submit)

@@ -1,10 +1,12 @@
-"""`coord job signal`, `wake`, `redo` and `answer`: letting durable functions go on."""
+"""`coord job signal`, `wake`, `redo`, `answer` and `resolve`: letting durable functions go on."""
 
 from collections.abc import Sequence
+from typing import Literal
 
 import click
 import msgspec
 
+from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.confirming import YES, confirm
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, write_out
@@ -12,10 +14,15 @@ from coord.workers.flows.store import FlowStore
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
 
+IDEMPOTENCY_KEY = click.option(
+    "--idempotency-key",
+    metavar="KEY",
+    help="Send no second signal with this name and key for seven days.",
+)
 _BY = click.option("--by", default="", help="Who does it. [default: the user]")
 
 
-def _value(text: str | None) -> object:
+def typed_value(text: str | None) -> object:
     """Return a value as typed: JSON, or else the text itself."""
     try:
         return None if text is None else msgspec.json.decode(text)
@@ -25,7 +32,7 @@ def _value(text: str | None) -> object:
 
 def flows_of(store: JobStore) -> FlowStore:
     """Return the journals of the same space."""
-    return FlowStore(store.client, store.places, store.site.timer)
+    return FlowStore(store.client, store.places, store.site.timer, named_codecs())
 
 
 def _print(form: Format, job_id: JobId, text: str, **details: object) -> None:
@@ -39,11 +46,18 @@ def _print(form: Format, job_id: JobId, text: str, **details: object) -> None:
 @click.argument("job_id", type=JOB_ID, metavar="ID")
 @click.argument("name")
 @click.argument("value", required=False)
+@IDEMPOTENCY_KEY
 @_BY
 @write_out()
 @with_job_store
 async def signal(
-    store: JobStore, form: Format, job_id: JobId, name: str, value: str | None, by: str
+    store: JobStore,
+    form: Format,
+    job_id: JobId,
+    name: str,
+    value: str | None,
+    by: str,
+    idempotency_key: str | None,
 ) -> None:
     """Send a signal to a durable function, for its next `flow.wait(NAME)`.
 
@@ -53,7 +67,7 @@ async def signal(
     Example:
         coord job signal orders:5000000000000012a0000 approved true
     """
-    await store.signal(job_id, name, _value(value), by=by)
+    await store.signal(job_id, name, typed_value(value), by=by, idempotency_key=idempotency_key)
     _print(form, job_id, f"was sent {name}", signal=name)
 
 
@@ -87,6 +101,7 @@ async def redo(store: JobStore, form: Format, job_id: JobId, step: str, by: str,
     """Forget the records of a durable function from a step on, and continue there.
 
     These steps run again, and nothing is undone. Without a count, STEP is the first of its name.
+    A job that is done runs again under its id, for as long as its result is kept.
 
     \b
     Example:
@@ -118,5 +133,26 @@ async def answer(
     Example:
         coord job answer orders:5000000000000012a0000 ship "DHL 5"
     """
-    name = await flows_of(store).answer(job_id, step, _value(value), by=by)
+    name = await flows_of(store).answer(job_id, step, typed_value(value), by=by)
     _print(form, job_id, f"continues after {name}", step=name)
+
+
+@click.command(name="resolve")
+@click.argument("job_id", type=JOB_ID, metavar="ID")
+@click.argument("choice", type=click.Choice(["same", "new"]))
+@_BY
+@write_out()
+@with_job_store
+async def resolve(
+    store: JobStore, form: Format, job_id: JobId, choice: Literal["same", "new"], by: str
+) -> None:
+    """Continue a durable function that is suspended because a call may be a recorded one.
+
+    `show` names both. With `same`, the call gets the recorded result; with `new`, it runs.
+
+    \b
+    Example:
+        coord job resolve orders:5000000000000012a0000 same
+    """
+    await flows_of(store).resolve(job_id, choice, by=by)
+    _print(form, job_id, "continues", choice=choice)

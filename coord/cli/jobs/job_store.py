@@ -6,9 +6,10 @@ from typing import Any, cast
 
 import click
 
-from coord.cli.jobs.application import job_space
+from coord.cli.jobs.application import job_space, named_codecs
 from coord.cli.recipes.connection import with_aio_client
 from coord.recipes.parts.interfaces import SessionStore
+from coord.workers.codecs.sealing import sealer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import Places
@@ -25,7 +26,7 @@ def with_job_store(command: Command) -> Callable[..., int]:
     @functools.wraps(command)
     async def run(client: SessionStore, *args: Any, places: Places, **kwargs: Any) -> None:
         # Clients of commands can also create leases, which the recipes' port does not declare.
-        store = JobStore(cast("JobClient", client), places)
+        store = JobStore(cast("JobClient", client), places, seal=sealer(named_codecs()))
         async with store.activity.acting("command"):
             await command(store, *args, **kwargs)
 

@@ -8,6 +8,7 @@ import msgspec
 
 from coord.cli.jobs.application import check_option, using_catalog
 from coord.cli.jobs.job_flags import job_flags
+from coord.cli.jobs.job_flows import IDEMPOTENCY_KEY, typed_value
 from coord.cli.jobs.job_options import option_changes, typed_call
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.jobs.known_names import tell_if_nobody_runs
@@ -25,6 +26,12 @@ from coord.workers.jobs.store import JobStore
     metavar="OBJECT",
     help="Arguments as a JSON object or @FILE, instead of NAME=VALUE.",
 )
+@click.option(
+    "--signal",
+    metavar="NAME[=VALUE]",
+    help="Signal the durable function with this unique key; enqueue it only if there is none.",
+)
+@IDEMPOTENCY_KEY
 @check_option
 @job_flags(OPTIONS)
 @write_out()
@@ -37,6 +44,8 @@ async def submit(
     given: str | None,
     app: str | None,
     checks: bool,
+    signal: str | None,
+    idempotency_key: str | None,
     **said: Any,
 ) -> None:
     """Enqueue the job NAME and print its id.
@@ -51,13 +60,24 @@ async def submit(
         coord job submit resize --json '{"path": "a.png", "widths": [100, 200]}' --queue images
         coord job wait "$(coord job submit send to=ann --delay 60)"
     """
+    if idempotency_key is not None and signal is None:
+        raise click.UsageError("--idempotency-key is for --signal; for a job, use --unique")
     async with using_catalog(store.client, store.places, checks=checks) as catalog:
         call = typed_call(name, app, arguments, given, option_changes(said), catalog)
     new = call.new_job(store.site.timer.now_unix_ms())
     await tell_if_nobody_runs(store.client, store.places, new.queue, new.job)
     job = msgspec.structs.replace(new.job, needs_hooks=True)
-    job_id = await store.enqueue(new.queue, job, new.priority, new.when_taken, new.wait_max_ms)
-    await store.activity.note("start", "job", job_id, name)
+    if signal is None:
+        job_id = await store.enqueue(new.queue, job, new.priority, new.when_taken, new.wait_max_ms)
+        await store.activity.note("start", "job", job_id, name)
+    else:
+        signal_name, has_value, text = signal.partition("=")
+        job_id = await store.signal_or_start(
+            msgspec.structs.replace(new, job=job),
+            signal_name,
+            typed_value(text if has_value else None),
+            idempotency_key=idempotency_key,
+        )
     if form is Format.JSON:
         print_json({"id": str(job_id), "queue": job_id.queue, "name": name})
     elif form is Format.TABLE:

@@ -107,7 +107,7 @@ class FlowRules:
         if ending is None or ending.state is State.DEAD:
             return
         left = {name for (its, name), waiting in self._signals.items() if its == job and waiting}
-        if ending.state is State.DONE and left != set(ending.unconsumed_signals):
+        if ending.state is State.DONE and ending.journal and left != set(ending.unconsumed_signals):
             raise Violation(
                 f"{job} has left the signals {sorted(left)}, and its ending is {ending}"
             )

@@ -1,6 +1,6 @@
-"""`/api/jobs/{id}/...`: signal, wake, redo and answer a durable function."""
+"""`/api/jobs/{id}/...`: signal, wake, redo, answer and resolve a durable function."""
 
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 from starlette.requests import Request
@@ -19,6 +19,13 @@ class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     signal: str
     value: Any = None
+    idempotency_key: str | None = None
+
+
+class ChoiceBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Whether a call in doubt is the recorded one."""
+
+    choice: Literal["same", "new"]
 
 
 class StepBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -30,16 +37,23 @@ class StepBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 async def journal_of(console: Console, job_id: JobId, *, full: bool) -> dict[str, Any] | None:
     """Return the journal of a job, without secrets; None if it has none."""
-    journal = journal_json(await _flows(console).view(job_id))
+    journal = journal_json(await _flows(console).view(job_id), full=full)
     for row in journal["rows"] if journal else ():
         row["value"] = redacted({row["name"]: row["value"]}, full=full)[row["name"]]
-    return journal
+        row["arguments"] = redacted(row["arguments"], full=full)
+    return journal and journal | {"state": redacted(journal["state"], full=full)}
 
 
 async def signal(request: Request) -> dict[str, Any]:
     """Send a signal."""
     console, body = console_of(request), await read_body(request, SignalBody)
-    await console.jobs.signal(request.path_params["id"], body.signal, body.value, by=console.user)
+    await console.jobs.signal(
+        request.path_params["id"],
+        body.signal,
+        body.value,
+        by=console.user,
+        idempotency_key=body.idempotency_key,
+    )
     return {}
 
 
@@ -63,6 +77,13 @@ async def answer(request: Request) -> dict[str, Any]:
     return {"step": await _flows(console).answer(job, body.step, body.value, by=console.user)}
 
 
+async def resolve(request: Request) -> dict[str, Any]:
+    """Decide about the call at which a job is suspended."""
+    console, body = console_of(request), await read_body(request, ChoiceBody)
+    await _flows(console).resolve(request.path_params["id"], body.choice, by=console.user)
+    return {}
+
+
 def _flows(console: Console) -> FlowStore:
     jobs = console.jobs
     return FlowStore(jobs.client, jobs.places, jobs.site.timer)
@@ -73,4 +94,5 @@ ROUTES: list[Route] = [
     post("/api/jobs/{id}/wake", wake),
     post("/api/jobs/{id}/redo", redo),
     post("/api/jobs/{id}/answer", answer),
+    post("/api/jobs/{id}/resolve", resolve),
 ]

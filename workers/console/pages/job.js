@@ -164,7 +164,7 @@ function journal(job, refresh) {
     const question = `Forget ${row.name} and all later records, and run their steps again?`;
     return [
       send ? [h("input", field), " ", send, " "] : null,
-      isIdle && row.source
+      (isIdle || job.state === "done") && row.source
         ? actionButton("Redo", `${path}/redo`, { step: row.name }, { question, onDone: refresh })
         : null,
     ];
@@ -179,6 +179,10 @@ function journal(job, refresh) {
       .filter(Boolean)
       .join("; ");
   const rows = job.journal.rows.map((row, index) => ({ ...row, index }));
+  const resolve = (label, choice, question) =>
+    job.journal.choices.includes(choice)
+      ? actionButton(label, `${path}/resolve`, { choice }, { question, onDone: refresh })
+      : null;
   return section(
     "Journal",
     h(
@@ -186,12 +190,27 @@ function journal(job, refresh) {
       { class: "reasons" },
       job.journal.waits.map((text) => h("li", null, text)),
     ),
+    job.journal.choices.length
+      ? h(
+          "p",
+          null,
+          resolve("Same call", "same", "Give this call the recorded result?"),
+          " ",
+          resolve("New call", "new", "Run this call as a new one?"),
+        )
+      : null,
+    Object.keys(job.journal.state).length ? [h("h3", null, "Published state"), jsonText(job.journal.state)] : null,
+    job.journal.is_cut
+      ? h("p", null, link(`/jobs/${encodeURIComponent(job.id)}?full`, "Show the whole history"))
+      : null,
     table(
       `The last ${rows.length} calls and acts`,
       [
         ["Call", (row) => [row.name, " ", h("small", null, row.source)]],
         ["State", (row) => badge(row.status)],
         ["Started", (row) => absoluteTime(row.started_unix_ms)],
+        ["Took", (row) => (["done", "failed"].includes(row.status) ? took(row.took_ms) : "")],
+        ["Arguments", (row) => (row.arguments === null ? "" : toJson(row.arguments))],
         ["Result", remarks],
         ["", actions],
       ],

@@ -5,12 +5,12 @@ from collections import deque
 import msgspec
 
 from coord.workers.app.context import NoRetry
+from coord.workers.codecs.sealing import seal, unseal
 from coord.workers.flows.errors import misuse
 from coord.workers.flows.messages import APPEND_BYTES_MAX, APPEND_CHANGES_MAX, Append, Change, Edit
 from coord.workers.flows.records import Kind, Record, Status
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.run import Run
-from coord.workers.flows.sealing import seal, unseal
 from coord.workers.flows.source import calling_line
 from coord.workers.flows.steps import BadValue, encode_value
 from coord.workers.jobs.durable import STATES, STREAM_ENDS

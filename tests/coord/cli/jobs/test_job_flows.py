@@ -84,3 +84,74 @@ def test_redo_asks_first(shop: Shop, kit: Kit, coord_command: Any) -> None:
     assert coord_command("job", "wake", handle.id).stdout == f"{handle.id} ready\n"
     coord_command("job", "cancel", handle.id, "--now")
     assert handle.status().state is State.CANCELLED
+
+
+def test_the_history_of_a_finished_job(shop: Shop, kit: Kit, coord_command: Any) -> None:
+    def note(number: int) -> str:
+        return f"{number:070}"
+
+    @shop.app.job
+    def long(flow: Flow) -> None:
+        for number in range(101):
+            flow.step(note, number)
+
+    job = long.enqueue().id
+    coord_command("job", "signal", job, "comment")
+    kit.run()
+    shown = coord_command("job", "show", job).stdout
+    assert f"without the first 1 records: coord job history {job}" in shown
+    assert "has ended without consuming 1 of the signal 'comment'" in shown
+    assert f'(number=0) -> "{0:070}"' in coord_command("job", "history", job).stdout
+    assert len(json.loads(coord_command("job", "history", job, "-w", "json").stdout)) == 101
+    assert "without 2" in coord_command("job", "redo", job, "--from", "note#100", "--yes").stdout
+
+
+def test_a_chat_by_its_business_key(shop: Shop, kit: Kit, coord_command: Any) -> None:
+    @shop.app.job
+    def chat(flow: Flow, user: str) -> None:
+        while (said := flow.first(say=flow.on_signal("say"), bye=flow.on_signal("bye"))).value:
+            flow.step(flow.emit, said.value)
+            flow.set_state("last", said.value)
+
+    def run(line: str) -> Any:
+        return coord_command("job", *line.split())
+
+    assert "no job chat has the unique key 'ann'" in run("find chat ann").stderr
+    submit = "submit chat user=ann --unique {user} --signal say=hi --idempotency-key 1"
+    (job,) = {run(line).stdout.strip() for line in (submit, submit, "find chat ann")}
+    for _ in range(2):
+        run(f"signal {job} say 5 --idempotency-key 2")
+    kit.run()
+    assert f"coord job signal {job} bye|say VALUE" in run(f"show {job}").stdout
+    assert run(f"state {job}").stdout == '{"last": 5}\n'
+    assert run(f"state {job} last --until 5").stdout == "5\n"
+    assert "there are: last" in run(f"state {job} lost").stderr
+    assert run(f"state {job} last --until 6 --max-wait 0.01").exit_code == 1
+    run(f"signal {job} bye")
+    kit.run()
+    assert run(f"stream {job}").stdout == "hi5\n"
+    assert json.loads(run(f"stream {job} --offset 1 -w json").stdout)["value"] == 5
+
+
+def test_a_suspended_job_is_shown_and_resolved(coord_command: Any) -> None:
+    app, release = App(), [-1]
+
+    @app.job
+    def order(flow: Flow) -> int:
+        cents = flow.step(abs, release[0])
+        flow.wait("go")
+        return cents
+
+    with Kit(app, check_flows=False) as kit:
+        coord_command.cluster = kit._world.cluster
+        handle = order.enqueue()
+        kit.run()
+        release[0] = -2
+        handle.signal("go")
+        kit.run()
+        assert "is suspended: " in coord_command("job", "show", handle.id).stdout
+        (finding,) = flow_findings(app.flows.view(handle.id), kit.now_unix_ms)
+        assert finding.text.startswith("order is suspended at test_job_flows.py")
+        assert "ready" in coord_command("job", "retry", handle.id).stdout
+        assert coord_command("job", "resolve", handle.id, "same").exit_code == 0
+        assert handle.result() == 1

@@ -4,10 +4,13 @@ A sealed value is a msgpack extension around the text that codecs make of any va
 has that form, so sealed and plain values can be mixed in one journal.
 """
 
+from functools import partial
+
 import msgspec
 
-from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.chain import Codecs, unblocking
 from coord.workers.jobs.encoded import described
+from coord.workers.jobs.signals import Seal
 
 _EXTENSION = 1
 _EXTENSION_HEADS = frozenset(b"\xc7\xc8\xc9\xd4\xd5\xd6\xd7\xd8")
@@ -27,6 +30,13 @@ def seal(codecs: Codecs | None, packed: bytes) -> bytes:
     return msgspec.msgpack.encode(msgspec.msgpack.Ext(_EXTENSION, text.encode()))
 
 
+def sealer(codecs: Codecs | None) -> Seal | None:
+    """Return `seal` for the signals of a JobStore; None without codecs."""
+    if codecs is None:
+        return None
+    return lambda packed: unblocking(codecs, partial(seal, codecs, packed))
+
+
 def unseal(codecs: Codecs | None, stored: bytes) -> bytes:
     """Return what `seal` was given; a value that is not sealed stays as it is.
 
@@ -36,6 +46,12 @@ def unseal(codecs: Codecs | None, stored: bytes) -> bytes:
     text = _text_of(stored)
     packed = text and (codecs or _NO_CODECS).decode(*_PLACE, text)
     return packed if isinstance(packed, bytes) else stored
+
+
+async def unseal_async(codecs: Codecs | None, stored: bytes) -> bytes:
+    """Like `unseal`, with a thread only for a value that would block the event loop."""
+    blocks = codecs is not None and codecs.blocks_for(_text_of(stored))
+    return await unblocking(codecs if blocks else None, partial(unseal, codecs, stored))
 
 
 def describe_sealed(stored: bytes) -> str:

@@ -1,0 +1,72 @@
+"""The records of a durable function in plain form, for people and their programs."""
+
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import msgspec
+from attrs import frozen
+
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.codec import StorageUnavailable, Undecodable
+from coord.workers.codecs.sealing import describe_sealed, unseal
+from coord.workers.flows.records import Kind, Record, Status, short_name
+
+_WITH_VALUE = (
+    Kind.STEP, Kind.UNDO, Kind.SIGNAL, Kind.POSITION, Kind.ENQUEUE, Kind.FIRST, Kind.STATE,
+)  # fmt: skip
+
+
+@frozen
+class HistoryEntry:
+    """One call of a durable function.
+
+    Attributes:
+        name: such as "charge#1"; the names of calls other than steps begin with "@".
+        status: done, failed, cancelled, waiting, planned, abandoned, running or crashed.
+        source: where it was called, as FILE:LINE.
+        started: when it was first called.
+        duration: from then to its end, including retries; None if it has not ended.
+        attempts: how many attempts of a step have ended.
+        arguments: those of a step by name, each cut short; None if there are none.
+        result: its result in plain form; None if it has none.
+        error: why its last failed attempt has failed.
+    """
+
+    name: str
+    status: str
+    source: str
+    started: datetime
+    duration: timedelta | None
+    attempts: int
+    arguments: Any
+    result: Any
+    error: str
+
+
+def entry_of(job: str, name: str, record: Record, codecs: Codecs | None) -> HistoryEntry:
+    """Return a record of the function `job`, as far as the codecs can decode it."""
+    took_ms = max(record.ended_unix_ms - record.started_unix_ms, 0)
+    has_value = record.status is Status.DONE and record.kind in _WITH_VALUE
+    result = plain(record.value, codecs) if has_value else None
+    return HistoryEntry(
+        short_name(name),
+        record.status.name.lower(),
+        record.line,
+        datetime.fromtimestamp(record.started_unix_ms / 1000, UTC),
+        timedelta(milliseconds=took_ms) if record.is_final else None,
+        record.attempts,
+        plain(record.arguments, codecs) if record.arguments else None,
+        {record.winner: result} if has_value and record.kind is Kind.FIRST else result,
+        codecs.decode_output(job, record.error) if codecs else record.error,
+    )
+
+
+def plain(stored: bytes, codecs: Codecs | None) -> Any:
+    """Return a stored value for JSON, or a text that says why it cannot be shown."""
+    try:
+        return msgspec.to_builtins(msgspec.msgpack.decode(unseal(codecs, stored)), str_keys=True)
+    except (Undecodable, StorageUnavailable):
+        return describe_sealed(stored)
+    except (*UNREADABLE, TypeError):
+        return "(JSON cannot show it)"
