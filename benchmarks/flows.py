@@ -131,15 +131,12 @@ class Bench:
         say("10,000 steps: s; MiB in a member", f"{took_s:.1f}; {grown:.1f}")
         handle.signal("die")
         back_s = handle.result() - handle.wait().history[-1].ended_unix_ms / 1000
-        say(
-            "  back after the death of its process: s; keys left",
-            f"{back_s:.2f}; {self.keys('flow/')}",
-        )
+        say("  back after the death of its process: s", f"{back_s:.2f}")
 
     def rounds(self, count: int) -> None:
         handle, most = jobs.rounds.enqueue(count), 0
         while handle.status().state is not State.DONE:
-            most = max(most, self.keys("flow/"))
+            most = max(most, self.keys(f"flow/{handle.id}/"))
             time.sleep(0.05)
         times_s = handle.result()
         tenths_s = f"{times_s[1] - times_s[0]:.1f}, {times_s[-1] - times_s[-2]:.1f}"
@@ -165,6 +162,26 @@ class Bench:
 
         median_s = statistics.median(timed(test) for _ in range(21))
         say("test kit, a sleep of three days and two steps: median ms", f"{1000 * median_s:.0f}")
+
+    def cpu(self) -> None:
+        self.cost("1,000 async functions of 10 steps", [jobs.steps_async.call(10)] * 1_000)
+        self.cost("100 functions of 10 steps", [jobs.steps.call(10)] * 100)
+
+    def fan_out(self) -> None:
+        self.cost("400 plain jobs", [jobs.plain.call(1)] * 400)
+        for count in (100, 400, 4_000):
+            self.cost(f"{count:,} children, five at a time", [jobs.fan_out.call(count)])
+
+    def cost(self, what: str, calls: list[Any]) -> None:
+        groups = self.worker_pids(), self.members
+        before = list(map(cpu_seconds, groups))
+        took_s = timed(lambda: [e.result() for e in jobs.app.results(jobs.app.enqueue_many(calls))])
+        used = (f"{cpu_seconds(pids) - s:.2f}" for pids, s in zip(groups, before, strict=True))
+        say(f"{what}: s; CPU of workers, members", f"{took_s:.2f}; {', '.join(used)}")
+
+    def stream(self) -> None:
+        took_s = timed(lambda: list(jobs.talker.enqueue(MANY).stream()))
+        say("10,000 items from a step to a reader: s", f"{took_s:.1f}")
 
     def children(self) -> None:
         handle = jobs.parent.enqueue(MANY)
@@ -194,7 +211,19 @@ def _ask(peer: subprocess.Popen[str], functions: int, count: int) -> float:
     return float(peer.stdout.readline())
 
 
-PARTS = ("latency", "throughput", "sleepers", "long", "rounds", "signals", "children", "kit")
+PARTS = (
+    "latency",
+    "throughput",
+    "sleepers",
+    "long",
+    "rounds",
+    "signals",
+    "children",
+    "kit",
+    "cpu",
+    "fan_out",
+    "stream",
+)
 
 
 @click.command()

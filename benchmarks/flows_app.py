@@ -83,6 +83,22 @@ def parent(flow: Flow, count: int) -> tuple[float, bool]:
     return took_s, [each.result() for each in app.results(handles)] == list(range(count))
 
 
+@app.job
+def fan_out(flow: Flow, count: int) -> int:
+    results = flow.fan_out(map(plain.call, range(count)), concurrency=5)
+    return sum(each.result() for each in results)
+
+
+@app.job
+def talker(flow: Flow, count: int) -> None:
+    flow.step(talk, flow, count)
+
+
+def talk(flow: Flow, count: int) -> None:
+    for _ in range(count):
+        flow.emit("token ")
+
+
 loop_app = App()
 """Only the coroutines, so that its worker starts no process per slot."""
 loop_app.job(steps_async.function)

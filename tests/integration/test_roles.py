@@ -202,7 +202,8 @@ def test_a_signaller_signals_to_its_queues_and_does_nothing_else(tmp_path) -> No
             assert client.txn(request.compare, request.success).succeeded
         with App(cluster.endpoints, space=SPACE, user="hook", password="hook") as app:
             handle = app.handle(mail)
-            handle.signal("paid", True)
+            for _ in range(2):
+                handle.signal("paid", True, idempotency_key="1")
             for refused in (handle.status, handle.cancel, lambda: app.handle(other).signal("paid")):
                 with pytest.raises(Refused, match="permission denied"):
                     refused()

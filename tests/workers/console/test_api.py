@@ -252,7 +252,13 @@ def test_the_queues_of_celery_applications_are_listed(browser: Browser) -> None:
 def test_a_durable_function_is_shown_and_mended(browser: Browser) -> None:
     (job_id,) = enqueue(browser, marked(Job("order", due_unix_ms=1 << 42), Mark(1, 0, 1)))
     records = {
-        "log_in#1": Record(Kind.STEP, Status.DONE, 1, value=encode_value({"token": "1234"})),
+        "log_in#1": Record(
+            Kind.STEP,
+            Status.DONE,
+            1,
+            value=encode_value({"token": "1234"}),
+            arguments=encode_value({"password": "x"}),
+        ),
         "@wait.packed#1": Record(Kind.SIGNAL, Status.WAITING, 2),
     }
     prefix = browser.jobs.places.flows + f"{job_id}/record/0/".encode()
@@ -261,7 +267,9 @@ def test_a_durable_function_is_shown_and_mended(browser: Browser) -> None:
     path = f"/api/jobs/{job_id}"
     step, wait = browser.get(path)["journal"]["rows"]
     assert (step["value"], wait["signal"]) == ({"token": "(hidden)"}, "packed")
-    browser.post(f"{path}/signal", signal="packed", value=True)
+    assert step["arguments"] == {"password": "(hidden)"}
+    for _ in range(2):
+        browser.post(f"{path}/signal", signal="packed", value=True, idempotency_key="1")
     assert browser.post(f"{path}/wake") == {"state": "ready"}
     assert browser.post(f"{path}/answer", step="packed", value=False) == {"step": "@wait.packed#1"}
     assert browser.post(f"{path}/redo", step="log_in") == {"forgotten": 2}
