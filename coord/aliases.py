@@ -13,6 +13,7 @@ for the names; the rest applies it:
 import functools
 import inspect
 import math
+import re
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from typing import Any, TypeAlias, TypeVar, cast
@@ -287,7 +288,7 @@ def field_name(written: object) -> str:
 
 
 def _seconds_in(name: str, text: str) -> float:
-    if (ms := parse_ms(text)) is None:
+    if (ms := parse_ms(f"{text}s" if text.isdecimal() else text)) is None:
         detail = f"{name} {text!r:.100}: write a duration such as 90s, 5m, 2h or 1d"
         raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return ms / 1000
@@ -303,10 +304,8 @@ def _resolved(data: object, kind: msgspec.inspect.Type | None, path: str) -> obj
         case dict() | list(), msgspec.inspect.UnionType(types=choices):
             for choice in choices:
                 data = _resolved(data, choice, path)
-        case str(), msgspec.inspect.LiteralType(values=words):
-            return field_name(data) if field_name(data) in words else data
-        case str(), msgspec.inspect.EnumType(cls=members):
-            return next((each.value for each in members if each.value == field_name(data)), data)
+        case str() | float(), _:
+            return _scalar(data, kind)
         case list() as items, msgspec.inspect.CollectionType(item_type=inner):
             return [_resolved(item, inner, f"{path}[{at}]") for at, item in enumerate(items)]
         case dict() as values, msgspec.inspect.DictType(value_type=inner):
@@ -325,4 +324,17 @@ def _resolved(data: object, kind: msgspec.inspect.Type | None, path: str) -> obj
             except Misuse as error:
                 raise msgspec.ValidationError(f"{error} - at `{path}`") from None
             return {key: _resolved(values[key], types.get(key), f"{path}.{key}") for key in values}
+    return data
+
+
+def _scalar(data: object, kind: msgspec.inspect.Type | None) -> object:
+    """Read a fixed word in any case, and a whole number that is quoted or ends in ".0"."""
+    word = field_name(data)
+    match kind:
+        case msgspec.inspect.LiteralType(values=words) if word in words:
+            return word
+        case msgspec.inspect.EnumType(cls=members) if any(each.value == word for each in members):
+            return word
+        case msgspec.inspect.IntType() if found := re.fullmatch(r"([0-9]{1,15})(\.0)?", word):
+            return int(found[1])
     return data

@@ -245,3 +245,16 @@ def test_a_role_that_does_not_cover_the_index_of_errors_still_changes_failed_job
     wait_for(lambda: groups() == [(0, 1)], 60, lambda: str(groups()))
     must("narrow", f"job cancel {retrying} --space shop/")
     assert groups() == []
+
+
+def test_a_role_for_schedules_alone_still_declares_them(tmp_path, caplog) -> None:
+    with started_cluster(tmp_path, nodes=1) as cluster:
+        with coord.connect(cluster.endpoints) as client:
+            writing = permission("write", SPACE + b"schedule/", prefix=True)
+            request = users_on(0, *user_ops("ci", "ci", *roles.viewer(SPACE), writing))
+            assert client.txn(request.compare, request.success).succeeded
+        with App(cluster.endpoints, space=SPACE, user="ci", password="ci") as app:
+            call = app.job(name="f")(lambda: None).call()
+            assert app.schedule("s", "@daily", call) < app.schedule("s", "@hourly", call)
+            assert "permission to write shop/declared/schedule/s" in caplog.text
+            app.schedules.remove("s")

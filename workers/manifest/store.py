@@ -11,7 +11,7 @@ from coord.workers.limits.kind import LimitKind
 from coord.workers.limits.store import LimitStore
 from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.plan import Change
-from coord.workers.reconcile.reconciler import Reconciler
+from coord.workers.reconcile.reconciler import Reconciler, source_name
 from coord.workers.schedules.edits import EditContext
 from coord.workers.schedules.keys import SchedulePlaces
 from coord.workers.schedules.kind import ScheduleKind
@@ -47,6 +47,7 @@ class ManifestStore:
             Misuse, Refused: a definition cannot be stored; nothing was changed.
             Unavailable, MaybeDone: some changes may have been made; applying again makes the rest.
         """
+        source = source_name(source)
         every = await self.reconciler.with_removals(source, definitions, self.kinds, **settings)
         await self.reconciler.diff(source, every)
         return await self.reconciler.apply(source, every)
@@ -58,6 +59,7 @@ class ManifestStore:
 
     async def stored(self, source: str | None = None) -> list[Definition[Any]]:
         """Return what is stored now, with the edits of people: all, or that of one source."""
+        source = source and source_name(source)
         limits = await LimitStore(*self._site).list()
         gates = await GateStore(*self._site).list()
         schedules = await ScheduleStore(*self._site).list()

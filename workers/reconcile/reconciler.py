@@ -6,6 +6,7 @@ a declaration whose answer was lost can be repeated.
 """
 
 import logging
+import unicodedata
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -107,16 +108,14 @@ class Reconciler:
         """Return the definitions of a source in the order of `kinds`, then those that have left it.
 
         Args:
-            source: the name of the source.
+            source: the name of the source, from `source_name`.
             definitions: all that it declares.
             kinds: all kinds; they replace those of the definitions.
             settings: `overwrite`, `by` and `why`, for definitions that have none of their own.
 
         Raises:
-            Misuse: the source has no name, or declares something twice.
+            Misuse: the source declares something twice.
         """
-        if not source:
-            raise Misuse("a source needs a name", ErrorCode.INVALID_OPTION)
         present: list[Definition[Any]] = []
         gone: list[Definition[Any]] = []
         for kind in kinds:
@@ -222,6 +221,17 @@ class Reconciler:
             await self.activity.note(
                 "conflict", change.kind, change.name, conflict_text(change), by
             )
+
+
+def source_name(given: str) -> str:
+    """Return the name of a source as stored, in which case and outer blanks do not count.
+
+    Raises:
+        Misuse: it is empty.
+    """
+    if not (name := unicodedata.normalize("NFKC", given).strip().casefold()):
+        raise Misuse("a source needs a name", ErrorCode.INVALID_OPTION)
+    return name
 
 
 def drift(kind: Kind[T], stored: T | None, record: LastDeclared) -> Drift:

@@ -64,7 +64,7 @@ class Calendar(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
         parts = (
             self.first_day and f"from {self.first_day}",
             self.last_day and f"until {self.last_day}",
-            self.working_days and "on working days",
+            self.working_days and "but only on working days",
             self.holidays and f"not on holidays of {self.holidays}",
             excluded and f"not on {excluded if len(self.exclude) < 4 else 'some excluded days'}",
         )

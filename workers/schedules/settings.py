@@ -12,7 +12,7 @@ import attrs
 import msgspec
 from msgspec.structs import asdict, replace
 
-from coord.aliases import from_data, resolved_names
+from coord.aliases import alias_of, from_data, resolved_names
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.catalog import Catalog
@@ -23,7 +23,7 @@ from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.calendar import Calendar
 from coord.workers.schedules.job_settings import JOB_OPTIONS, job_options_of, with_job
 from coord.workers.schedules.schedule import NO_JOB, Cron, Every, Once, Overlap, Rule, Schedule
-from coord.workers.schedules.times import iso, parse_time
+from coord.workers.schedules.times import iso, parse_time, zone_name
 
 WHEN = ("cron", "every_ms", "anchor", "at")
 _OF_THE_JOB = ("job", "queue", "priority", "expires_ms")
@@ -138,7 +138,9 @@ def stated_settings(schedule: Schedule, catalog: Catalog) -> dict[str, Any]:
     if schedule.pipeline is None:
         bare = {"job": schedule.job.name, "args": schedule.job.args}
         try:
-            defaults |= job_options_of(with_job(_BLANK, bare, attrs.evolve(catalog, checks=False)))
+            defaults |= job_options_of(
+                with_job(_BLANK, bare, attrs.evolve(catalog, checks=False, warnings=set()))
+            )
         except Misuse:  # its declaration no longer fits, so every option has to be stated
             defaults = {name: defaults[name] for name in defaults if name not in JOB_OPTIONS}
     found = settings_of(schedule)
@@ -197,9 +199,10 @@ def _rule(old: Schedule | None, settings: Mapping[str, Any]) -> Rule:
     if old is None and not kinds:
         raise _invalid("a new schedule needs one of cron, every and at")
     rule = (old or _BLANK).rule
-    zone = settings.get("zone", rule.zone)
+    zone = zone_name(settings["zone"]) if "zone" in settings else rule.zone
     if "cron" in settings:
-        new: Rule = Cron(" ".join(settings["cron"].split()))
+        line = " ".join(settings["cron"].split())
+        new: Rule = Cron(line.lower() if line.startswith("@") else line)
     elif "every_ms" in settings:
         new = Every(settings["every_ms"], rule.anchor_unix_ms if isinstance(rule, Every) else 0)
     else:
@@ -218,7 +221,8 @@ def _rule(old: Schedule | None, settings: Mapping[str, Any]) -> Rule:
 def _within(setting: str, error: Exception) -> Misuse:
     """Return the error for a part of a setting, whose place then begins with the setting."""
     cause, _, place = str(error).partition(" - at `$")
-    return _invalid(f"{cause} - at `$.{setting}{place or '`'}")
+    cause = cause.replace("RFC3339 encoded date", "date; write it like 2027-12-24")
+    return _invalid(f"{cause} - at `$.{alias_of(setting) or setting}{place or '`'}")
 
 
 def _invalid(detail: str) -> Misuse:

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, time, timedelta
 from functools import lru_cache
 from hashlib import blake2b
+from importlib.resources import files
 from itertools import islice
 from zoneinfo import ZoneInfo
 
@@ -301,6 +302,17 @@ def find_zone(name: str) -> ZoneInfo:
             f"zone {name!r}: unknown; use a name in the IANA database, such as Europe/Berlin or UTC"
         )
         raise error_from(ErrorCode.INVALID_OPTION, detail) from None
+
+
+def zone_name(typed: str) -> str:
+    """Return the name of a zone as the database spells it; an unknown one stays as it is."""
+    return _zone_names().get(typed.strip().lower(), typed)
+
+
+@lru_cache(maxsize=1)
+def _zone_names() -> dict[str, str]:
+    names = files("tzdata").joinpath("zones").read_text(encoding="ascii").split()
+    return {name.lower(): name for name in names}
 
 
 def offset_at(zone: ZoneInfo, unix_s: int) -> int:

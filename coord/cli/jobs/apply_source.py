@@ -17,7 +17,7 @@ from coord.workers.manifest.store import ManifestStore
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.kind import Definition
 from coord.workers.reconcile.plan import Change
-from coord.workers.reconcile.reconciler import collecting
+from coord.workers.reconcile.reconciler import collecting, source_name
 
 
 @frozen
@@ -72,7 +72,7 @@ async def _from_file(
     file = DataFile.read(path)
     try:
         manifest = manifest_from(file.data, store, pipeline)
-        name = name or manifest.source or Path(path).stem.lower()
+        name = name or manifest.source or Path(path).stem
         if name == "-":
             raise click.UsageError("standard input needs --source, or `source` in its text")
         places = {(each.kind.name, each.name): at for at, each in manifest.definitions.items()}
@@ -91,6 +91,7 @@ async def _compared(
     prune: bool,
     **settings: Any,
 ) -> Source:
+    name = source_name(name)
     every = await store.reconciler.with_removals(name, declared, store.kinds, **settings)
     every = [each for each in every if prune or each.value is not None]
     changes = []

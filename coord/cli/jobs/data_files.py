@@ -23,6 +23,7 @@ from coord.workers.reconcile.merge import same
 BYTES_MAX = 256 * 1024 * 1024
 _ENDINGS = {".json": "JSON", ".yaml": "YAML", ".yml": "YAML", ".toml": "TOML"}
 _JSON_BEGINS = re.compile(r"\s*(\{|//|/\*)")
+_JSON_TOKEN = re.compile(r'("(?:[^"\\]|\\.)*+")(\s*:)?|[{}]|NaN|Infinity')
 _TOML_BEGINS = re.compile(r"""(\s*(#.*)?\n)*\s*(\[|[\w."' -]+=)""")
 
 
@@ -151,6 +152,24 @@ def _json(text: str) -> object:
     except json.JSONDecodeError as error:
         place = f"line {error.lineno}, column {error.colno}"
         raise ValueError(f"{_json_cause(error)} ({place})") from None
+    except ValueError as error:  # from the two hooks, which are not told where they are
+        raise ValueError(f"{error} (line {_first_faulty_line(text)})") from None
+
+
+def _first_faulty_line(text: str) -> int:
+    """Return the first line of a JSON text with NaN, Infinity, or a name that its object has."""
+    objects: list[set[str]] = []
+    for token in _JSON_TOKEN.finditer(text):
+        name = json.loads(token[1]) if token[2] else None
+        if token[0] in ("NaN", "Infinity") or (name is not None and name in objects[-1]):
+            return text.count("\n", 0, token.start()) + 1
+        if name is not None:
+            objects[-1].add(name)
+        elif token[0] == "{":
+            objects.append(set())
+        elif token[0] == "}":
+            objects.pop()
+    return 1
 
 
 def _json_cause(error: json.JSONDecodeError) -> str:

@@ -73,12 +73,22 @@ def parse_yaml(text: str) -> object:
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         place = f" (line {mark.line + 1}, column {mark.column + 1})" if mark else ""
-        raise ValueError(f"{error.problem or error.context}{place}") from None
+        raise ValueError(f"{error.problem or error.context}{place}{_hint(text, mark)}") from None
     except yaml.YAMLError as error:
         raise ValueError(" ".join(str(error).split())) from None
     if _count(found, {}) > VALUES_MAX:
         raise ValueError(f"its aliases expand to more than {VALUES_MAX} values")
     return found
+
+
+def _hint(text: str, mark: Any) -> str:
+    """Name the usual causes, which the parser's message leaves to guess."""
+    line = "".join(text.splitlines()[mark.line : mark.line + 1]) if mark else ""
+    if re.match(r" *\t", line):
+        return "; indent with spaces, not tabs"
+    if re.search(r": +(@|\*[ /])", line):
+        return "; put quotes around a value that begins with * or @"
+    return "; the file has no-break spaces after a colon" if ":\xa0" in text else ""
 
 
 def _only_document(loader: _Loader) -> object:

@@ -128,8 +128,12 @@ def test_an_export_gives_the_same_elsewhere_and_its_faults_have_lines(coord, for
         .replace("type: s", "Type: S")
         .encode(),
         f"description: a\nx-a: &a {{job: sweep}}\n{SHOP.replace('job: sweep', '<<: *a')}".encode(),
+        SHOP.replace(": shop", ": Shop")
+        .replace("Europe/B", "europe/b")
+        .replace("100", "'100'")
+        .encode(),
     ],
-    ids=["windows", "markers", "case", "anchors"],
+    ids=["windows", "markers", "case", "anchors", "values"],
 )
 def test_a_file_means_the_same_however_it_is_saved(coord, saved):
     coord("apply", "shop.yaml")
@@ -229,3 +233,20 @@ def test_a_faulty_job_keeps_its_pipeline_from_starting(coord, job, cause):
     assert cause in told
     assert "(line 8)" in told
     assert not coord.stored("coord/")
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "cause"),
+    [
+        ("a.yaml", "schedules:\n  a:\n    cron: */5 * * * *", "put quotes"),
+        ("a.yaml", "schedules:\n  a:\n\tcron: 1", "not tabs"),
+        ("a.yaml", "schedules:\n  a:\n    last_day: 24.12.2027", "like 2027-12-24"),
+        ("a.json", '{"limits": {"a": {"a": "}"},\n\n"a": {}}}', "given twice"),
+        ("a.json", '{"limits": {\n\t"a": {\n\t\t"rate": NaN}}}', "NaN"),
+    ],
+)
+def test_usual_slips_are_named_with_their_line(coord, name, text, cause):
+    Path(name).write_text(text)
+    told = coord("apply", name, code=2)
+    assert cause in told
+    assert "line 3" in told
