@@ -133,7 +133,7 @@ class JobType(Generic[P, R]):
         """Return the job with a business key, blocking; see `find_async`."""
         refuse_in_body("find")
         handle = self._app.wait(self.find_async(**arguments))
-        return handle and JobHandle(self._app.wait, handle)
+        return None if handle is None else JobHandle(self._app.wait, handle)
 
     async def find_async(self, /, **arguments: object) -> AsyncJobHandle[R] | None:
         """Return the job that has a unique key, else the newest durable one that had it, or None.
@@ -161,8 +161,9 @@ class JobType(Generic[P, R]):
         except TypeError as error:
             raise BadArguments(f"{self.name}: its unique key cannot be made: {error}") from error
         store = await self._app.store()
-        found = await find_by_key(store.site, unique)
-        return found and AsyncJobHandle(store, found.id, self.signature.returns, codecs=codecs)
+        if (found := await find_by_key(store.site, unique)) is None:
+            return None
+        return AsyncJobHandle(store, found.id, self.signature.returns, codecs=codecs)
 
 
 if TYPE_CHECKING:

@@ -16,6 +16,7 @@ from contextlib import (
 from typing import (
     Any,
     TypeVar,
+    cast,
 )
 
 from attrs import evolve
@@ -111,7 +112,7 @@ class Producer(AppBase):
             Misuse: also if the function is not durable, or the body of one is calling.
         """
         refuse_in_body("signal_or_start")
-        if not isinstance(call, Call):
+        if not isinstance(cast("object", call), Call):
             detail = f"signal_or_start({call!r:.100}): a call, such as digest.call('ann')"
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         if (known := self._runnables.get(call.name)) and not known.version:

@@ -329,7 +329,7 @@ class FlowBase(DurableContext):
         lengths = {name: given[name] for name in times}
         return first.winner(first.call(strand, choices, lengths), strand, choices)
 
-    def _bounded(self, calls: Iterable[JobCall[Any]], concurrency: int) -> list[JobCall[Any]]:
+    def _bounded(self, calls: Iterable[object], concurrency: int) -> list[JobCall[Any]]:
         """Return calls with an order key of their own, which lets so many be under way at once."""
         key = self._replay.run.key(self._strand().name("@fan_out"))
         order, bounded = fan_out_order(key, concurrency), []
