@@ -154,10 +154,13 @@ async def read_catalog(
             raise
         return Catalog(app, (), checks)  # it warns of each function that it is asked for
     living.sort(key=lambda each: -each.worker.started_unix_ms)
-    found = [*{each.worker.functions: each.known for each in living}.values()]
-    kept = sorted(last.values(), key=lambda kv: -kv.mod_revision)
-    found += [decode_functions(kv.value) for kv in kept]
-    return Catalog(app, [each for each in found if each is not None], checks)
+    found = [*{each.worker.functions: each.known for each in living if each.known}.values()]
+    for kv in sorted(last.values(), key=lambda kv: -kv.mod_revision):
+        # An outdated record must not accept what the current function refuses.
+        newer = {name for each in found for name in each.functions if each.functions[name].options}
+        kept = (decode_functions(kv.value) or KnownFunctions()).functions
+        found.append(KnownFunctions(functions={name: kept[name] for name in kept.keys() - newer}))
+    return Catalog(app, found, checks)
 
 
 def guess(text: str) -> Any:

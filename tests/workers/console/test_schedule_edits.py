@@ -20,6 +20,7 @@ from coord.workers.schedules.store import ScheduleStore
 from coord.workers.schedules.times import dues
 from tests.coord.cli.jobs.test_schedule import Schedules
 from tests.workers.console.conftest import browse
+from tests.workers.reconcile.test_formats import GOLDEN
 
 SECRET = "not-for-viewers"
 ARGS = {
@@ -127,7 +128,7 @@ def api():
         yield found
 
 
-def test_in_python():
+def test_a_program_changes_only_what_it_names():
     do = _on(LocalCluster())
 
     def make(edit):
@@ -136,7 +137,7 @@ def test_in_python():
     _check(do, make, EDITS * 10)
 
 
-def test_by_command():
+def test_a_command_changes_only_what_it_names():
     command = Schedules()
 
     def make(edit):
@@ -146,7 +147,7 @@ def test_by_command():
     _check(_on(command.cluster), make, EDITS * 5)
 
 
-def test_over_http(api):
+def test_a_request_changes_only_what_it_names(api):
     def make(edit):
         body = {
             "args": {"args": api.get("/api/schedules/s")["job"]["args"] | {"text": "new"}},
@@ -171,8 +172,23 @@ def test_a_request_drops_nothing_in_silence(api):
     assert stored.schedule.job.args == {"hosts": hosts[1:]}
 
 
+def test_requests_are_checked_and_completed_by_the_newest_declaration(api):
+    async def publish():
+        outdated = '{"functions":{"push":[[],[],true,"",[],0,[],"{}"]}}'
+        for key, value in {"coord/application/renamed": outdated, **GOLDEN}.items():
+            await api.jobs.client.put(key, value)
+
+    api.call(publish)
+    api.post("/api/schedules/s/set", 400, cron="@daily", job="push", args={"to": 1})
+    api.post("/api/schedules/s/set", cron="@daily", job="push", args={"to": "bob"})
+    shown = api.get("/api/schedules/s")
+    assert (shown["queue"], shown["job"]["limits"]) == ("push", ["to.bob"])
+    assert api.post("/api/jobs/start", name="push", args={"to": "bob"})["id"].startswith("push:")
+    assert api.get("/api/schedules/morning")["declared"]["conflicts"] == ["cron"]
+
+
 @pytest.mark.integration
-def test_on_the_page(served, page):
+def test_the_page_changes_only_what_was_typed_and_asks_before_a_run(served, page):
     def fill(edit):
         page.open(f"{served.address}/schedules/s")
         page.wait_for("form button", "Save")

@@ -1,12 +1,25 @@
 """A program and people share schedules, gates and limits: each changes only what it has changed."""
 
+import asyncio
 from datetime import timedelta
 
 import msgspec
 import pytest
 
 from coord.errors import Misuse
-from coord.workers import App, Calendar, Cron, Encryption, Gate, Job, Kit, Limit, Schedule, Signal
+from coord.workers import (
+    App,
+    AsyncKit,
+    Calendar,
+    Cron,
+    Encryption,
+    Gate,
+    Job,
+    Kit,
+    Limit,
+    Schedule,
+    Signal,
+)
 from coord.workers.overview.run_findings import run_findings
 from coord.workers.overview.run_health import read_run_health
 from coord.workers.schedules.settings import settings_of
@@ -175,3 +188,13 @@ def test_a_block_with_a_fault_changes_nothing(shop):
     with pytest.raises(Misuse, match="never due"):
         declare()
     assert not shop.app.gates.list()
+
+
+def test_an_asyncio_program_applies_a_block_too():
+    async def start(shop):
+        async with AsyncKit(shop.app) as kit, shop.app.applying_async("shop") as changes:
+            await shop.app.schedule_async("morning", "@daily", shop.mail.call("ann"))
+            await kit.gates.set(GATE)
+        return [(each.name, each.action) for each in changes]
+
+    assert asyncio.run(start(Shop())) == [("campaign", "add"), ("morning", "add")]
