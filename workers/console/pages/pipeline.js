@@ -2,6 +2,7 @@
 
 import { get } from "./api.js";
 import { h } from "./dom.js";
+import { toJson } from "./json.js";
 import { conditions } from "./gates.js";
 import { actionButton, badge, elapsedTime, link, pageHeader, relativeTime, section } from "./components.js";
 import { plural } from "./format.js";
@@ -114,7 +115,7 @@ function failedJob(stage, job, state) {
   const failure = stage.errors.find((each) => each.job === job);
   return [
     h("p", null, link(`/jobs/${job}`, job), " ", badge(state)),
-    failure ? h("pre", null, `${failure.name} ${JSON.stringify(failure.args)}\n${failure.cause}`) : null,
+    failure ? h("pre", null, `${failure.name} ${toJson(failure.args)}\n${failure.cause}`) : null,
   ];
 }
 
