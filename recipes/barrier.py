@@ -147,7 +147,7 @@ class DoubleBarrier:
                 elif len(ahead) >= self._participants:
                     await self._withdraw(place, 0)
                 elif len(ahead) == self._participants - 1:
-                    await self._say_together(place, ahead)
+                    await self._mark_all_entered(place, ahead)
                 _forget_gone(ahead, await while_kept(session, mirror.change()))
 
     async def _withdraw(self, place: Place, sign: int) -> None:
@@ -166,7 +166,7 @@ class DoubleBarrier:
                 raise BarrierFull
             return
 
-    async def _say_together(self, place: Place, ahead: Mapping[bytes, int]) -> None:
+    async def _mark_all_entered(self, place: Place, ahead: Mapping[bytes, int]) -> None:
         """Write the sign that all are inside, if they still are. Called by the last to arrive."""
         there = [ops.created(key, "==", token) for key, token in ahead.items()]
         while True:

@@ -71,9 +71,9 @@ class Setting(Generic[T]):
         except ValueError as error:
             self.problem = str(error)
             return
-        told = new != self.value and not starting
+        has_changed = new != self.value and not starting
         self.value, self.revision, self.problem = new, change.revision, ""
-        for handler in self._handlers if told else ():
+        for handler in self._handlers if has_changed else ():
             asyncio.get_running_loop().call_soon(handler, new)
 
 

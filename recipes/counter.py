@@ -132,7 +132,7 @@ class Counter:
         Raises:
             NotANumber: the value is not a whole number.
         """
-        return _number((await self._look()).value)
+        return _number((await self._read()).value)
 
     async def add(self, by: int = 1) -> int:
         """Add `by`, which may be negative.
@@ -152,7 +152,7 @@ class Counter:
         async with self._turn:
             for tries in range(TRIES_MAX):
                 await _step_back(tries, trip_s)
-                seen = self._seen or await self._look()
+                seen = self._seen or await self._read()
                 began_s = loop.time()
                 if await self._try(seen, by):
                     assert self._seen is not None
@@ -160,7 +160,7 @@ class Counter:
                 trip_s = loop.time() - began_s
         raise Contended
 
-    async def _look(self) -> Versioned:
+    async def _read(self) -> Versioned:
         self._seen = _versioned(only(await self._client.get(self._key)))
         return self._seen
 
@@ -185,7 +185,7 @@ class Counter:
         found = last.replies[-1]
         assert isinstance(found, RangeReply)
         now = _versioned(only(found))
-        self._note_move(_number(now.value) - number - by * last.succeeded)
+        self._record_change(_number(now.value) - number - by * last.succeeded)
         self._seen = now
         return last.succeeded
 
@@ -210,7 +210,7 @@ class Counter:
         reach = to_each_side * self._step
         return range(likeliest - reach, likeliest + reach + 1, self._step)
 
-    def _note_move(self, by: int) -> None:
+    def _record_change(self, by: int) -> None:
         if not self._moved:
             self._step = abs(by) or 1
         else:

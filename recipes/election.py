@@ -26,7 +26,7 @@ from coord.recipes.errors import NotLeader, SessionLost
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
-from coord.recipes.parts.line import Entered, first_of, is_place, lease_name, wait_in_line
+from coord.recipes.parts.line import Entered, is_place, lease_name, read_first, wait_in_line
 from coord.recipes.parts.waiting import until_gone, while_kept
 
 
@@ -122,19 +122,19 @@ class Election:
         Otherwise like `campaign`. If the session has already won a leadership with `campaign`, that
         one remains.
         """
-        said = ops.text_bytes(value)
+        encoded = ops.text_bytes(value)
 
         async def turn_come(entered: Entered) -> bool:
             place, (own,) = entered.place, entered.answers
             assert isinstance(own, RangeReply)
-            if not entered.is_new and own.kvs[0].value != said:
-                put = ops.put(place.key, said, lease=session.lease)
+            if not entered.is_new and own.kvs[0].value != encoded:
+                put = ops.put(place.key, encoded, lease=session.lease)
                 await self._client.txn(compare=[place.guard()], success=[put])
             await wait_in_line(self._client, session, place, self._prefix, self._is_place)
             return True
 
         key = self._prefix + lease_name(session.lease)
-        hold = await self._holds.take(session, key, said, [ops.get(key)], turn_come, stays=True)
+        hold = await self._holds.take(session, key, encoded, [ops.get(key)], turn_come, stays=True)
         assert hold is not None
         return hold
 
@@ -153,7 +153,7 @@ class Election:
         )
         first = only(reply)
         while first is not None and not self._is_place(first):
-            later = first_of(self._prefix, first.create_revision + 1)
+            later = read_first(self._prefix, first.create_revision + 1)
             (found,) = (await self._client.txn(success=[later])).replies
             assert isinstance(found, RangeReply)
             first = only(found)

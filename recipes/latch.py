@@ -62,7 +62,7 @@ class Latch:
         self._session: KeptLease | None = None
         self._leadership: Leadership | None = None
         self._leads = asyncio.Event()
-        self._standing: asyncio.Task[None] | None = None
+        self._campaign_task: asyncio.Task[None] | None = None
 
     @property
     def leadership(self) -> Leadership | None:
@@ -80,10 +80,10 @@ class Latch:
             Exception: any error of a callback.
         """
         while True:
-            if self._standing is None:
+            if self._campaign_task is None:
                 raise Misuse("the latch is not open", ErrorCode.INVALID_OPTION)
-            if self._standing.done():
-                self._standing.result()
+            if self._campaign_task.done():
+                self._campaign_task.result()
             leadership = self.leadership
             if leadership is not None:
                 return leadership
@@ -93,14 +93,16 @@ class Latch:
                 continue
             leads = asyncio.ensure_future(self._leads.wait())
             try:
-                await asyncio.wait((leads, self._standing), return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait(
+                    (leads, self._campaign_task), return_when=asyncio.FIRST_COMPLETED
+                )
             finally:
                 leads.cancel()
 
     async def __aenter__(self) -> Self:
-        if self._standing is not None:
+        if self._campaign_task is not None:
             raise Misuse("the latch is open already", ErrorCode.INVALID_OPTION)
-        self._standing = asyncio.create_task(self._stand_for_ever(), name="leader latch")
+        self._campaign_task = asyncio.create_task(self._stand_for_ever(), name="leader latch")
         return self
 
     async def __aexit__(
@@ -109,12 +111,12 @@ class Latch:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        standing, self._standing = self._standing, None
-        assert standing is not None
-        standing.cancel()
-        await asyncio.wait((standing,))
-        if not standing.cancelled() and error is None:
-            standing.result()
+        task, self._campaign_task = self._campaign_task, None
+        assert task is not None
+        task.cancel()
+        await asyncio.wait((task,))
+        if not task.cancelled() and error is None:
+            task.result()
 
     async def _stand_for_ever(self) -> None:
         while True:

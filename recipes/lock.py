@@ -26,11 +26,11 @@ from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.line import (
     Entered,
-    first_of,
     is_place,
     lease_name,
     line_of,
     nearest_ahead,
+    read_first,
     wait_in_line,
 )
 from coord.recipes.parts.waiting import check_timeout, within
@@ -116,7 +116,7 @@ class Lock:
             return True
 
         key = self._folder + lease_name(session.lease)
-        reads = [first_of(self._folder)]
+        reads = [read_first(self._folder)]
         return await self._holds.take(session, key, self._value, reads, turn_come)
 
     def _is_place(self, kv: KeyValue) -> bool:

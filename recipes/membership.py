@@ -47,7 +47,7 @@ class Group:
         self._prefix = ops.key_bytes(prefix)
         self._listing = self._new_listing()
         self._live = Live(client, prefix, self._listing.take)
-        self._told: tuple[Member, ...] = ()
+        self._reported: tuple[Member, ...] = ()
 
     def join(
         self, name: str, value: Text = b"", *, ttl: Duration | None = None, ttl_ms: int = 10_000
@@ -96,13 +96,13 @@ class Group:
 
     async def change(self) -> tuple[Member, ...]:
         """Wait until the list differs from the last result, or at first from that on entering."""
-        await self._live.until(lambda: self.members != self._told)
-        self._told = self.members
+        await self._live.until(lambda: self.members != self._reported)
+        self._reported = self.members
         return self.members
 
     async def __aenter__(self) -> Self:
         await self._live.__aenter__()
-        self._told = self._listing.reset(self._live.keys.values())
+        self._reported = self._listing.reset(self._live.keys.values())
         return self
 
     async def __aexit__(

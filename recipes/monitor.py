@@ -111,16 +111,16 @@ class Monitor:
                 if known is not None and known[0] != kv.create_revision:
                     # It was deleted and created again between two reads, without a watch in
                     # between.
-                    self._tell(kv.key, What.LEFT, known[1], kv.mod_revision)
+                    self._dispatch(kv.key, What.LEFT, known[1], kv.mod_revision)
                     known = None
                 what = What.CAME if known is None else What.CHANGED
-                self._tell(kv.key, what, kv.value, kv.mod_revision)
+                self._dispatch(kv.key, what, kv.value, kv.mod_revision)
             elif known is not None:
                 del self._seen[kv.key]
                 what = What.VANISHED if event.cause is Cause.EXPIRED else What.LEFT
-                self._tell(kv.key, what, known[1], kv.mod_revision)
+                self._dispatch(kv.key, what, known[1], kv.mod_revision)
 
-    def _tell(self, key: bytes, what: What, value: bytes, revision: int) -> None:
+    def _dispatch(self, key: bytes, what: What, value: bytes, revision: int) -> None:
         sighting = Sighting(self._name(key), what, value, revision)
         for wanted, handler in self._handlers:
             if what in wanted:

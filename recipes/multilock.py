@@ -56,7 +56,7 @@ class MultiHold:
             except NotDone as error:
                 failed = failed or error
             except asyncio.CancelledError:
-                await _let_go(left)
+                await _release_all(left)
                 raise
         if failed is not None:
             raise failed
@@ -116,10 +116,10 @@ class MultiLock:
                 for lock in self._locks:
                     held.append(await lock.acquire(session))
         except TimeoutError as error:
-            await _let_go(held)
+            await _release_all(held)
             raise given_up(error) from None
         except BaseException:
-            await _let_go(held)
+            await _release_all(held)
             raise
         return MultiHold(held)
 
@@ -130,16 +130,16 @@ class MultiLock:
             for lock in self._locks:
                 hold = await lock.try_acquire(session)
                 if hold is None:
-                    await _let_go(held)
+                    await _release_all(held)
                     return None
                 held.append(hold)
         except BaseException:
-            await _let_go(held)
+            await _release_all(held)
             raise
         return MultiHold(held)
 
 
-async def _let_go(held: list[Hold]) -> None:
+async def _release_all(held: list[Hold]) -> None:
     """Release all holds at once. The tasks continue if this one is cancelled again."""
     if held:
         await asyncio.wait([asyncio.create_task(hold.abandon()) for hold in reversed(held)])

@@ -233,10 +233,12 @@ class Partitioner:
                     concerned = {*view.concerned(), *self._held}
                     while True:
                         await self._settle(view, concerned, mirror.revision, session, work)
-                        news = await self._news(mirror)
-                        if any(each.cause is Cause.DELETED and each.kv.key == me for each in news):
+                        changes = await self._next_changes(mirror)
+                        if any(
+                            each.cause is Cause.DELETED and each.kv.key == me for each in changes
+                        ):
                             break  # by somebody else: this member lives, and joins again
-                        view.take(news)
+                        view.take(changes)
                         concerned = view.concerned() | self._seen(mirror.revision)
             except (Unavailable, MaybeDone) as error:
                 # Held items remain held. If the session ends, `while_kept` raises.
@@ -264,7 +266,7 @@ class Partitioner:
         await self._stop([item for item in held if self._is_taken_away(item, view, revision)])
         await self._give_up([item for item in held if item in self._held and item not in wanted])
         strays = [claims[item] for item in sorted(ours.difference(held, wanted))]
-        await _each(lambda kv: self._let_go(kv.key, kv.create_revision), strays)
+        await _each(lambda kv: self._release(kv.key, kv.create_revision), strays)
         free = [
             item
             for item in items
@@ -277,7 +279,7 @@ class Partitioner:
         token, claim = self._held[item][0].token, view.claims.get(item)
         return revision >= token and (claim is None or claim.create_revision != token)
 
-    async def _news(self, mirror: Mirror) -> tuple[Event, ...]:
+    async def _next_changes(self, mirror: Mirror) -> tuple[Event, ...]:
         """Wait for changes of the keys, or for work that ends with an error."""
         assert self._failed is not None
         change = asyncio.ensure_future(mirror.change())
@@ -309,16 +311,16 @@ class Partitioner:
             # An earlier attempt succeeded, with only its answer lost.
             token = answer.kvs[0].create_revision
             if token in self._leaving:
-                await self._let_go(key, token)
+                await self._release(key, token)
                 return  # its deletion is a change that wakes this member, which then claims anew
         share = Share(item, kv.value, key, token)
         task = asyncio.create_task(work(share), name=f"item {item}")
-        task.add_done_callback(self._hear)
+        task.add_done_callback(self._on_work_done)
         self._held[item] = share, task
         self._unseen.append((token, item))
 
-    def _hear(self, task: asyncio.Future[None]) -> None:
-        """Pass an error of the work to `_news`."""
+    def _on_work_done(self, task: asyncio.Future[None]) -> None:
+        """Pass an error of the work to `_next_changes`."""
         assert self._failed is not None
         if not task.cancelled() and (error := task.exception()) and not self._failed.done():
             self._failed.set_result(error)
@@ -326,9 +328,9 @@ class Partitioner:
     async def _give_up(self, items: Sequence[str]) -> None:
         shares = [self._held[item][0] for item in items]
         await self._stop(items)
-        await _each(lambda share: self._let_go(share.key, share.token), shares)
+        await _each(lambda share: self._release(share.key, share.token), shares)
 
-    async def _let_go(self, key: bytes, token: int) -> None:
+    async def _release(self, key: bytes, token: int) -> None:
         self._leaving.add(token)
         await self._client.txn(compare=[ops.created(key, "==", token)], success=[ops.delete(key)])
         self._leaving.discard(token)

@@ -68,7 +68,7 @@ class Reporter:
         self._prefix = ops.key_bytes(prefix)
         self._by = by
         self._unsent: dict[str, Progress | None] = {}
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._sender: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
@@ -103,7 +103,7 @@ class Reporter:
         # Checked now, because a report that cannot be sent would block all others.
         self._put(task, progress)
         self._unsent[task] = progress
-        self._news.set()
+        self._wakeup.set()
 
     def clear(self, task: str) -> None:
         """Remove `task` from the board. Returns at once.
@@ -113,12 +113,12 @@ class Reporter:
         """
         self._removal(task)
         self._unsent[task] = None
-        self._news.set()
+        self._wakeup.set()
 
     async def _send_for_ever(self) -> None:
         while not self._session.lost.is_set():
-            await self._news.wait()
-            self._news.clear()
+            await self._wakeup.wait()
+            self._wakeup.clear()
             try:
                 with session_ends(self._session):
                     await self._send()
@@ -130,7 +130,7 @@ class Reporter:
                 # Repeating a report does no harm. The pause avoids busy retries while the cluster
                 # is unavailable.
                 await asyncio.sleep(RETRY_S)
-                self._news.set()
+                self._wakeup.set()
 
     def _put(self, task: str, progress: Progress) -> Put:
         return ops.put(self._key(task), encoded(progress), lease=self._session.lease)
@@ -165,7 +165,7 @@ class Reporter:
             if self._unsent.get(task, ...) is progress:
                 del self._unsent[task]
         if self._unsent:
-            self._news.set()
+            self._wakeup.set()
 
 
 class Board:

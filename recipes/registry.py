@@ -112,7 +112,7 @@ class Instances:
     def __init__(self, client: KeyStore, prefix: bytes) -> None:
         self._listing: Listing[Instance] = Listing(decode)
         self._live = Live(client, prefix, self._listing.take)
-        self._told: tuple[Instance, ...] = ()
+        self._reported: tuple[Instance, ...] = ()
 
     @property
     def living(self) -> tuple[Instance, ...]:
@@ -131,7 +131,7 @@ class Instances:
 
     async def __aenter__(self) -> Self:
         await self._live.__aenter__()
-        self._told = self._listing.reset(self._live.keys.values())
+        self._reported = self._listing.reset(self._live.keys.values())
         return self
 
     async def __aexit__(
@@ -148,8 +148,8 @@ class Instances:
 
     async def change(self) -> tuple[Instance, ...]:
         """Wait until the list differs from the last result, or at first from that on entering."""
-        await self._live.until(lambda: self.living != self._told)
-        self._told = self.living
+        await self._live.until(lambda: self.living != self._reported)
+        self._reported = self.living
         return self.living
 
 

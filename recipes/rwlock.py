@@ -27,11 +27,11 @@ from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.line import (
     Entered,
-    first_of,
     is_place,
     lease_name,
     line_of,
     nearest_ahead,
+    read_first,
     wait_in_line,
 )
 from coord.recipes.parts.waiting import check_timeout, within
@@ -151,7 +151,7 @@ class RWLock:
             return True
 
         key = self._folder + kind + lease_name(session.lease)
-        return await self._holds.take(session, key, self._value, [first_of(excluding)], turn_come)
+        return await self._holds.take(session, key, self._value, [read_first(excluding)], turn_come)
 
     async def _check_not_reading(self, session: KeptLease) -> None:
         key = self._folder + READ + lease_name(session.lease)

@@ -135,7 +135,7 @@ class Semaphore:
 
     async def _wait(self, session: KeptLease, place: Place, patient: bool) -> bool:
         while True:
-            own, ahead, seen = await self._look(place)
+            own, ahead, seen = await self._read_line(place)
             if len(ahead) < self.limit:
                 break
             if not patient:
@@ -147,10 +147,10 @@ class Semaphore:
                 # A write counts too: the place ahead stays when it gets a permit, and says so.
                 await while_kept(session, self._moved({ahead[-1].key}, seen, advanced=True))
         if own.value != HOLDS:
-            await self._say_that_it_holds(session, place)
+            await self._wake_next(session, place)
         return True
 
-    async def _look(self, place: Place) -> tuple[KeyValue, list[KeyValue], int]:
+    async def _read_line(self, place: Place) -> tuple[KeyValue, list[KeyValue], int]:
         """Return the own place, the first N places ahead with the nearest one, and the revision."""
         first = self._ahead(place, self.limit, SortOrder.ASCEND)
         nearest = self._ahead(place, 1, SortOrder.DESCEND)
@@ -190,7 +190,7 @@ class Semaphore:
                 while not any(map(tells, (await next_batch(watch)).events)):
                     continue
 
-    async def _say_that_it_holds(self, session: KeptLease, place: Place) -> None:
+    async def _wake_next(self, session: KeptLease, place: Place) -> None:
         """Wake the next in line, which is now at rank N+1 and has to watch the holders itself."""
         put = ops.put(place.key, HOLDS, lease=session.lease)
         while True:

@@ -35,7 +35,7 @@ from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.plan import Drift
 from coord.workers.schedules.edits import Version
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.manual_runs import Day
 from coord.workers.schedules.runs import Fired, RunRecord
 from coord.workers.schedules.schedule import Backfill, Schedule, StartedId
@@ -299,7 +299,7 @@ class ScheduleStore:
     def client(self) -> Face:
         """The client it uses."""
     @property
-    def places(self) -> SchedulePlaces:
+    def places(self) -> ScheduleKeys:
         """The keys of schedules."""
     @property
     def timer(self) -> Face:

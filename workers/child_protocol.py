@@ -73,7 +73,7 @@ class Recall(msgspec.Struct, frozen=True, array_like=True, tag=4):
 
 
 class RequestLog(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Send a job's output after byte `beyond` of its log as soon as there is any: one Said."""
+    """Send a job's output after byte `beyond` of its log once there is any: one LogChunk."""
 
     run: int
     beyond: int

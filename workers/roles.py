@@ -15,7 +15,7 @@ from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.transitions import queue_limit
 from coord.workers.reconcile.kind import record_key
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 
 
 def viewer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
@@ -70,7 +70,7 @@ def operator(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]
 def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     """May run jobs and be the steward, but not edit schedules."""
     _check_no(queues)
-    schedules = SchedulePlaces(Places(space))
+    schedules = ScheduleKeys(Places(space))
     declared, low = record_key(Places(space), "schedule"), space
     given = list(viewer(space))
     for closed in sorted((schedules.specs, schedules.histories, declared)):

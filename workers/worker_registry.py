@@ -153,7 +153,7 @@ class WorkerFunctions:
         if not self.worker.runs(queue):
             return f"does not run queue {queue}"
         if self.worker.ending:
-            return f"is told to {self.worker.ending}"
+            return f"was asked to {self.worker.ending}"
         if self.known is None:
             return ""
         return self.known.fault(wanted.name, wanted.args, wanted.refused)
@@ -191,8 +191,8 @@ def unrun_text(name: str, why: str) -> str:
 
 async def wanted_in(client: KeyStore, places: Places, queue: str) -> list[Wanted]:
     """Return what workers need to run the left jobs of a queue, as far as there are any."""
-    told = await client.get(places.queue(queue).wanted, prefix=True, limit=KINDS_MAX)
-    return [wanted for kv in told.kvs if (wanted := decode_wanted(kv.value)) is not None]
+    announced = await client.get(places.queue(queue).wanted, prefix=True, limit=KINDS_MAX)
+    return [wanted for kv in announced.kvs if (wanted := decode_wanted(kv.value)) is not None]
 
 
 async def left_as(client: KeyStore, places: Places, job_id: JobId, job: Job) -> Wanted | None:

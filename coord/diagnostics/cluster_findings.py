@@ -90,7 +90,7 @@ def tolerance_text(statuses: Sequence[StatusReply], listed: Sequence[MemberState
     if spare < 0:
         missing = f": start {_and(silent)}" if silent else ""
         has_peers = any(status.peers for status in statuses)
-        missing += ", or mend the network if they run" if silent and has_peers else ""
+        missing += ", or fix the network if they run" if silent and has_peers else ""
         return f"{there} of {len(voters)} voters answer; {needed} are needed{missing}"
     if spare == 0 and len(voters) > 2:
         return f"{down}if one more member is lost, nothing can be written"
@@ -181,7 +181,7 @@ def _out_of_reach(member: Member, found: MemberStatus, links: Links) -> Finding:
             "it takes no more clients, so raise its limit of open files (LimitNOFILE, ulimit -n)"
         )
     else:
-        helps = "look at its address for clients, and at firewalls"
+        helps = "check its client address and firewalls"
     return warning(f"member {found.name}", f"{text}. {links.describe(found.node)}: {helps}")
 
 
@@ -197,7 +197,7 @@ def _contact_text(state: MemberState | None) -> str:
     if state is None:
         return ""
     if 0 <= state.silent_ms < SILENT_MS:
-        return ", and other members hear it: look at its address for clients"
+        return ", and other members hear it: check its client address"
     since = "never" if state.silent_ms < 0 else f"{span_text(state.silent_ms)} ago"
     return f", heard by the leader {since}"
 
@@ -319,7 +319,7 @@ def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Find
         for name in group:
             text = f"has diverged: its keys or values as of revision {revision} are not those of"
             helps = f"stop it, run coord member replace {name}, empty its data folder, start it"
-            yield error(f"member {name}", f"{text} {_and(groups[0])}. To mend it, {helps} again")
+            yield error(f"member {name}", f"{text} {_and(groups[0])}. To repair it, {helps} again")
 
 
 # --- machines -----------------------------------------------------------------------------------

@@ -43,7 +43,7 @@ def _cut_off(links: Links, group: set[int]) -> Finding:
     if all(link.is_one_way and link.one in main for link in across):
         text += f", though still hearing {'it' if len(main) == 1 else 'them'}"
     after = f"the cluster goes on without {them}" if links.leader in main else "nobody leads"
-    helps = f"look at the network between {addresses} and the others, and at firewalls"
+    helps = f"check the network between {addresses} and the others, and firewalls"
     return error(f"{subject} {names}", f"{text}; {after}. Keep the data, and {helps}")
 
 

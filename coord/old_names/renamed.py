@@ -11,6 +11,10 @@ import sys
 RENAMED: dict[str, str] = {
     "coord.cli.demo.index.display": "Bars.say=log Lines.say=log",
     "coord.cli.demo.index.summary": "in_words=summary_lines",
+    "coord.cli.jobs.known_names": (
+        "tell_unknown=warn_unknown tell_if_nobody_runs=warn_if_unrunnable"
+    ),
+    "coord.cli.jobs.reload": "LOOK_S=POLL_S",
     "coord.cli.own_store": "tell_own_store=warn_own_store",
     "coord.cli.recipes.command_runner": "say=write_lines",
     "coord.cli.recipes.connection": "until_told=until_signalled",
@@ -58,6 +62,8 @@ RENAMED: dict[str, str] = {
     "coord.process.echo": "say_if_read=write_nonblocking Echo.say=write",
     "coord.raft.messages": "Standing=SoftState",
     "coord.raft.progress": "Window=Inflights Shipment=SnapshotTransfer",
+    "coord.recipes.parts.line": "first_of=read_first",
+    "coord.recipes.parts.timer": "LOOK_S=RECHECK_S",
     "coord.store.dedup": "Writer.keep=record",
     "coord.store.keyspace": "Keyspace.tell_scans=notify_scans",
     "coord.store.restart": "Survey=SnapshotSummary",
@@ -76,10 +82,11 @@ RENAMED: dict[str, str] = {
     "coord.transport.zmtp_poller": "Tended=Pollable",
     "coord.transport.zmtp_wire": "Unfit=SkippedMessage",
     "coord.workers.app.context": "said_to_wait=report_wait SAY_AFTER_S=REPORT_AFTER_S",
-    "coord.workers.app.running": "told=published_parameters",
+    "coord.workers.app.runnable": "told=published_parameters",
     "coord.workers.child.attempt": (
         "Attempt=Execution Execution.hear=request_stop Execution.tell_log=request_log"
     ),
+    "coord.workers.child.channel": "LOOK_S=POLL_S IDLE_LOOKS=IDLE_POLLS",
     "coord.workers.child.concurrent": "serve_beside_each_other=serve_concurrently",
     "coord.workers.child.process": "mind_signals_in_forks=reset_signals_in_forks",
     "coord.workers.child.sequential": "KeptLoop=ReusedLoop",
@@ -88,7 +95,7 @@ RENAMED: dict[str, str] = {
         "Said=LogChunk NotOurs=FramingError Listen=LogListener Tail.tell=notify"
     ),
     "coord.workers.gates.conditions": "words=condition_text Given=SignalRecord",
-    "coord.workers.gates.gate": "Note=GateEvent",
+    "coord.workers.gates.gate": "Note=GateEvent GatePlaces=GateKeys",
     "coord.workers.gates.store": "Standing=GateStatus",
     "coord.workers.jobs.cancellation": (
         "CHUNK_JOBS=coord.workers.jobs.purge:CHUNK_JOBS REASON=coord.workers.jobs.purge:REASON "
@@ -100,6 +107,7 @@ RENAMED: dict[str, str] = {
         "BadArguments=coord.workers.jobs.bad_arguments:BadArguments "
         "not_kept=coord.workers.jobs.bad_arguments:not_kept"
     ),
+    "coord.workers.jobs.keys": "QueuePlaces=QueueKeys",
     "coord.workers.jobs.listing": (
         "LOOKED_AT_MAX=coord.workers.jobs.search:SCANNED_MAX "
         "READ_AT_ONCE=coord.workers.jobs.search:READ_AT_ONCE "
@@ -117,6 +125,8 @@ RENAMED: dict[str, str] = {
     "coord.workers.jobs.waits": "LOOK_ENDINGS=READ_ENDINGS LOOK_JOBS=READ_JOBS",
     "coord.workers.limits.chore": "Attention=WorkQueue",
     "coord.workers.limits.store": "Standing=LimitStatus",
+    "coord.workers.overview.reader": "look=read_overview",
+    "coord.workers.overview.unrun": "look_for_unrun=find_unrunnable",
     "coord.workers.pipelines.cache": "PipelineCache.look_again=mark_changed",
     "coord.workers.pipelines.plan": "next_look=next_check_unix_ms",
     "coord.workers.pipelines.stepper": (
@@ -126,6 +136,7 @@ RENAMED: dict[str, str] = {
     "coord.workers.schedules.chore": "cancel_standing=cancel_previous",
     "coord.workers.schedules.edits": "Signed=EditAuthor Desk=EditContext",
     "coord.workers.schedules.firing": "Known=ScheduleSnapshot standing_job=active_job",
+    "coord.workers.schedules.keys": "SchedulePlaces=ScheduleKeys",
     "coord.workers.schedules.schedule": "State=ScheduleState",
     "coord.workers.steward.chore": "SoonerNews=EarliestDueWatch",
     "coord.workers.worker.child_pool": (
@@ -137,7 +148,7 @@ RENAMED: dict[str, str] = {
     ),
     "coord.workers.worker.child_process": "last_words=last_output ChildProcess.words=output",
     "coord.workers.worker.clock_check": (
-        "ClockCheck.keep=run AsksStatus=StatusClient AsksAll=ClusterStatusClient"
+        "ClockCheck.keep=run AsksStatus=StatusClient AsksAll=ClusterStatusClient LOOK_S=CHECK_S"
     ),
     "coord.workers.worker.committer": (
         "SETTLEMENT_BYTES_MAX=coord.workers.worker.settlement:SETTLEMENT_BYTES_MAX "
@@ -156,7 +167,9 @@ RENAMED: dict[str, str] = {
     ),
     "coord.workers.worker.held_job": "Retry=RetryLater Snooze=SnoozeUntil bury=dead_letter",
     "coord.workers.worker.job_requests": "Cancels=CancelRequests",
-    "coord.workers.worker.offers": "Offers.let_go=on_claim_ended note_of=assignment_key",
+    "coord.workers.worker.offers": (
+        "Offers.let_go=on_claim_ended note_of=assignment_key Offers.standing=is_published"
+    ),
     "coord.workers.worker.registration": (
         "Registration.keep=run Registration.say_under=put_ephemeral "
         "Registration.follow_orders=follow_commands"

@@ -109,7 +109,7 @@ class BatchGate(Gate):
     def _known_epoch(self) -> Epoch:
         return self._counted
 
-    def _note_epoch(self, epoch: Epoch) -> None:
+    def _set_epoch(self, epoch: Epoch) -> None:
         self._counted = epoch
 
     def _unopened(self, latch: KeyValue | None) -> Compare:

@@ -190,8 +190,8 @@ class Gate:
         """Return the parts of the condition and how far each is. One round trip."""
         reading = await self._read()
         since = reading.declared.since_unix_ms if reading.declared else 0
-        told = verdict(self.condition, reading.met, reading.values, reading.epoch.unix_ms)
-        return Explanation(self._text_name, told, since, reading.opening, self._shuts_again)
+        state = verdict(self.condition, reading.met, reading.values, reading.epoch.unix_ms)
+        return Explanation(self._text_name, state, since, reading.opening, self._shuts_again)
 
     async def force(self, by: str) -> Opening:
         """Open the gate regardless of its condition. `by` says who did so.
@@ -255,11 +255,11 @@ class Gate:
         epoch = self._known_epoch()
         asked = [reads(leaf, epoch) for leaf in self._leaves]
         reply = await self._client.txn(success=[*fixed, *(each for ops_ in asked for each in ops_)])
-        latch, told = map(only, reply.replies[:2])
-        declared = decoded(told, Declared)
+        latch, state = map(only, reply.replies[:2])
+        declared = decoded(state, Declared)
         found = self._epoch(latch, declared)
         if found.revision != epoch.revision:
-            self._note_epoch(found)
+            self._set_epoch(found)
             return await self._read()
         noted = {int(kv.key[len(self._met) :]): decoded(kv, Met) for kv in all_of(reply.replies[2])}
         values, judged, at = {}, {}, len(fixed)
@@ -276,7 +276,7 @@ class Gate:
     def _known_epoch(self) -> Epoch:
         return Epoch(0, 0)
 
-    def _note_epoch(self, epoch: Epoch) -> None:
+    def _set_epoch(self, epoch: Epoch) -> None:
         raise AssertionError("a gate that never closes counts from the beginning")
 
     async def _follow(self, reading: GateReading) -> Met | None:
@@ -309,7 +309,7 @@ class Gate:
                 if latched in done:
                     latched.result()
                     return None
-                await self._note(fresh, reading)
+                await self._record_met(fresh, reading)
         finally:
             latched.cancel()
             for task in waiting:
@@ -322,7 +322,7 @@ class Gate:
         ) as watch:
             await next_batch(watch)
 
-    async def _note(self, fresh: dict[int, Met], reading: GateReading) -> None:
+    async def _record_met(self, fresh: dict[int, Met], reading: GateReading) -> None:
         """Record parts that were met, so that others need not see it. The first record stays."""
         for number, met in fresh.items():
             key = self._met + f"{number:04}".encode()

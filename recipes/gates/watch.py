@@ -86,7 +86,7 @@ class GateWatch:
             mirror = await stack.enter_async_context(Mirror(self._client, self._prefix))
             self._failed = asyncio.get_running_loop().create_future()
             for kv in mirror.keys.values():
-                self._keep(kv)
+                self._start_watching(kv)
             changing = asyncio.ensure_future(mirror.change())
             stack.callback(lambda: changing.cancel())
             while True:
@@ -96,7 +96,7 @@ class GateWatch:
                 for event in await _changes(changing):
                     self._forget(event.kv)
                     if event.kind is EventKind.PUT:
-                        self._keep(event.kv)
+                        self._start_watching(event.kv)
                 changing = asyncio.ensure_future(mirror.change())
 
     def _forget(self, kv: KeyValue) -> None:
@@ -107,20 +107,20 @@ class GateWatch:
             del self._kept[kv.key]
             self.broken.pop(_name_of(kv.key), None)
 
-    def _keep(self, kv: KeyValue) -> None:
+    def _start_watching(self, kv: KeyValue) -> None:
         """Start to watch a gate, if the key is a declaration."""
         if kv.key.endswith(_DECLARED) and kv.key not in self._kept:
-            task = asyncio.create_task(self._keep_one(kv))
-            task.add_done_callback(self._hear)
+            task = asyncio.create_task(self._watch_gate(kv))
+            task.add_done_callback(self._on_task_done)
             self._kept[kv.key] = (kv.create_revision, task)
 
-    def _hear(self, task: asyncio.Future[None]) -> None:
+    def _on_task_done(self, task: asyncio.Future[None]) -> None:
         """Pass the error of a gate's task to `run`."""
         assert self._failed is not None
         if not task.cancelled() and (error := task.exception()) and not self._failed.done():
             self._failed.set_result(error)
 
-    async def _keep_one(self, kv: KeyValue) -> None:
+    async def _watch_gate(self, kv: KeyValue) -> None:
         name, declared = _name_of(kv.key), decoded(kv, Declared)
         if declared is None:
             self.broken[name] = "its declaration cannot be read"

@@ -190,7 +190,7 @@ class Claimer:
     async def recover(self) -> list[KeyValue]:
         """Look up all held keys, including claims whose answers were lost."""
         await self._stop_undoing()
-        self._note((await self._settled()).replies)
+        self._record_replies((await self._settled()).replies)
         self._in_doubt = False
         return list(self._holding.values())
 
@@ -236,8 +236,8 @@ class Claimer:
     async def _unnoticed(self) -> list[KeyValue]:
         """Find keys under our prefix and lease that were claimed, but whose answer was lost."""
         if not self._notes:
-            return self._note((await self._client.get(self._target, prefix=True),))
-        return self._note((await self._client.txn(success=self._reading())).replies)
+            return self._record_replies((await self._client.get(self._target, prefix=True),))
+        return self._record_replies((await self._client.txn(success=self._reading())).replies)
 
     def _reading(self) -> list[TxnOp]:
         reads: list[TxnOp] = [ops.get(self._target, prefix=True)]
@@ -245,15 +245,15 @@ class Claimer:
             reads.append(ops.get(self._notes, prefix=True, keys_only=True))
         return reads
 
-    def _note(self, replies: Iterable[Reply]) -> list[KeyValue]:
+    def _record_replies(self, replies: Iterable[Reply]) -> list[KeyValue]:
         held, *others = [each for each in replies if isinstance(each, RangeReply)]
-        told = {kv.key.removeprefix(self._notes) for notes in others for kv in notes.kvs}
+        assigned = {kv.key.removeprefix(self._notes) for notes in others for kv in notes.kvs}
         ours = [
             kv
             for kv in held.kvs
             # An earlier session of the same name may still hold keys here.
             if kv.lease == self.session.lease
-            and kv.key.removeprefix(self._target) not in told
+            and kv.key.removeprefix(self._target) not in assigned
             and kv.key not in self._expected
         ]
         fresh = [kv for kv in ours if self._holding.get(kv.key) != kv]
@@ -302,7 +302,7 @@ class Claimer:
         await self._asked()
         while not self.session.lost.is_set():
             try:
-                fresh = self._note((await self._settled()).replies)
+                fresh = self._record_replies((await self._settled()).replies)
                 for kv in fresh:
                     # All before the first await, so that none appears to be held.
                     self.let_go(kv.key)

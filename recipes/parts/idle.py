@@ -224,7 +224,7 @@ class _Turn:
     async def _try(self) -> ClaimReply:
         """Claim and leave the line. If there is nothing to claim, stay and read who is ahead."""
         empty = self._claimer.empty()
-        looks: list[TxnOp] = [
+        reads: list[TxnOp] = [
             ops.get(self._key),
             self._line._ahead_of(self._key),
             ops.get(empty.key, range_end=empty.range_end, count_only=True),
@@ -234,10 +234,10 @@ class _Turn:
         # One transaction: the place stays if there is nothing to claim, so somebody keeps watching.
         leaving = Txn((empty,), (), steps)
         reply = await self._line._client.txn(
-            compare=self._claimer.guards(), success=[leaving, *looks], failure=looks
+            compare=self._claimer.guards(), success=[leaving, *reads], failure=reads
         )
         self._claimer.shut = not reply.succeeded
-        own, ahead, ready = reply.replies[-len(looks) :]
+        own, ahead, ready = reply.replies[-len(reads) :]
         assert isinstance(own, RangeReply)
         assert isinstance(ahead, RangeReply)
         assert isinstance(ready, RangeReply)

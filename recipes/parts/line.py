@@ -15,6 +15,7 @@ from attrs import frozen
 from coord.client import ops
 from coord.client.ops import Text
 from coord.errors import ErrorCode, MaybeDone, Misuse, error_from
+from coord.old_names.renamed import add_old_names
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import (
     Compare,
@@ -93,7 +94,7 @@ def lease_name(lease: int) -> bytes:
     return f"{lease:0{ID_DIGITS}x}".encode()
 
 
-def first_of(folder: bytes, since: int = 0) -> TxnOp:
+def read_first(folder: bytes, since: int = 0) -> TxnOp:
     """Build the read of the oldest key under `folder` created at revision `since` or later."""
     return ops.get(
         folder,
@@ -204,3 +205,6 @@ async def wait_in_line(
         blocker, seen = found
         gone = until_gone(client, blocker.key, blocker.create_revision, seen)
         await while_kept(session, gone)
+
+
+add_old_names(__name__)

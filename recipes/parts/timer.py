@@ -3,8 +3,8 @@
 Times are in Unix milliseconds, because due times are shared between processes and outlive them.
 Everything that waits gets a Timer, so that tests and the simulator can control the time.
 
-A wall clock may be set while somebody waits. WallTimer reads it again every `LOOK_S` seconds, so a
-change is noticed after that time at the latest.
+A wall clock may be set while somebody waits. WallTimer reads it again every `RECHECK_S` seconds, so
+a change is noticed after that time at the latest.
 """
 
 import asyncio
@@ -12,8 +12,9 @@ import time
 from typing import Protocol
 
 from coord.client.clock import boot_s
+from coord.old_names.renamed import add_old_names
 
-LOOK_S = 10.0
+RECHECK_S = 10.0
 
 
 class Timer(Protocol):
@@ -41,7 +42,7 @@ class WallTimer:
             left_ms = unix_ms - self._shown_ms()
             if left_ms <= 0:
                 return
-            await asyncio.sleep(min(left_ms / 1000, LOOK_S))
+            await asyncio.sleep(min(left_ms / 1000, RECHECK_S))
 
     def _shown_ms(self) -> float:
         return time.time_ns() / 1e6
@@ -69,3 +70,6 @@ class SteadyTimer(WallTimer):
         if self._ahead_of_boot_ms is None:
             return super()._shown_ms()
         return self._ahead_of_boot_ms + boot_s() * 1000
+
+
+add_old_names(__name__)

@@ -1,4 +1,4 @@
-"""A queue held shut by a condition: a size, a task that came, a program's signal."""
+"""A queue closed by a condition: a size, a task that came, a program's signal."""
 
 import asyncio
 

@@ -17,7 +17,7 @@ from coord.workers.app.arguments import Signature, to_plain
 from coord.workers.app.call import Call
 from coord.workers.app.function import JobType
 from coord.workers.app.published import options_from, signature_from
-from coord.workers.app.running import Runnable
+from coord.workers.app.runnable import Runnable
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.bad_arguments import BadArguments
 from coord.workers.jobs.encoded import ENCRYPTED

@@ -36,7 +36,9 @@ class Validator:
             return self._adapter.validate_python(plain, **self._options)
         except ValueError as error:
             faults: Any = getattr(error, "errors", tuple)()
-            raise msgspec.ValidationError("; ".join(map(_told, faults)) or str(error)) from None
+            raise msgspec.ValidationError(
+                "; ".join(map(_error_text, faults)) or str(error)
+            ) from None
 
     def schema(self) -> object:
         """Return the JSON schema of the type; raises if it has none."""
@@ -72,7 +74,7 @@ def _mentions_pydantic(hint: object) -> bool:
     )
 
 
-def _told(fault: dict[str, Any]) -> str:
+def _error_text(fault: dict[str, Any]) -> str:
     return ": ".join(filter(None, (".".join(map(str, fault["loc"])), fault["msg"])))
 
 

@@ -14,12 +14,13 @@ import threading
 import time
 from collections.abc import Callable
 
+from coord.old_names.renamed import add_old_names
 from coord.workers.child_protocol import Failed, Frames, FromChild, Outcome, ToChild, pack, to_child
 
 READ_BYTES = 64 * 1024  # the capacity of a pipe
-LOOK_S = 0.01
+POLL_S = 0.01
 """Interval of the checks; reading starts after a job has run for one to two intervals."""
-IDLE_LOOKS = 100  # checks without a job, after which the listener sleeps until the next one
+IDLE_POLLS = 100  # checks without a job, after which the listener sleeps until the next one
 Take = Callable[[list[ToChild] | None], None]
 
 
@@ -129,17 +130,17 @@ class Listener:
         self._reading.release()
 
     def _serve(self) -> None:
-        is_open, idle_looks = True, 0
+        is_open, idle_polls = True, 0
         while is_open:
-            if idle_looks == IDLE_LOOKS:
+            if idle_polls == IDLE_POLLS:
                 self._doze()
-                idle_looks = 0
+                idle_polls = 0
             ends = self._ends
-            self._pause(LOOK_S)
+            self._pause(POLL_S)
             if self._ends != ends:
-                idle_looks = 0
+                idle_polls = 0
             elif not self._wanted:
-                idle_looks += 1
+                idle_polls += 1
             else:
                 with self._reading:
                     is_open = self._read()
@@ -167,3 +168,6 @@ class Listener:
     def _forget_wake(self) -> None:
         with contextlib.suppress(BlockingIOError):
             os.read(self._wake_fd, 1)
+
+
+add_old_names(__name__)

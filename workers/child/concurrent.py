@@ -78,7 +78,7 @@ class ConcurrentRunner:
         self._logs = logs or JobLogs()
         self._restore = restore
         self._last = 0
-        self._tell_rss = wanted.tell_rss
+        self._reports_rss = wanted.tell_rss
         self._threads = ThreadPoolExecutor(wanted.threads, thread_name_prefix="job")
         self._running: dict[int, tuple[Execution, asyncio.Task[None]]] = {}
         self._telling: set[asyncio.Task[None]] = set()
@@ -147,7 +147,7 @@ class ConcurrentRunner:
                 self._functions,
                 run,
                 self._channel.send,
-                tell_rss=self._tell_rss,
+                tell_rss=self._reports_rss,
                 stopping=self._stopping,
             )
         except NotRunnable as error:

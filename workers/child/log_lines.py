@@ -61,8 +61,8 @@ class JobLogHandler(logging.Handler):
         """See logging.Handler."""
         try:
             plain = sendable(self.format(record))
-            told = self._json(record) if self._as_json else self._text(plain)
-            self._write(f"{plain}\n".encode(), told)
+            formatted = self._json(record) if self._as_json else self._text(plain)
+            self._write(f"{plain}\n".encode(), formatted)
         except Exception:  # noqa: BLE001 - as all handlers, it reports this on standard error
             self.handleError(record)
 

@@ -68,7 +68,7 @@ class SequentialRunner:
         self._channel = channel
         self._state = state
         self._loop = loop or ReusedLoop()
-        self._tell_rss = wanted.tell_rss
+        self._reports_rss = wanted.tell_rss
         self._waiting: deque[RunJob] = deque()
         self._arrivals_s: deque[float] = deque()  # of those that wait
         self._losses: deque[Lost] = deque()
@@ -146,10 +146,10 @@ class SequentialRunner:
         for answer in answers:
             self._channel.send(answer)
 
-    def _deliver_to_flow(self, told: ToFlow) -> None:
+    def _deliver_to_flow(self, message: ToFlow) -> None:
         running = self._running
-        if running is not None and running.run.run == told.run:
-            running.context.link.deliver(told.body)
+        if running is not None and running.run.run == message.run:
+            running.context.link.deliver(message.body)
 
     def wait(self, answered: threading.Event) -> None:
         """See Pipe. This thread reads, as the listener would start too late."""
@@ -223,7 +223,7 @@ class SequentialRunner:
                 self._functions,
                 run,
                 self._channel.send,
-                tell_rss=self._tell_rss,
+                tell_rss=self._reports_rss,
                 stopping=self._stopping,
             )
         except NotRunnable as error:

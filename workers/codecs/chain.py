@@ -16,8 +16,8 @@ from coord.workers.jobs.bad_arguments import not_kept
 from coord.workers.jobs.encoded import (
     ENCODED,
     MARK,
+    codecs_text,
     encoded_text,
-    in_words,
     is_encoded,
     is_marked,
 )
@@ -99,7 +99,7 @@ class Codecs:
             data = base64.b64decode(found[2])
             for name in reversed(found[1].split()):
                 if name not in self._decoders:
-                    raise Undecodable(f"it is {in_words(name)}, which this program cannot undo")
+                    raise Undecodable(f"it is {codecs_text(name)}, which this program cannot undo")
                 data = self._decoders[name](data, place)
             return (msgspec.json if data[:1] == _JSON else msgspec.msgpack).decode(data[1:])
         except (Undecodable, binascii.Error, *UNREADABLE) as error:

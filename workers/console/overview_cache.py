@@ -8,7 +8,7 @@ import msgspec
 from coord.workers.console.job_times import read_job_times
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.reader import look
+from coord.workers.overview.reader import read_overview
 from coord.workers.overview.values import Overview, Rates, rates
 
 FRESH_MS = 250  # how long an overview is used again
@@ -53,7 +53,7 @@ class OverviewCache:
         async with self._reading:
             now_unix_ms = self._store.site.timer.now_unix_ms()
             if self._last is None or now_unix_ms - self._last.unix_ms >= FRESH_MS:
-                self._last = await look(self._store)
+                self._last = await read_overview(self._store)
                 await self._sample(self._last)
             return self._last, self._rates
 

@@ -13,7 +13,7 @@ from coord.client.auth import Auth
 from coord.errors import ErrorCode, Refused
 from coord.workers.console.console import Console
 from coord.workers.jobs.keys import Places
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 
 Allowed = dict[str, bool | list[str]]
 """For each action: whether it is allowed, or in which queues."""
@@ -35,7 +35,7 @@ _QUEUE_ACTIONS: dict[str, Callable[[Places, str], Iterable[bytes]]] = {
 _ACTIONS: dict[str, Callable[[Places], Iterable[bytes]]] = {
     "limits": lambda at: (at.limits, at.queues),
     "schedules": lambda at: (at.schedules,),
-    "schedules/run": lambda at: (SchedulePlaces(at).states, at.queues, at.uniques),
+    "schedules/run": lambda at: (ScheduleKeys(at).states, at.queues, at.uniques),
     "gates": lambda at: (at.gates, at.queues),
     "jobs/signal": lambda at: (at.signals,),
     "jobs/wake": lambda at: (at.space,),  # a running job is written under its worker's lease

@@ -37,7 +37,7 @@ from coord.workers.app.function import (
 )
 from coord.workers.app.hooks import Hooks, checked_hooks
 from coord.workers.app.plumbing import HidesPlumbing
-from coord.workers.app.running import Runnable
+from coord.workers.app.runnable import Runnable
 from coord.workers.codecs.chain import Codecs
 from coord.workers.codecs.codec import Codec
 from coord.workers.codecs.sealing import sealer

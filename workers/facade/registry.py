@@ -33,7 +33,7 @@ from coord.workers.app.function import (
     place_of,
     version_of,
 )
-from coord.workers.app.running import Runnable, conducted
+from coord.workers.app.runnable import Runnable, conducted
 from coord.workers.errors import UnknownFunction
 from coord.workers.facade.producer import Producer
 from coord.workers.jobs.option_types import OptionChanges

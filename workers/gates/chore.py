@@ -20,7 +20,7 @@ from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
 from coord.workers.gates.evaluation import GateReading, read_gate, watched
-from coord.workers.gates.gate import Gate, GateEvent, GatePlaces, GateState, decode, encode
+from coord.workers.gates.gate import Gate, GateEvent, GateKeys, GateState, decode, encode
 from coord.workers.gates.released import (
     has_members,
     is_held_back,
@@ -48,7 +48,7 @@ class GateChore:
 
     async def run(self, term: Tenure) -> None:
         """Open and close gates until cancelled."""
-        places = GatePlaces(term.places)
+        places = GateKeys(term.places)
         async with Mirror(term.client, places.now) as gates:
             keepers = _Keepers(term, self._timer, gates, places)
             try:
@@ -77,12 +77,12 @@ class GateChore:
 class _Keepers:
     """The running keepers, by gate."""
 
-    def __init__(self, term: Tenure, timer: Timer, gates: Mirror, places: GatePlaces) -> None:
+    def __init__(self, term: Tenure, timer: Timer, gates: Mirror, places: GateKeys) -> None:
         self._term = term
         self._timer = timer
         self._gates = gates
         self._places = places
-        self._news: dict[str, asyncio.Event] = {}
+        self._wakeups: dict[str, asyncio.Event] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
 
     @property
@@ -97,8 +97,8 @@ class _Keepers:
             await self._drop(name)
             if not gone:
                 self.take(kv)
-        elif name in self._news:
-            self._news[name].set()
+        elif name in self._wakeups:
+            self._wakeups[name].set()
 
     def take(self, kv: KeyValue) -> None:
         """Start the keeper of a gate, if `kv` defines one."""
@@ -109,7 +109,7 @@ class _Keepers:
         if gate is None or gate.name != name:
             log.error("invalid gate in the store", gate=name)
             return
-        news = self._news[name] = asyncio.Event()
+        news = self._wakeups[name] = asyncio.Event()
         keeper = Keeper(self._term, self._timer, self._gates, gate, kv.mod_revision, news)
         self._tasks[name] = asyncio.create_task(keeper.run(), name=f"gate {name}")
 
@@ -125,7 +125,7 @@ class _Keepers:
             await self._drop(name)
 
     async def _drop(self, name: str) -> None:
-        self._news.pop(name, None)
+        self._wakeups.pop(name, None)
         task = self._tasks.pop(name, None)
         if task is not None:
             task.cancel()
@@ -156,8 +156,8 @@ class Keeper:
     news: asyncio.Event
 
     @property
-    def _places(self) -> GatePlaces:
-        return GatePlaces(self.term.places)
+    def _places(self) -> GateKeys:
+        return GateKeys(self.term.places)
 
     async def run(self) -> None:
         """Keep the gate up to date until cancelled.
@@ -284,7 +284,7 @@ class Keeper:
 # --- operations that the keepers share with GateStore ---------------------------------------------
 
 
-def changing(places: GatePlaces, gate: Gate, after: GateState, user: str = "") -> list[TxnOp]:
+def changing(places: GateKeys, gate: Gate, after: GateState, user: str = "") -> list[TxnOp]:
     """Return the operations that change the state of a gate and its queue, and record the event."""
     what = "opened" if after.is_open else "shut"
     steps: list[TxnOp] = [
@@ -298,12 +298,12 @@ def changing(places: GatePlaces, gate: Gate, after: GateState, user: str = "") -
     return steps
 
 
-def noting(places: GatePlaces, name: str, note: GateEvent) -> Put:
+def noting(places: GateKeys, name: str, note: GateEvent) -> Put:
     """Return the operation that adds an event to a gate's history."""
     return ops.put(places.history(name), encode(note), sequence=True)
 
 
-async def forgetting(client: KeyStore, places: GatePlaces, name: str) -> list[TxnOp]:
+async def forgetting(client: KeyStore, places: GateKeys, name: str) -> list[TxnOp]:
     """Return the operations that delete old events from a gate's history, if it is too long."""
     prefix = places.history(name)
     count = (await client.get(prefix, prefix=True, count_only=True)).count

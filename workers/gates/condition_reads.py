@@ -256,13 +256,13 @@ class _Reader:
             outcome = msgspec.json.decode(ended.value, type=_Outcome)
         except UNREADABLE:
             outcome = _Outcome()
-        told, at_unix_ms = f"{_id_of(ended)} is {outcome.state}", outcome.ended_unix_ms
+        text, at_unix_ms = f"{_id_of(ended)} is {outcome.state}", outcome.ended_unix_ms
         is_stale = 0 < leaf.within_ms < self._now_unix_ms - at_unix_ms
         if is_stale or (leaf.well and outcome.state != "done"):
-            return LeafState(0, 1, by=f"{told} since {time_text(at_unix_ms)}")
+            return LeafState(0, 1, by=f"{text} since {time_text(at_unix_ms)}")
         if leaf.within_ms:
             self._wakes_unix_ms.append(at_unix_ms + leaf.within_ms + 1)
-        return LeafState(1, 1, at_unix_ms, told)
+        return LeafState(1, 1, at_unix_ms, text)
 
 
 def waited_state(leaf: Waited, since_unix_ms: int | None, now_unix_ms: int) -> LeafState:

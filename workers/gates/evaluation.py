@@ -34,7 +34,7 @@ from coord.workers.gates.conditions import (
     time_state,
     time_text,
 )
-from coord.workers.gates.gate import Gate, GatePlaces, GateState
+from coord.workers.gates.gate import Gate, GateKeys, GateState
 from coord.workers.gates.released import held_back
 from coord.workers.jobs.job import Job
 
@@ -66,7 +66,7 @@ class GateReading:
 
 async def read_gate(
     client: KeyStore,
-    places: GatePlaces,
+    places: GateKeys,
     gate: Gate,
     now_unix_ms: int,
     gate_state: GateState | None = None,
@@ -97,7 +97,7 @@ def _as_evaluated(gate: Gate) -> Gate:
 
 async def _read_gate(
     client: KeyStore,
-    places: GatePlaces,
+    places: GateKeys,
     gate: Gate,
     now_unix_ms: int,
     gate_state: GateState | None,
@@ -183,7 +183,7 @@ class _NextBatch:
         return [time for time in times if time > now_unix_ms]
 
 
-def watched(places: GatePlaces, gate: Gate) -> dict[bytes, bool]:
+def watched(places: GateKeys, gate: Gate) -> dict[bytes, bool]:
     """Return the keys whose changes may change the state of a gate, and whether each is a prefix.
 
     The signals of the gate are not included.
@@ -247,7 +247,7 @@ class GateExplanation(msgspec.Struct, frozen=True):
         if is_releasing and self.state.is_open_to_all and 0 < self.parked == self.ready:
             yield "only parked jobs keep it open; new jobs pass until those have been claimed"
         for other in self.others:
-            yield f"queue {self.gate.queue} is also held shut by {other}"
+            yield f"queue {self.gate.queue} is also closed by {other}"
         yield self._next_change()
         yield from self.verdict.lines(1)
 
@@ -265,7 +265,7 @@ class GateExplanation(msgspec.Struct, frozen=True):
 
 
 async def explain(
-    client: KeyStore, places: GatePlaces, gate: Gate, state: GateState, now_unix_ms: int
+    client: KeyStore, places: GateKeys, gate: Gate, state: GateState, now_unix_ms: int
 ) -> GateExplanation:
     """Return an explanation of a gate from its condition and its queue."""
     reading = await read_gate(

@@ -138,7 +138,7 @@ def check_gate(gate: Gate) -> None:
 
 
 @frozen
-class GatePlaces:
+class GateKeys:
     """The keys of all gates of a space."""
 
     space: Places

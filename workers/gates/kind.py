@@ -12,7 +12,7 @@ from coord.workers.gates.conditions import is_new, leaves, signal_names_of
 from coord.workers.gates.gate import (
     Gate,
     GateEvent,
-    GatePlaces,
+    GateKeys,
     GateState,
     check_gate,
     decode,
@@ -35,7 +35,7 @@ class GateKind(Kind[Gate]):
         self, client: KeyStore, places: Places, timer: Timer, keep: bool | None = None
     ) -> None:
         self._client = client
-        self._places = GatePlaces(places)
+        self._places = GateKeys(places)
         self._timer = timer
         self._keep = keep
 

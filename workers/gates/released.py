@@ -17,7 +17,7 @@ from coord.client.tasks import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
-from coord.workers.gates.gate import Gate, GatePlaces, GateState, decode
+from coord.workers.gates.gate import Gate, GateKeys, GateState, decode
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import PRIORITY_MAX, Job, decode_job, enqueued_revision
 from coord.workers.jobs.keys import Places
@@ -107,7 +107,7 @@ async def read_release(client: KeyStore, places: Places, reason: bytes) -> Relea
     """Return which jobs pass what closes a queue, named as under `shut`."""
     if not reason.startswith(_GATE):
         return Release()
-    gates, name = GatePlaces(places), reason.removeprefix(_GATE).decode(errors="replace")
+    gates, name = GateKeys(places), reason.removeprefix(_GATE).decode(errors="replace")
     spec, kept = await read_keys(client, [gates.spec(name), gates.state(name)])
     gate = decode(spec.value, Gate) if spec else None
     state = decode(kept.value, GateState) if kept else None

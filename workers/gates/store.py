@@ -28,7 +28,7 @@ from coord.workers.gates.evaluation import GateExplanation, explain
 from coord.workers.gates.gate import (
     Gate,
     GateEvent,
-    GatePlaces,
+    GateKeys,
     GateState,
     check_gate,
     decode,
@@ -66,7 +66,7 @@ class GateStore:
         self, client: KeyStore, places: Places | None = None, timer: Timer | None = None
     ) -> None:
         self._client = client
-        self._places = GatePlaces(places or Places())
+        self._places = GateKeys(places or Places())
         self._timer = timer or WallTimer()
         self.activity: ActivityLog = ActivityLog(client, places or Places(), self._timer)
         self._kind = partial(GateKind, client, self._places.space, self._timer)
@@ -98,7 +98,7 @@ class GateStore:
         elif not collect(definition):
             await self._replace(gate.name, gate, by, keep=bool(keep))
             if is_person(by):
-                await self.activity.note("set", "gate", gate.name, by=by)
+                await self.activity.record("set", "gate", gate.name, by=by)
 
     async def list(self) -> list[tuple[Gate, GateState]]:
         """Return all gates and their states, by name."""
@@ -108,11 +108,11 @@ class GateStore:
         names = [key.removeprefix(prefix).split(b"/")[0].decode() for key in kvs]
         found = []
         for name in dict.fromkeys(names):
-            standing = self._status(
+            status = self._status(
                 kvs.get(self._places.spec(name)), kvs.get(self._places.state(name)), reply.revision
             )
-            if standing is not None:
-                found.append((standing.gate, standing.state))
+            if status is not None:
+                found.append((status.gate, status.state))
         return found
 
     async def explain(self, name: str) -> GateExplanation:
@@ -148,8 +148,8 @@ class GateStore:
         now_unix_ms = self._timer.now_unix_ms()
         key = self._places.signals(name) + check_name("signal", signal).encode()
         user = await user_of(self._client)
-        said = (*_who(by), *((message,) if message else ()))
-        note = GateEvent(now_unix_ms, f"signal {signal}", said, user)
+        details = (*_who(by), *((message,) if message else ()))
+        note = GateEvent(now_unix_ms, f"signal {signal}", details, user)
         reply = await self._client.txn(
             [ops.exists(self._places.spec(check_name("gate", name)))],
             [

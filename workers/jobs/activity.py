@@ -97,7 +97,9 @@ class ActivityLog:
             for record in records:
                 await self._write(record, source)
 
-    async def note(self, action: str, kind: str, name: str, detail: str = "", by: str = "") -> None:
+    async def record(
+        self, action: str, kind: str, name: str, detail: str = "", by: str = ""
+    ) -> None:
         """Record a change that has been made; if that fails, it is only logged."""
         new = Activity(
             unix_ms=self._timer.now_unix_ms(), by=by, action=action, kind=kind, names=[str(name)],
@@ -169,7 +171,7 @@ def recorded(kind: str, action: str = "", *, is_rare: bool = False) -> Callable[
                 detail = "; ".join(
                     str(each.value if isinstance(each, Enum) else each) for each in details
                 )
-                await store.activity.note(action or method.__name__, kind, name, detail, by)
+                await store.activity.record(action or method.__name__, kind, name, detail, by)
             return result
 
         return recording

@@ -46,7 +46,7 @@ def marks_of(encoded: Iterable[str]) -> dict[str, object]:
     return {MARK + name: True for name in sorted(names)}
 
 
-def in_words(names: str) -> str:
+def codecs_text(names: str) -> str:
     """Return what some codecs have done, for people: "compressed, encrypted (key 3)"."""
     words = (
         f"encrypted (key {name.removeprefix(ENCRYPTED)})"
@@ -59,7 +59,7 @@ def in_words(names: str) -> str:
 
 def described(text: str) -> str:
     """Return a text with words in place of the encoded values in it."""
-    return ENCODED.sub(lambda found: in_words(found[1]), text) if START in text else text
+    return ENCODED.sub(lambda found: codecs_text(found[1]), text) if START in text else text
 
 
 def described_args(args: Mapping[str, object]) -> dict[str, object]:

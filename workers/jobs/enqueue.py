@@ -28,7 +28,7 @@ from coord.workers.jobs.errors import DuplicateJob, NotReplayable
 from coord.workers.jobs.features import Feature
 from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId, rank
-from coord.workers.jobs.keys import Places, QueuePlaces
+from coord.workers.jobs.keys import Places, QueueKeys
 from coord.workers.jobs.lookup import Found, find, find_surely, range_replies
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
@@ -85,21 +85,21 @@ async def _try(site: Site, new: NewJob, move: Move) -> TxnReply:
     if new.origin is not None:  # an assignment would give it a new id
         return await site.client.txn(move.compare, move.ops, obstacles(site, new))
     at, slots = site.places.queue(new.queue), site.slots
-    looks = slots.reads(new.queue)
+    slot_reads = slots.reads(new.queue)
     slot = slots.take(new.queue, new.job)
     handing = assign(at, slot, move) if slot is not None else None
     if slot is None:
-        reply = await site.client.txn(move.compare, (*move.ops, *looks), obstacles(site, new))
-        answers = reply.replies[-len(looks) :] if reply.succeeded else ()
+        reply = await site.client.txn(move.compare, (*move.ops, *slot_reads), obstacles(site, new))
+        answers = reply.replies[-len(slot_reads) :] if reply.succeeded else ()
     elif handing is None:
         slots.used(new.queue, slot)
         return await site.client.txn(move.compare, move.ops, obstacles(site, new))
     else:
         usual = move.nested(*obstacles(site, new))
-        records = looks[1:]
+        records = slot_reads[1:]
         try:
             reply = await site.client.txn(
-                handing.compare, (*handing.ops, *records), (usual, *looks)
+                handing.compare, (*handing.ops, *records), (usual, *slot_reads)
             )
         except Refused as error:
             if error.code is not ErrorCode.PERMISSION_DENIED:
@@ -187,7 +187,7 @@ def obstacles(site: Site, new: NewJob) -> list[TxnOp]:
 
 
 @lru_cache(maxsize=1024)
-def _limit_read(at: QueuePlaces) -> Range:
+def _limit_read(at: QueueKeys) -> Range:
     return ops.get(at.limit)
 
 

@@ -14,7 +14,7 @@ from coord.client import ops
 from coord.protocol.requests import Range, RangeReply, TxnOpReply
 from coord.workers.jobs.functions import KnownFunctions, decode_functions
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import Places, QueuePlaces
+from coord.workers.jobs.keys import Places, QueueKeys
 from coord.workers.jobs.transitions import Slot, slot_of
 
 KNOWN_MAX = 16  # slots per queue
@@ -60,11 +60,11 @@ class FreeSlots:
 
         The first one reads slots. The replies to the others can also be given to `learn_functions`.
         """
-        look = _read_slots(self._places.queue(queue))
+        read = _read_slots(self._places.queue(queue))
         if not self._unread:
-            return (look,)
+            return (read,)
         records = (self._places.functions_of(each) for each in self._unread)
-        return (look, *(ops.get(record, prefix=True, limit=1) for record in records))
+        return (read, *(ops.get(record, prefix=True, limit=1) for record in records))
 
     def learn(self, queue: str, answers: Sequence[TxnOpReply]) -> None:
         """Replace the known slots of a queue; without replies, no slot is known."""
@@ -93,5 +93,5 @@ class FreeSlots:
 
 
 @lru_cache(maxsize=1024)
-def _read_slots(at: QueuePlaces) -> Range:
+def _read_slots(at: QueueKeys) -> Range:
     return ops.get(at.free, prefix=True, limit=KNOWN_MAX)

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.encoded import MARK, in_words
+from coord.workers.jobs.encoded import MARK, codecs_text
 from coord.workers.jobs.job import FLOW, FLOW_FORMAT, Job
 from coord.workers.jobs.keys import Places
 
@@ -64,7 +64,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
                     return f"it was started by version {needed} of a durable function"
             elif name.startswith(MARK):
                 if (codec := name.removeprefix(MARK)) not in self.codecs:
-                    return f"one is {in_words(codec)}, which this application cannot undo"
+                    return f"one is {codecs_text(codec)}, which this application cannot undo"
             elif not (self.extra or name in self.required or name in self.optional):
                 return f"got an unexpected argument {name!r}"
         return ""
@@ -95,8 +95,8 @@ class Wanted(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def kind(self) -> str:
         """A name for all jobs with the same requirements."""
-        said = msgspec.json.encode((self.args, self.refused))
-        return f"{self.name}:{hashlib.sha256(said).hexdigest()[:_HASH_CHARS]}"
+        encoded = msgspec.json.encode((self.args, self.refused))
+        return f"{self.name}:{hashlib.sha256(encoded).hexdigest()[:_HASH_CHARS]}"
 
 
 RELEASED = Wanted("@released")

@@ -88,7 +88,7 @@ def _under(name: str) -> Any:
 
 
 @frozen
-class QueuePlaces:
+class QueueKeys:
     """The keys and prefixes of one queue."""
 
     prefix: bytes
@@ -148,8 +148,8 @@ class QueuePlaces:
 
 
 @lru_cache(maxsize=1024)  # used in every step of every job
-def _queue_places(prefix: bytes) -> QueuePlaces:
-    return QueuePlaces(prefix)
+def _queue_places(prefix: bytes) -> QueueKeys:
+    return QueueKeys(prefix)
 
 
 @frozen
@@ -158,7 +158,7 @@ class Places:
 
     space: bytes = SPACE_DEFAULT
 
-    def queue(self, name: str) -> QueuePlaces:
+    def queue(self, name: str) -> QueueKeys:
         """Return the keys of one queue."""
         return _queue_places(self.queues + name.encode() + b"/")
 

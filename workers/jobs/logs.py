@@ -70,9 +70,9 @@ async def follow_log(store: JobStore, job_id: JobId) -> AsyncGenerator[LogPiece,
     only its end is sent: if a piece does not start where the last one ended, output is missing.
     """
     async with store.client.session() as session:
-        wish = store.places.log_wish(str(job_id)) + str(session.lease).encode()
-        piece_key = store.places.log_piece(wish)
-        reply = await store.client.put(wish, b"", lease=session.lease)
+        request_key = store.places.log_wish(str(job_id)) + str(session.lease).encode()
+        piece_key = store.places.log_piece(request_key)
+        reply = await store.client.put(request_key, b"", lease=session.lease)
         ending = asyncio.create_task(store.wait(job_id))
         try:
             async with store.client.watch(piece_key, start_revision=reply.revision) as watch:

@@ -16,7 +16,7 @@ from coord.protocol.requests import ClaimReply, Range, RangeReply, TxnOp, TxnOpR
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
 from coord.workers.jobs.errors import UnknownJob
 from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job, own_args
-from coord.workers.jobs.keys import QueuePlaces
+from coord.workers.jobs.keys import QueueKeys
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 
@@ -141,7 +141,7 @@ async def _find(site: Site, job_ids: Sequence[JobId]) -> tuple[list[Found | None
     ], reply.revision
 
 
-def _found(job_id: JobId, at: QueuePlaces, kvs: list[KeyValue | None]) -> Found | None:
+def _found(job_id: JobId, at: QueueKeys, kvs: list[KeyValue | None]) -> Found | None:
     """Return a job from the keys read in all its possible places."""
     ready, later, parked, dead, done, cancel, held = kvs
     reason = cancel.value.decode(errors="replace") if cancel else None
@@ -187,7 +187,7 @@ def _read(answer: object) -> RangeReply:
     return answer
 
 
-def held_reads(at: QueuePlaces, item: bytes) -> tuple[Range, Range]:
+def held_reads(at: QueueKeys, item: bytes) -> tuple[Range, Range]:
     """Return reads for the key of a running job, for a transaction that only reads.
 
     The job was claimed either from the queue, or from the jobs left to workers that can run them.
@@ -197,7 +197,7 @@ def held_reads(at: QueuePlaces, item: bytes) -> tuple[Range, Range]:
 
 async def held_keys(
     client: KeyStore,
-    at: QueuePlaces,
+    at: QueueKeys,
     items: Sequence[bytes],
     answers: Iterable[TxnOpReply],
     revision: int,

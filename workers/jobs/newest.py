@@ -130,7 +130,7 @@ async def _merge(
 ) -> SearchPage:
     """Look at the jobs of the ranges, `left` in all, from the newest on."""
     jobs: list[Found] = []
-    looked_at = 0
+    scanned = 0
     while True:
         for each in ranges:
             if each.has_more and not each.kvs:
@@ -142,14 +142,14 @@ async def _merge(
         for kv, each in sorted(likely, key=lambda pair: _age(pair[0]), reverse=True):
             if len(jobs) == limit:
                 last = _age(jobs[-1].kv)
-                looked_at += sum(_age(other) >= last for other, _ in taken)
-                return SearchPage(tuple(jobs), last.decode(), left - looked_at)
+                scanned += sum(_age(other) >= last for other, _ in taken)
+                return SearchPage(tuple(jobs), last.decode(), left - scanned)
             found = found_at(each.queue, each.states, each.place, kv)
             if found is not None and wanted(found):
                 jobs.append(found)
-        looked_at += len(taken)
-        if not oldest or len(jobs) == limit or looked_at >= SCANNED_MAX:
-            return SearchPage(tuple(jobs), oldest.decode(), left - looked_at if oldest else 0)
+        scanned += len(taken)
+        if not oldest or len(jobs) == limit or scanned >= SCANNED_MAX:
+            return SearchPage(tuple(jobs), oldest.decode(), left - scanned if oldest else 0)
 
 
 async def _ranges(

@@ -55,7 +55,7 @@ async def search(
     """
     begin = _parse_cursor(after)
     jobs: list[Found] = []
-    looked_at = 0
+    scanned = 0
     for queue in queues:
         for number, place in enumerate(PLACES):
             if (queue, number) < begin[:2] or not states & place:
@@ -63,10 +63,10 @@ async def search(
             start = begin[2] if (queue, number) == begin[:2] else ""
             value_prefix = ending_prefix(states & place)
             async for found, at in _scan_place(site, queue, place, start, value_prefix):
-                looked_at += 1
+                scanned += 1
                 if found.state in states and wanted(found):
                     jobs.append(found)
-                if len(jobs) == limit or looked_at == SCANNED_MAX:
+                if len(jobs) == limit or scanned == SCANNED_MAX:
                     return Page(tuple(jobs), f"{queue}/{number}/{at}")
     return Page(tuple(jobs), "")
 

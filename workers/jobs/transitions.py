@@ -39,7 +39,7 @@ from coord.workers.jobs.job import (
     enqueued_revision,
     rank,
 )
-from coord.workers.jobs.keys import Places, QueuePlaces
+from coord.workers.jobs.keys import Places, QueueKeys
 from coord.workers.jobs.run_info import record_job_outcome
 from coord.workers.jobs.states import State
 
@@ -225,7 +225,7 @@ def enqueue(places: Places, queue: str, priority: int, job: Job, now_unix_ms: in
 
 
 @lru_cache(maxsize=1024)
-def _unlimited(at: QueuePlaces) -> Compare:
+def _unlimited(at: QueueKeys) -> Compare:
     return ops.missing(at.limit)
 
 
@@ -258,14 +258,14 @@ class Slot:
     functions: str = ""
 
 
-def slot_of(at: QueuePlaces, kv: KeyValue) -> Slot:
+def slot_of(at: QueueKeys, kv: KeyValue) -> Slot:
     """Return the slot that a key under `at.free` stands for."""
     worker, _, number = kv.key.removeprefix(at.free).rpartition(b"/")
     functions = kv.value.decode(errors="replace")
     return Slot(worker.decode(errors="replace"), number, kv.lease, functions)
 
 
-def assign(at: QueuePlaces, slot: Slot, move: Move) -> Move | None:
+def assign(at: QueueKeys, slot: Slot, move: Move) -> Move | None:
     """Return the move that enqueues a job and assigns it to a slot.
 
     If a worker is idle, the job can be assigned to it in the same transaction; no claim is needed.
@@ -312,7 +312,7 @@ def assign(at: QueuePlaces, slot: Slot, move: Move) -> Move | None:
 
 
 @lru_cache(maxsize=1024)
-def _nothing_before(at: QueuePlaces) -> tuple[Compare, Compare]:
+def _nothing_before(at: QueueKeys) -> tuple[Compare, Compare]:
     return ops.missing(at.ready, prefix=True), ops.missing(at.shut, prefix=True)
 
 
@@ -824,7 +824,7 @@ def forget_left(places: Places, job_id: JobId, kv: KeyValue, job: Job) -> list[T
     return [ops.delete(entry), ops.txn(others, [ops.delete(at.wanted + kind.encode())])]
 
 
-def retract_left(at: QueuePlaces, kind: str) -> Move:
+def retract_left(at: QueueKeys, kind: str) -> Move:
     """Return the step that deletes the announcement of a kind if no job is left or claimed."""
     none = (ops.missing(at.left(kind), prefix=True), ops.missing(at.taken(kind), prefix=True))
     return Move(none, (ops.delete(at.wanted + kind.encode()),))

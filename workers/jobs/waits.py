@@ -303,15 +303,15 @@ async def collect(
     """
     loop = asyncio.get_running_loop()
     until_s = None if timeout_s is None else loop.time() + timeout_s
-    told: list[Told] = []
-    news = asyncio.Event()
+    results: list[Told] = []
+    wakeup = asyncio.Event()
 
     def take(number: int, ended: asyncio.Future[Ending]) -> None:
         if not ended.cancelled():
             error = ended.exception()
             assert error is None or isinstance(error, CoordError), error
-            told.append((number, error or ended.result()))
-            news.set()
+            results.append((number, error or ended.result()))
+            wakeup.set()
 
     by_queue: defaultdict[str, list[int]] = defaultdict(list)
     for number, job_id in enumerate(job_ids):
@@ -325,12 +325,12 @@ async def collect(
         while open_numbers:
             try:
                 async with asyncio.timeout_at(until_s):
-                    await news.wait()
+                    await wakeup.wait()
             except TimeoutError:
                 break
-            news.clear()
-            some = told.copy()
-            told.clear()
+            wakeup.clear()
+            some = results.copy()
+            results.clear()
             for number, end in some:
                 if isinstance(end, CoordError) and not isinstance(end, Refused | NotKept):
                     raise end  # not about a single job: the cluster cannot be asked

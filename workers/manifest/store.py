@@ -13,7 +13,7 @@ from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.plan import Change
 from coord.workers.reconcile.reconciler import Reconciler, source_name
 from coord.workers.schedules.edits import EditContext
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.kind import ScheduleKind
 from coord.workers.schedules.store import ScheduleStore
 
@@ -26,7 +26,7 @@ class ManifestStore:
         self.reconciler = Reconciler(client, places, jobs.activity)
         self.limits = LimitKind(client, places)
         self.gates = GateKind(client, places, timer)
-        self.schedules = ScheduleKind(EditContext(client, SchedulePlaces(places), timer), catalog)
+        self.schedules = ScheduleKind(EditContext(client, ScheduleKeys(places), timer), catalog)
 
     @property
     def kinds(self) -> tuple[Kind[Any], ...]:

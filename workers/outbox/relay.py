@@ -105,7 +105,8 @@ class Relay:
             try:
                 self.run_once()
             except Exception as error:  # noqa: BLE001 - each driver has errors of its own
-                if failure != (failure := f"{type(error).__name__}: {error}"):
+                previous, failure = failure, f"{type(error).__name__}: {error}"
+                if failure != previous:  # a lasting error is logged once
                     log.warning("the rows of %s wait: %s", self._table.name, failure)
             else:
                 if failure:

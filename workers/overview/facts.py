@@ -21,7 +21,7 @@ from coord.workers.jobs.tracebacks import headline
 from coord.workers.jobs.transitions import due_unix_ms
 from coord.workers.limits.store import LimitStore, LimitView
 from coord.workers.overview.flow_findings import find_flow_findings
-from coord.workers.overview.reader import look, read_members
+from coord.workers.overview.reader import read_members, read_overview
 from coord.workers.overview.run_health import RunHealth, read_run_health
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explanation import order_reason
@@ -105,7 +105,7 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
     )
     try:
         read_ms = await _timed_reads(store)
-        overview = await look(store)
+        overview = await read_overview(store)
         queues = tuple([await _queue(store, overview, view) for view in overview.queues])
         limits = tuple(await LimitStore(store.client, store.places, store.site.timer).list())
         return Facts(

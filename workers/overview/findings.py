@@ -85,7 +85,7 @@ def _workers(facts: Facts, overview: Overview) -> Iterator[Finding]:
         about = f"worker {worker.name}"
         yield from (warning(about, text) for text in worker.warnings)
         if worker.ending:
-            yield note(about, f"is told to {worker.ending}; it holds {worker.held} jobs")
+            yield note(about, f"was asked to {worker.ending}; it holds {worker.held} jobs")
         times = [worker.started_unix_ms, *(job.started_unix_ms for job in worker.jobs)]
         ahead_ms = max(times) - facts.unix_ms
         if abs(worker.clock_ahead_ms) >= AHEAD_MS:
@@ -109,7 +109,7 @@ def _queue(facts: Facts, overview: Overview, queue: QueueFacts) -> Iterator[Find
     if view.shut:
         say = warning if ready or parked else note
         counts = f"{_jobs(ready)} ready" + (f", {parked} parked" if parked else "")
-        yield say(about, f"is held shut by {', '.join(sorted(view.shut))}; {counts}")
+        yield say(about, f"is closed by {', '.join(sorted(view.shut))}; {counts}")
     elif parked and not (ready or queue.served_by):
         yield error(about, f"{_jobs(parked)} parked, and no living worker runs this queue")
     elif ready and not queue.served_by:

@@ -15,7 +15,7 @@ from coord.recipes.progress import Progress
 from coord.workers.jobs.error_groups import error_groups
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.unrun import look_for_unrun
+from coord.workers.overview.unrun import find_unrunnable
 from coord.workers.overview.values import (
     PIPELINES_MAX,
     PROGRESS_MAX,
@@ -32,7 +32,7 @@ ASIDE_MAX = 16  # queues read at the same time
 _progress = msgspec.json.Decoder(Progress)
 
 
-async def look(store: JobStore) -> Overview:
+async def read_overview(store: JobStore) -> Overview:
     """Return the current overview."""
     site, client = store.site, store.client
     reply, leader, members, listed, workers = await asyncio.gather(
@@ -45,7 +45,7 @@ async def look(store: JobStore) -> Overview:
     queues, progress, pipelines, schedules = await asyncio.gather(
         read_queues(store), _all_progress(store), _pipelines(store), _schedules(store)
     )
-    unrun = await look_for_unrun(store, workers, queues[0], schedules[0])
+    unrun = await find_unrunnable(store, workers, queues[0], schedules[0])
     return Overview(
         unix_ms=site.timer.now_unix_ms(),
         revision=reply.revision,

@@ -46,7 +46,7 @@ def document(
         overview = as_json(facts.overview, Rates({}, {}))
         del overview["members"], overview["listed"]
         if not with_values:
-            _without_words(overview)
+            _redacted(overview)
     return {
         "unix_ms": facts.unix_ms,
         "healthy": is_healthy(list(found)),
@@ -151,7 +151,7 @@ def _job_json(found: Found, with_values: bool) -> dict[str, Any]:
     return told
 
 
-def _without_words(overview: dict[str, Any]) -> None:
+def _redacted(overview: dict[str, Any]) -> None:
     """Remove texts written by users and jobs."""
     for progress in overview["progress"].values():
         progress["message"] = ""

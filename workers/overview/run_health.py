@@ -17,7 +17,7 @@ from coord.workers.pipelines.run import Run, RunState, decode_run
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.reconcile.plan import Change
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.runs import has_reached, read_firings, read_runs
 from coord.workers.schedules.schedule import (
     Backfill,
@@ -89,7 +89,7 @@ async def _by_name(site: Site, prefix: bytes) -> dict[str, bytes]:
 
 
 async def _schedules(site: Site) -> tuple[ScheduleHealth, ...]:
-    places = SchedulePlaces(site.places)
+    places = ScheduleKeys(site.places)
     stored = await _by_name(site, places.states)
     states = {
         name: state for name, value in stored.items() if (state := decode(value, ScheduleState))
@@ -114,7 +114,7 @@ async def _schedules(site: Site) -> tuple[ScheduleHealth, ...]:
 
 
 async def _is_overdue(site: Site, schedule: Schedule, missed: MissedDeadline) -> bool:
-    deadline, places = missed.deadline, SchedulePlaces(site.places)
+    deadline, places = missed.deadline, ScheduleKeys(site.places)
     if deadline.kind not in schedule.deadlines:
         return False
     firings = await read_firings(site.client, places, schedule.name, deadline.runs_before)

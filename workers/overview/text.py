@@ -65,7 +65,7 @@ def parts(overview: Overview, rates: Rates, now_unix_ms: int) -> Iterator[Part]:
     """Yield the tables that have rows, the most important rows first."""
     busiest = sorted(overview.queues, key=lambda queue: (-_weight(queue), queue.name))
     rows = [_queue_row(queue, rates) for queue in busiest]
-    columns = ("queue", *(state.label for state in QUEUE_STATES), "ended/s", "shut by")
+    columns = ("queue", *(state.label for state in QUEUE_STATES), "ended/s", "closed by")
     yield from _part("queues", columns, rows, overview.queues_count)
     rows = [_error_row(group, now_unix_ms) for group in overview.errors]
     yield from _part(

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from attrs import frozen
 
 from coord.client import ops
+from coord.old_names.renamed import add_old_names
 from coord.workers.jobs.functions import wanted_by
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.queues import QueueView
@@ -44,7 +45,7 @@ class Unrun:
         return f"{unrun_text(self.name, self.why)}; {waits}"
 
 
-async def look_for_unrun(
+async def find_unrunnable(
     store: JobStore,
     workers: Sequence[WorkerEntry],
     queues: Iterable[QueueView],
@@ -85,3 +86,6 @@ def _scheduled(schedules: Iterable[Listed], living: Sequence[WorkerFunctions]) -
                 yield Unrun(
                     f"schedule {schedule.name}", wanted.name, serving[0].fault(queue, wanted)
                 )
+
+
+add_old_names(__name__)

@@ -193,7 +193,7 @@ async def _queue(store: PipelineStore, found: Found) -> AsyncIterator[Reason]:
         if why.startswith(GATE):
             yield await _gate(store, queue.name, why.removeprefix(GATE))
         else:
-            words = f"queue {queue.name} is held shut by {why}{f': {said}' if said else ''}"
+            words = f"queue {queue.name} is closed by {why}{f': {said}' if said else ''}"
             yield Reason("pause", words, name=why)
     if found.state is State.READY and not shut:
         at = store.site.places.queue(found.id.queue).ready
@@ -205,7 +205,7 @@ async def _queue(store: PipelineStore, found: Found) -> AsyncIterator[Reason]:
 
 async def _gate(store: PipelineStore, queue: str, name: str) -> Reason:
     gates = GateStore(store.site.client, store.site.places, store.site.timer)
-    words = f"queue {queue} is held shut by gate {name}"
+    words = f"queue {queue} is closed by gate {name}"
     try:
         found = await gates.explain(name)
     except UnknownGate:

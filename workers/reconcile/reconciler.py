@@ -216,9 +216,9 @@ class Reconciler:
             fields = ", ".join(field_label(each.field) for each in change.changed)
             detail = "; ".join(filter(None, (definition.why, change.drift.source, fields)))
             action = "remove" if change.action == "remove" else "set"
-            await self.activity.note(action, change.kind, change.name, detail, by)
+            await self.activity.record(action, change.kind, change.name, detail, by)
         if planned.new_conflicts:
-            await self.activity.note(
+            await self.activity.record(
                 "conflict", change.kind, change.name, conflict_text(change), by
             )
 

@@ -37,7 +37,7 @@ from coord.workers.pipelines.cancellation import replacing
 from coord.workers.pipelines.keys import PipelinePlaces, is_pipeline_id
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_schedules, take
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import Plan, plan, wake_unix_ms
 from coord.workers.schedules.schedule import Overlap, Schedule, ScheduleState, encode
 from coord.workers.steward.chore import Tenure, make_moves
@@ -71,7 +71,7 @@ class _Scheduler:
     def __init__(self, term: Tenure, timer: Timer) -> None:
         self._term = term
         self._timer = timer
-        self._places = SchedulePlaces(term.places)
+        self._places = ScheduleKeys(term.places)
         self._leases = ExpiryLeases(term.client, timer)
         self._agenda = Agenda()
         self._wakeup = asyncio.Event()
@@ -264,9 +264,7 @@ class ScheduleCache:
     the data is read again.
     """
 
-    def __init__(
-        self, client: KeyStore, places: SchedulePlaces, look: Callable[[str], None]
-    ) -> None:
+    def __init__(self, client: KeyStore, places: ScheduleKeys, look: Callable[[str], None]) -> None:
         """Prepare; nothing is sent.
 
         Args:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import structlog
 
 from coord.client import ops
-from coord.client.racing import first_of
+from coord.client.tasks import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
@@ -20,7 +20,7 @@ from coord.workers.jobs.run_info import due_text, local_time
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.transitions import Move
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.runs import RunRecord, has_reached, read_firings, read_runs
 from coord.workers.schedules.schedule import Deadline, MissedDeadline, Schedule, decode, encode
 from coord.workers.steward.bulk_reads import read_keys
@@ -49,14 +49,14 @@ class DeadlineChore:
 
     async def run(self, term: Tenure) -> None:
         """Check each deadline at its time, until cancelled."""
-        places = SchedulePlaces(term.places)
+        places = ScheduleKeys(term.places)
         earliest = EarliestDueWatch(term.client, places.deadlines, _time_of)
         # Before the first read of the deadlines, so that each is either read or reported.
         revision = (await term.client.get(places.deadlines)).revision
         await first_of(earliest.follow(revision), self._check_all(term, places, earliest))
 
     async def _check_all(
-        self, term: Tenure, places: SchedulePlaces, earliest: EarliestDueWatch
+        self, term: Tenure, places: ScheduleKeys, earliest: EarliestDueWatch
     ) -> None:
         site = Site(term.client, term.places, self._timer, ExpiryLeases(term.client, self._timer))
         while True:
@@ -94,7 +94,7 @@ def _time_of(kv: KeyValue) -> int:
     return 0 if deadline is None else deadline.at_unix_ms
 
 
-async def _check(site: Site, places: SchedulePlaces, kv: KeyValue) -> Move:
+async def _check(site: Site, places: ScheduleKeys, kv: KeyValue) -> Move:
     """Return the step that deletes a deadline, and reports it if it was missed."""
     done = Move((ops.modified(kv.key, "==", kv.mod_revision),), (ops.delete(kv.key),))
     deadline = decode(kv.value, Deadline)
@@ -129,7 +129,7 @@ def _describe(schedule: Schedule, deadline: Deadline, why: str) -> str:
     return f"the run of {due} did not {verb} by {limit}: {why}"
 
 
-def _report(places: SchedulePlaces, missed: MissedDeadline, zone: str, started: str) -> list[TxnOp]:
+def _report(places: ScheduleKeys, missed: MissedDeadline, zone: str, started: str) -> list[TxnOp]:
     deadline = missed.deadline
     event = LifecycleEvent(
         EventType.DEADLINE_MISSED,

@@ -31,7 +31,7 @@ from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
 from coord.workers.pipelines.start import check_gates
 from coord.workers.schedules.checks import check_schedule, decode_schedule, is_new_rule
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import after_edit
 from coord.workers.schedules.schedule import (
     Edit,
@@ -68,7 +68,7 @@ class EditContext:
     """What all edits need: client, keys and clock."""
 
     client: KeyStore
-    places: SchedulePlaces
+    places: ScheduleKeys
     timer: Timer
 
     async def edit(
@@ -246,7 +246,7 @@ class Version:
     edit: Edit
 
 
-async def read_history(client: KeyStore, places: SchedulePlaces, name: str) -> tuple[Version, ...]:
+async def read_history(client: KeyStore, places: ScheduleKeys, name: str) -> tuple[Version, ...]:
     """Return the edits of a schedule, oldest first; none if there is no such schedule."""
     kvs, _ = await read_all(client, places.history(name), prefix=True)
     in_order = [kvs[key] for key in sorted(kvs)]

@@ -27,7 +27,7 @@ from coord.workers.pipelines.keys import PipelinePlaces, is_pipeline_id
 from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.start import first_run, fix_times, start_steps
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.keys import SchedulePlaces, unique_of
+from coord.workers.schedules.keys import ScheduleKeys, unique_of
 from coord.workers.schedules.plan import Fire, Plan, new_deadlines
 from coord.workers.schedules.schedule import (
     BACKFILL_MAX,
@@ -82,7 +82,7 @@ class ScheduleSnapshot:
 
 
 async def read_schedules(
-    client: KeyStore, places: SchedulePlaces, queues: Mapping[str, str]
+    client: KeyStore, places: ScheduleKeys, queues: Mapping[str, str]
 ) -> dict[str, ScheduleSnapshot]:
     """Read schedules.
 
@@ -115,7 +115,7 @@ async def read_schedules(
 
 
 async def read_schedule(
-    client: KeyStore, places: SchedulePlaces, name: str
+    client: KeyStore, places: ScheduleKeys, name: str
 ) -> ScheduleSnapshot | None:
     """Read one schedule; None if there is none of this name."""
     while True:
@@ -137,7 +137,7 @@ def started_id(text: str) -> StartedId:
     return text if is_pipeline_id(text) else JobId.parse(text)
 
 
-def active_job(places: SchedulePlaces, name: str, kv: KeyValue) -> StartedId | None:
+def active_job(places: ScheduleKeys, name: str, kv: KeyValue) -> StartedId | None:
     """Return the job or pipeline in a key under `places.standing(name)`."""
     try:
         return started_id(kv.key.removeprefix(places.standing(name)).decode())
@@ -146,7 +146,7 @@ def active_job(places: SchedulePlaces, name: str, kv: KeyValue) -> StartedId | N
 
 
 def _known(
-    places: SchedulePlaces,
+    places: ScheduleKeys,
     name: str,
     spec: KeyValue | None,
     state: KeyValue | None,
@@ -174,7 +174,7 @@ def _known(
 
 
 def take(
-    places: SchedulePlaces, known: ScheduleSnapshot, plan: Plan, now_unix_ms: int
+    places: ScheduleKeys, known: ScheduleSnapshot, plan: Plan, now_unix_ms: int
 ) -> tuple[Move, ScheduleState]:
     """Return the transaction that carries out a step, and the state afterwards.
 
@@ -209,7 +209,7 @@ def take(
 
 
 def run_now(
-    places: SchedulePlaces,
+    places: ScheduleKeys,
     known: ScheduleSnapshot,
     now_unix_ms: int,
     *,
@@ -243,7 +243,7 @@ def run_now(
     )
 
 
-def unchanged(places: SchedulePlaces, known: ScheduleSnapshot) -> Iterable[Compare]:
+def unchanged(places: ScheduleKeys, known: ScheduleSnapshot) -> Iterable[Compare]:
     """Return the conditions that a schedule and its state are unchanged."""
     name, value = known.schedule.name, known.state_value
     state = places.state(name)
@@ -299,7 +299,7 @@ def _interval_start(rule: Rule, due_unix_ms: int) -> int:
 
 
 def _start(
-    places: SchedulePlaces,
+    places: ScheduleKeys,
     schedule: Schedule,
     fire: Fire,
     info: RunInfo,
@@ -331,7 +331,7 @@ def _start(
 
 
 def _fire(
-    places: SchedulePlaces,
+    places: ScheduleKeys,
     known: ScheduleSnapshot,
     state: ScheduleState,
     fire: Fire,
@@ -371,7 +371,7 @@ def _fire(
     return Move(compare, (*enqueued.ops, record)), after
 
 
-def _trim_history(places: SchedulePlaces, schedule: Schedule, state: ScheduleState) -> list[TxnOp]:
+def _trim_history(places: ScheduleKeys, schedule: Schedule, state: ScheduleState) -> list[TxnOp]:
     # Backfills add room, so that the failed days of a long one can still be told at its end.
     oldest = state.firings - schedule.keep_runs - min(state.backfilled, BACKFILL_MAX) + 1
     if oldest <= 1:
@@ -383,7 +383,7 @@ def _trim_history(places: SchedulePlaces, schedule: Schedule, state: ScheduleSta
     ]
 
 
-def _stands(places: SchedulePlaces, schedule: Schedule, started: str) -> Compare:
+def _stands(places: ScheduleKeys, schedule: Schedule, started: str) -> Compare:
     return ops.exists(places.standing(schedule.name) + started.encode())
 
 

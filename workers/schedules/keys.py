@@ -23,7 +23,7 @@ FIRINGS_KEPT = 10  # at least; so many are shown with a schedule
 
 
 @frozen
-class SchedulePlaces:
+class ScheduleKeys:
     """The keys of all schedules of a space."""
 
     space: Places

@@ -22,7 +22,7 @@ from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.results import endings
 from coord.workers.pipelines.run import RUN_ENDED, Run, decode_run
 from coord.workers.schedules.firing import started_id
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.schedule import (
     Cause,
     DeadlineKind,
@@ -92,7 +92,7 @@ def decode_fired(prefix: bytes, kv: KeyValue) -> Fired | None:
 
 
 async def read_firings(
-    client: KeyStore, places: SchedulePlaces, name: str, after: int = 0
+    client: KeyStore, places: ScheduleKeys, name: str, after: int = 0
 ) -> list[Fired]:
     """Return the stored firings of a schedule whose numbers are above `after`, oldest first."""
     prefix, start = places.firings(name), places.firing(name, max(after, 0) + 1)

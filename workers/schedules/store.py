@@ -37,7 +37,7 @@ from coord.workers.schedules.checks import as_meant, check_schedule, decode_sche
 from coord.workers.schedules.edits import EditAuthor, EditContext, Version, read_history, there
 from coord.workers.schedules.firing import active_job, read_schedule
 from coord.workers.schedules.job_settings import as_declared
-from coord.workers.schedules.keys import FIRINGS_KEPT, SchedulePlaces
+from coord.workers.schedules.keys import FIRINGS_KEPT, ScheduleKeys
 from coord.workers.schedules.kind import ScheduleKind
 from coord.workers.schedules.manual_runs import BackfillRequest, Day, known_schedule
 from coord.workers.schedules.plan import wake_unix_ms
@@ -85,7 +85,7 @@ class ScheduleStore:
     ) -> None:
         """Prepare; `app` checks and encodes edited arguments, instead of what workers publish."""
         self._app = app
-        self._desk = EditContext(client, SchedulePlaces(places or Places()), timer or WallTimer())
+        self._desk = EditContext(client, ScheduleKeys(places or Places()), timer or WallTimer())
         self.activity: ActivityLog = ActivityLog(client, places or Places(), self._desk.timer)
         self._reconciler = Reconciler(client, self.places.space, self.activity)
 
@@ -95,7 +95,7 @@ class ScheduleStore:
         return self._desk.client
 
     @property
-    def places(self) -> SchedulePlaces:
+    def places(self) -> ScheduleKeys:
         """The keys of schedules."""
         return self._desk.places
 

@@ -66,8 +66,8 @@ class DueSteps:
         limited = {queue for queue in queues if next(found) is not None}
         moves = []
         for due, where in zip(entries, wheres, strict=True):
-            standing = [kv for kv in (next(found) for _ in where) if kv is not None]
-            kv = standing[-1] if standing else None
+            existing = [kv for kv in (next(found) for _ in where) if kv is not None]
+            kv = existing[-1] if existing else None
             moves.append(await self._step(due, kv, limited=due.job.queue in limited))
         return moves
 
@@ -130,22 +130,22 @@ class DueChore:
     async def run(self, term: Tenure) -> None:
         """Carry out due entries until cancelled."""
         prefix = term.places.due
-        news = EarliestDueWatch(
+        earliest = EarliestDueWatch(
             term.client, prefix, lambda kv: _when(term.places, kv, self._timer.now_unix_ms())
         )
         # Before the first sweep, so that each entry is either read or reported.
         revision = (await term.client.get(prefix)).revision
-        await first_of(news.follow(revision), self._work(term, news))
+        await first_of(earliest.follow(revision), self._work(term, earliest))
 
-    async def _work(self, term: Tenure, news: EarliestDueWatch) -> None:
+    async def _work(self, term: Tenure, earliest: EarliestDueWatch) -> None:
         steps = DueSteps(term, self._timer, ExpiryLeases(term.client, self._timer))
         while True:
-            news.clear()
+            earliest.clear()
             swept = await self._sweep(term, steps)
             if swept.left and not swept.done:
                 await self._timer.until(self._timer.now_unix_ms() + STUCK_PAUSE_MS)
             elif not swept.left:
-                await news.sleep(swept.next_unix_ms, self._timer)
+                await earliest.sleep(swept.next_unix_ms, self._timer)
 
     async def _sweep(self, term: Tenure, steps: DueSteps) -> "_Swept":
         """Carry out all due entries, page by page; the next page is read while one is written."""

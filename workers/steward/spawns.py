@@ -50,20 +50,20 @@ class SpawnChore:
 
     async def run(self, term: Tenure) -> None:
         """Carry out pending spawns until cancelled."""
-        news = EarliestDueWatch(term.client, term.places.spawns, lambda _: LONG_AGO)
+        earliest = EarliestDueWatch(term.client, term.places.spawns, lambda _: LONG_AGO)
         # Before the first sweep, so that each entry is either read or reported.
         revision = (await term.client.get(term.places.spawns)).revision
-        await first_of(news.follow(revision), self._work(term, news))
+        await first_of(earliest.follow(revision), self._work(term, earliest))
 
-    async def _work(self, term: Tenure, news: EarliestDueWatch) -> None:
+    async def _work(self, term: Tenure, earliest: EarliestDueWatch) -> None:
         site = Site(term.client, term.places, self._timer, ExpiryLeases(term.client, self._timer))
         while True:
-            news.clear()
+            earliest.clear()
             outcomes = await _sweep(term, site)
             if not outcomes:
-                await news.sleep(None, self._timer)
+                await earliest.sleep(None, self._timer)
             elif True not in outcomes:
-                await news.sleep(self._timer.now_unix_ms() + STUCK_PAUSE_MS, self._timer)
+                await earliest.sleep(self._timer.now_unix_ms() + STUCK_PAUSE_MS, self._timer)
 
 
 async def _sweep(term: Tenure, site: Site) -> set[bool]:

@@ -18,7 +18,7 @@ from coord.errors import CoordError
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader, SessionLost
 from coord.recipes.parts.interfaces import KeptLease
-from coord.recipes.parts.timer import LOOK_S, Timer
+from coord.recipes.parts.timer import RECHECK_S, Timer
 from coord.recipes.parts.waiting import while_kept
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import Places
@@ -131,7 +131,7 @@ class Steward:
         """Return when the clock was set back by more than SET_BACK_MS."""
         shown_unix_ms = self._timer.now_unix_ms()
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(RECHECK_S)
             now_unix_ms = self._timer.now_unix_ms()
             if now_unix_ms < shown_unix_ms - SET_BACK_MS:
                 return

@@ -56,7 +56,7 @@ class InlineChild(ChildProcess):
     def __init__(self, owner: ChildOwner, functions: Functions, place: Place | None) -> None:
         super().__init__(owner, Echo(), concurrent=True)
         self._job_functions = functions
-        self._channel = InlineChannel(self._hear)
+        self._channel = InlineChannel(self._on_message)
         self._place = place
         self._host: InlineRunner | None = None
         self._serving: asyncio.Task[None] | None = None
@@ -65,7 +65,7 @@ class InlineChild(ChildProcess):
         """Report the functions of the application; none needs its own process."""
         found = loaded(self._job_functions)
         told = {name: "thread" if at == IN_CHILD else at for name, at in found.functions.items()}
-        self._hear(msgspec.structs.replace(found, functions=told))
+        self._on_message(msgspec.structs.replace(found, functions=told))
 
     def send(self, messages: Iterable[ToChild]) -> None:
         """See ChildProcess."""
@@ -104,7 +104,7 @@ class InlineChild(ChildProcess):
         self.assigned.clear()
         self._owner.on_died(self, jobs, reason)
 
-    def _hear(self, message: FromChild) -> None:
+    def _on_message(self, message: FromChild) -> None:
         if not self._over.done():
             self._take(pack(message)[_LENGTH_BYTES:])
 
@@ -114,7 +114,7 @@ class InlineChannel(Channel):
 
     def __init__(self, hear: Callable[[FromChild], None]) -> None:
         self.answers = LoopCaller(asyncio.get_running_loop())
-        self._hear = hear
+        self._on_message = hear
         self._tell: Callable[[list[ToChild] | None], None] | None = None
         self._unheard: list[list[ToChild] | None] = []
 
@@ -129,7 +129,7 @@ class InlineChannel(Channel):
     def send(self, message: FromChild) -> None:
         """See Channel."""
         # The worker must not run in the context of the job.
-        contextvars.Context().run(self.answers.call_soon, self._hear, message)
+        contextvars.Context().run(self.answers.call_soon, self._on_message, message)
 
     def listen(self, take: Callable[[list[ToChild] | None], None]) -> None:
         """See Channel."""

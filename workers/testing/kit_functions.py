@@ -9,7 +9,7 @@ import attrs
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.batching import BatchFunction
 from coord.workers.app.hooks import Hooks
-from coord.workers.app.running import Runnable
+from coord.workers.app.runnable import Runnable
 from coord.workers.child.attempt import CancelFlag, JobContext
 from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import WorkerStopping

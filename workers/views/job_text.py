@@ -60,7 +60,7 @@ def job_lines(found: Found) -> Iterator[str]:
     if (known := found.job or found.ending) is not None:
         yield from _call_lines(known)
     if found.job is not None:
-        yield from _standing_lines(found.job)
+        yield from _detail_lines(found.job)
     if found.ending is not None:
         yield from _ending_lines(found.ending)
     ending, job = found.ending, found.job
@@ -103,7 +103,7 @@ def _call_lines(known: Job | Ending) -> Iterator[str]:
         yield f"snoozes   {known.snoozes}"
 
 
-def _standing_lines(job: Job) -> Iterator[str]:
+def _detail_lines(job: Job) -> Iterator[str]:
     for name, value in job.headers.items():
         yield f"header    {name}: {value}"
     if job.position:

@@ -521,9 +521,9 @@ class ChildPool:
         head = child.head
         if head is not None and not child.concurrent:
             self._start_clock(head)
-        worn_out = self._limit_reached(child) and not child.assigned
+        must_recycle = self._limit_reached(child) and not child.assigned
         is_over = isinstance(outcome, Failed) and outcome.replace
-        if worn_out or is_over or (isinstance(held, HeldCall) and held.spoils_child):
+        if must_recycle or is_over or (isinstance(held, HeldCall) and held.spoils_child):
             self._retire(child)
         elif outcome.rss_bytes and not child.retiring:
             self._retire_if_grown(child, held, outcome.rss_bytes)

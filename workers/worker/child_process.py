@@ -332,17 +332,17 @@ class ChildProcess(asyncio.SubprocessProtocol):
         elif isinstance(message, NotLoaded):
             self.not_loaded = message.why
 
-    def _on_job_event(self, held: HeldJob, news: JobEvent) -> None:
-        if isinstance(news, FromFlow):
-            self._owner.on_flow_message(held, news.body)
-        elif isinstance(news, ProgressReport):
-            self._owner.on_progress(held, news)
-        elif isinstance(news, Started):
+    def _on_job_event(self, held: HeldJob, event: JobEvent) -> None:
+        if isinstance(event, FromFlow):
+            self._owner.on_flow_message(held, event.body)
+        elif isinstance(event, ProgressReport):
+            self._owner.on_progress(held, event)
+        elif isinstance(event, Started):
             self._owner.on_started(held)
-        elif isinstance(news, LogChunk):
-            self._owner.on_log(held, news)
+        elif isinstance(event, LogChunk):
+            self._owner.on_log(held, event)
         else:
-            held.position = news.position
+            held.position = event.position
 
     def _miss(self, recalled: Recalled) -> None:
         """Fail attempts that the child has received but no longer has: their outcome was lost."""

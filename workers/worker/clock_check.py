@@ -15,7 +15,7 @@ from coord.old_names.renamed import add_old_names
 from coord.protocol.requests import StatusReply
 from coord.recipes.parts.timer import SteadyTimer, Timer
 
-LOOK_S = 60.0
+CHECK_S = 60.0
 ASK_MS = 500.0  # workers start after the first comparison: do not wait long for a lost member
 _STEP_MS = 1_000  # rounded to whole seconds, so that the registry entry seldom changes
 
@@ -77,7 +77,7 @@ class ClockCheck:
             except CoordError as error:
                 log.debug("cannot compare clocks", error=str(error))
             self.compared.set()
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_S)
 
     async def _compare(self, client: StatusClient) -> None:
         asked_unix_ms = self._timer.now_unix_ms()

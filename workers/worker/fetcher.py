@@ -238,7 +238,7 @@ class QueueFetcher:
         seen_empty, self._seen_empty = self._seen_empty, False
         reading = (self._reading_cancels(),)
         after = (*reading, self.offers.taking_away())
-        self.offers.standing = True
+        self.offers.is_published = True
         try:
             kvs = await self._line.claim(limit, after=after, seen_empty=seen_empty)
         except asyncio.CancelledError:
@@ -246,7 +246,7 @@ class QueueFetcher:
             await self.offers.take_back()
             raise
         finally:
-            self.offers.standing = False
+            self.offers.is_published = False
         if not kvs:
             # There is no free slot: the next worker in line has the turn, and this one claims again
             # when it has a free slot.
@@ -509,7 +509,7 @@ class Fetcher:
         room -= sum(source.under_way for source in self._sources.values())
         if room <= 0 or self._group is None:
             return []
-        if not all(finder.has_looked for finder in self._finders.values()):
+        if not all(finder.has_searched for finder in self._finders.values()):
             return []  # its queues may come first
         active = [
             source

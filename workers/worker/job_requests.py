@@ -61,8 +61,8 @@ class CancelRequests(Requests):
 
     def reason(self, job: JobId) -> str | None:
         """Return the reason if this job is to be cancelled, else None."""
-        wish = self.requests.keys.get(self._places.cancel(job))
-        return None if wish is None else wish.value.decode(errors="replace")
+        request = self.requests.keys.get(self._places.cancel(job))
+        return None if request is None else request.value.decode(errors="replace")
 
     async def follow(self, tell: Callable[[str, str], None]) -> None:
         """Call `tell` with the job id and reason of each new request, until cancelled."""
@@ -99,7 +99,7 @@ class LogFeeds(Requests):
         self._places = places
         self._worker = worker
         self._ask = ask
-        self._told: dict[bytes, tuple[int, int]] = {}
+        self._sent: dict[bytes, tuple[int, int]] = {}
         """For each request: the attempt, and the end of the output passed on so far."""
 
     async def follow(self) -> None:
@@ -109,7 +109,7 @@ class LogFeeds(Requests):
                 if event.kind is EventKind.PUT:
                     self._ask(self._places.job_of_log_wish(event.kv.key), FROM_START)
                 else:
-                    self._told.pop(event.kv.key, None)
+                    self._sent.pop(event.kv.key, None)
 
     def started(self, held: HeldJob) -> None:
         """Request the log of a job that was just given to a child, if somebody follows it."""
@@ -119,27 +119,27 @@ class LogFeeds(Requests):
     async def pass_on(self, held: HeldJob, said: LogChunk) -> None:
         """Put new output of a job where its followers watch; ask for more unless it has ended."""
         job, end = str(held.id), said.start + len(said.data)
-        for wish in self._requests_for(job):
-            attempt, told = self._told.get(wish.key, (held.attempt, FROM_START))
+        for request in self._requests_for(job):
+            attempt, sent = self._sent.get(request.key, (held.attempt, FROM_START))
             if attempt != held.attempt:
-                told = FROM_START
-            if told < end or said.is_last:
-                new = said.data[max(0, told - said.start) :]
+                sent = FROM_START
+            if sent < end or said.is_last:
+                new = said.data[max(0, sent - said.start) :]
                 start = end - len(new)
                 piece = LogPiece(held.attempt, self._worker, start, new, said.is_last)
-                if await self._put(wish, piece):
-                    self._told[wish.key] = (held.attempt, end)
+                if await self._put(request, piece):
+                    self._sent[request.key] = (held.attempt, end)
         if not said.is_last:
             await asyncio.sleep(ASK_S)
-            if wishes := self._requests_for(job):
-                self._ask(job, min(self._told.get(wish.key, (0, 0))[1] for wish in wishes))
+            if followers := self._requests_for(job):
+                self._ask(job, min(self._sent.get(request.key, (0, 0))[1] for request in followers))
 
-    async def _put(self, wish: KeyValue, piece: LogPiece) -> bool:
+    async def _put(self, request: KeyValue, piece: LogPiece) -> bool:
         try:
-            key = self._places.log_piece(wish.key)
-            await self._client.put(key, encode_piece(piece), lease=wish.lease)
+            key = self._places.log_piece(request.key)
+            await self._client.put(key, encode_piece(piece), lease=request.lease)
         except CoordError as error:  # the follower has ended, or the cluster cannot be reached
-            log.debug("a log is not passed on", key=wish.key, error=str(error))
+            log.debug("a log is not passed on", key=request.key, error=str(error))
             return False
         return True
 

@@ -21,7 +21,7 @@ from coord.protocol.requests import DeleteRange, RangeReply, TxnOp
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.workers.jobs.functions import KnownFunctions
-from coord.workers.jobs.keys import QueuePlaces
+from coord.workers.jobs.keys import QueueKeys
 from coord.workers.worker.held_job import Claim, claim_of
 
 OFFERS_MAX = 16  # per worker and queue
@@ -45,11 +45,11 @@ class Offers:
         self,
         client: KeyStore,
         session: KeptLease,
-        at: QueuePlaces,
+        at: QueueKeys,
         worker: str,
         known: Callable[[], KnownFunctions] = KnownFunctions,
     ) -> None:
-        self.standing = False
+        self.is_published = False
         self._client = client
         self._session = session
         self._at = at
@@ -78,18 +78,18 @@ class Offers:
             count: how many slots may be offered while the worker waits in line.
         """
         number = self._used.get(claim)
-        told: list[TxnOp] = []
+        steps: list[TxnOp] = []
         if number is not None:
-            told.append(ops.delete(assignment_key(self._at, self._worker, claim[0])))
-        if not self.standing:
-            return told
+            steps.append(ops.delete(assignment_key(self._at, self._worker, claim[0])))
+        if not self.is_published:
+            return steps
         number = number or self._freed.get(claim)
         if number is None and len(self._open) < count:
             number = next(iter(self._unused()), None)
         if number is None:
-            return told
+            return steps
         self._freed[claim] = number
-        return [*told, self._offer(number)]
+        return [*steps, self._offer(number)]
 
     async def take_back(self) -> None:
         """Delete the remaining offers; if that fails, they stay."""
@@ -125,9 +125,9 @@ class Offers:
             return
         notes = ops.get(self._at.handed_to(self._worker), prefix=True)
         reply = await self._client.txn(success=[self.taking_away(), notes])
-        told = reply.replies[-1]
-        assert isinstance(told, RangeReply)
-        for note in told.kvs:
+        steps = reply.replies[-1]
+        assert isinstance(steps, RangeReply)
+        for note in steps.kvs:
             self._on_assignment(note, take)
 
     def taking_away(self) -> DeleteRange:
@@ -179,12 +179,12 @@ class Offers:
         return ops.put(key, known, lease=self._session.lease)
 
 
-def slot_key(at: QueuePlaces, worker: str, number: bytes) -> bytes:
+def slot_key(at: QueueKeys, worker: str, number: bytes) -> bytes:
     """Return the key that marks a slot as free."""
     return at.free_of(worker) + number
 
 
-def handed(at: QueuePlaces, worker: str, note: KeyValue) -> tuple[bytes, KeyValue]:
+def handed(at: QueueKeys, worker: str, note: KeyValue) -> tuple[bytes, KeyValue]:
     """Return the slot number in a note, and the claimed key as the store created it."""
     key = at.held_by(worker) + note.key.removeprefix(at.handed_to(worker))
     number, value = note.value[:NUMBER_BYTES], note.value[NUMBER_BYTES:]
@@ -192,7 +192,7 @@ def handed(at: QueuePlaces, worker: str, note: KeyValue) -> tuple[bytes, KeyValu
     return number, KeyValue(key, value, revision, revision, 1, note.lease, claims=1)
 
 
-def assignment_key(at: QueuePlaces, worker: str, claimed: bytes) -> bytes:
+def assignment_key(at: QueueKeys, worker: str, claimed: bytes) -> bytes:
     """Return the key of the note about a claimed job; only jobs handed over have one."""
     return at.handed_to(worker) + claimed.removeprefix(at.held_by(worker))
 

@@ -63,12 +63,12 @@ class PipelineStops(Requests):
         self._unchecked: list[HeldJob] = []
         self._late: list[tuple[Stop, float]] = []
         """Stops heard while the current read is under way, with their revisions."""
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
 
     def check(self, held: HeldJob) -> None:
         """Find out whether a job that was just claimed may start."""
         self._unchecked.append(held)
-        self._news.set()
+        self._wakeup.set()
 
     @property
     def is_checking(self) -> bool:
@@ -104,14 +104,14 @@ class PipelineStops(Requests):
 
     async def _check_for_ever(self) -> None:
         while True:
-            await self._news.wait()
-            self._news.clear()
+            await self._wakeup.wait()
+            self._wakeup.clear()
             try:
                 await self._check()
             except (Unavailable, MaybeDone) as error:
                 log.warning("cannot read whether pipelines stop", error=str(error))
                 await asyncio.sleep(RETRY_S)
-                self._news.set()
+                self._wakeup.set()
 
     async def _check(self) -> None:
         waiting = self._unchecked

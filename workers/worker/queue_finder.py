@@ -76,7 +76,7 @@ class QueueFinder:
         changed: Callable[[Collection[str], Collection[str]], None],
     ) -> None:
         """Prepare; `changed` is called with the queues to serve from now on, and to give up."""
-        self.has_looked = False
+        self.has_searched = False
         self.warning = ""
         self._client = client
         self._settings = settings
@@ -174,15 +174,15 @@ class QueueFinder:
     async def _serve_discovered(self) -> bool:
         """Serve the queues that were found; return whether there is room for all."""
         done = [task for task in self._tasks if task.done()]
-        news = [task.result() for task in done]
+        discoveries = [task.result() for task in done]
         for task in done:
             del self._tasks[task]
-        found = dict.fromkeys(queue for each in news for queue in each.queues)
+        found = dict.fromkeys(queue for each in discoveries for queue in each.queues)
         if len(self._served | found) > MATCHES_MAX:
             await self._drop_empty([queue for queue in self._served if queue not in found])
         if len(self._served | found) > MATCHES_MAX:
             return False
-        self.has_looked |= any(each.gap is None for each in news)
+        self.has_searched |= any(each.gap is None for each in discoveries)
         self._serve(self._served | found)
         taken = [prefix_of(self._places, queue) for queue in found]
         split = {
@@ -193,7 +193,7 @@ class QueueFinder:
         await _cancel(split)
         for task in split:
             del self._tasks[task]
-        for gap in (*split.values(), *(each.gap for each in news if each.gap is not None)):
+        for gap in (*split.values(), *(each.gap for each in discoveries if each.gap is not None)):
             self._watch(gap)
         return True
 
@@ -250,7 +250,7 @@ class QueueFinder:
             start = self._low if last is None else ops.prefix_end(prefix_of(self._places, last))
             found = await self._search(start)
             turn = list(found)[:MATCHES_MAX]
-            self.has_looked = True
+            self.has_searched = True
             self._serve(turn)
             if len(found) <= MATCHES_MAX:
                 self.warning = ""

@@ -51,17 +51,17 @@ class Registration:
         """
         self._client = client
         self._session = session
-        self._look = look
+        self._current_entry = look
         self._obey = obey
         self._known = known
         self._application = application
         self._places = places
-        self._told = b""
+        self._functions_key = b""
         """The key that lists the functions of the worker."""
         self._name = look().name
         self._key = places.workers + self._name.encode()
         self._order = places.order(self._name)
-        self._said = b""
+        self._published = b""
         self._revision = 0
 
     async def enter(self) -> bool:
@@ -74,21 +74,25 @@ class Registration:
             SessionLost: the session ended first.
         """
         while True:
-            ours = msgspec.json.encode(self._look())
+            ours = msgspec.json.encode(self._current_entry())
             put = ops.put(self._key, ours, lease=self._session.lease)
-            told, telling = self._telling()
+            functions_key, update = self._functions_update()
             features = announcing(self._places, self._name, self._session.lease)
             ours_already = ops.leased(self._key, "==", self._session.lease)
             with session_ends():
                 reply = await self._client.txn(
                     [ops.missing(self._key)],
-                    [put, *telling, *features, ops.delete(self._order)],
-                    [ops.get(self._key), ops.txn([ours_already], [put, telling[0]])],
+                    [put, *update, *features, ops.delete(self._order)],
+                    [ops.get(self._key), ops.txn([ours_already], [put, update[0]])],
                 )
             found = None if reply.succeeded else reply.replies[0]
             assert found is None or isinstance(found, RangeReply)
             if found is None or found.kvs[0].lease == self._session.lease:
-                self._said, self._told, self._revision = ours, told, reply.revision
+                self._published, self._functions_key, self._revision = (
+                    ours,
+                    functions_key,
+                    reply.revision,
+                )
                 return True
             other = read_entry(found.kvs[0].value)
             at = {} if other is None else {"host": other.host, "pid": other.pid}
@@ -106,23 +110,23 @@ class Registration:
         """
         while True:
             await asyncio.sleep(UPDATE_S)
-            ours = msgspec.json.encode(self._look())
-            if ours == self._said:
+            ours = msgspec.json.encode(self._current_entry())
+            if ours == self._published:
                 continue
             steps: list[TxnOp] = [ops.put(self._key, ours, lease=self._session.lease)]
-            told, telling = self._telling()
-            if told != self._told:
-                steps += [*telling, ops.delete(self._told)]
+            functions_key, update = self._functions_update()
+            if functions_key != self._functions_key:
+                steps += [*update, ops.delete(self._functions_key)]
             try:
                 with session_ends():
                     await self._client.txn(success=steps)
-                self._said, self._told = ours, told
+                self._published, self._functions_key = ours, functions_key
             except (Unavailable, MaybeDone) as error:
                 log.warning("cannot update the registry", worker=self._name, error=str(error))
             if self._session.lost.is_set():
                 raise SessionLost
 
-    def _telling(self) -> tuple[bytes, list[TxnOp]]:
+    def _functions_update(self) -> tuple[bytes, list[TxnOp]]:
         """Return the key for the functions of the worker, and the operations that write them."""
         known = self._known()
         key = self._places.functions_of(known.hash, self._name)

@@ -144,8 +144,8 @@ def log_verdict(
         state, cause = verdict.ending.state, verdict.ending.cause
         if cause:
             about["cause"] = headline(cause)
-        tell = getattr(log, _LEVELS.get(state, "warning"))
-        tell(f"job {state.value}", state=state.value, **about)
+        emit = getattr(log, _LEVELS.get(state, "warning"))
+        emit(f"job {state.value}", state=state.value, **about)
     elif isinstance(verdict, RetryLater):
         cause, again = headline(verdict.attempt.cause), _at(verdict.due_unix_ms)
         log.warning("attempt failed", state=State.LATER.value, **about, again_at=again, cause=cause)
@@ -256,8 +256,8 @@ def _trace(logger: Any, method: str, event: MutableMapping[str, Any]) -> str | N
     """Remove the exception from an event; return it with its traceback."""
     if "exc_info" not in event:
         return None
-    told = structlog.processors.format_exc_info(logger, method, event)
-    trace = told.pop("exception", None)
+    formatted = structlog.processors.format_exc_info(logger, method, event)
+    trace = formatted.pop("exception", None)
     return None if trace is None else str(trace)
 
 

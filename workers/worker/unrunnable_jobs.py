@@ -70,8 +70,8 @@ class UnrunnableJobs:
         self._worker = worker
         self._timer = timer
         self._workers: list[WorkerFunctions] = []
-        self._looked_s = float("-inf")
-        self._looking = asyncio.Lock()
+        self._read_s = float("-inf")
+        self._read_lock = asyncio.Lock()
 
     async def judge(
         self, held: HeldJob, known: KnownFunctions, why: str, refused: Collection[str] = ()
@@ -97,12 +97,12 @@ class UnrunnableJobs:
         """Return the other workers that can or may run such a job, known for at most `age_s`."""
         clock = asyncio.get_running_loop().time
         since_s = clock() - age_s
-        async with self._looking:  # one request serves all who were waiting for it
-            while self._looked_s < since_s:
-                looked_s = clock()
+        async with self._read_lock:  # one request serves all who were waiting for it
+            while self._read_s < since_s:
+                read_s = clock()
                 try:
                     self._workers = await knowing_workers(self._client, self._places)
-                    self._looked_s = looked_s
+                    self._read_s = read_s
                 except (Unavailable, MaybeDone):
                     await asyncio.sleep(RETRY_S)
         others = (each for each in self._workers if each.worker.name != self._worker)
@@ -342,9 +342,9 @@ class LeftJobs:
         """Let a job wait for its limits now that a worker can run it."""
         item = _item(entry)
         job_id = JobId(self._queue, item.decode())
-        looks = [ops.get(entry.key), ops.get(self._at.parked + item)]
+        reads = [ops.get(entry.key), ops.get(self._at.parked + item)]
         while True:
-            reply = await self._retried(lambda: self._client.txn(success=looks))
+            reply = await self._retried(lambda: self._client.txn(success=reads))
             own, kv = (only(each) for each in reply.replies if isinstance(each, RangeReply))
             if own is None:
                 return

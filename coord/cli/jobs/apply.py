@@ -10,7 +10,7 @@ import click
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.application import check_option, using_catalog
 from coord.cli.jobs.apply_source import read_sources
-from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.data_files import data_text, form_of
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.jobs.schedule_store import signed

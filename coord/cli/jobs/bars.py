@@ -91,7 +91,7 @@ class Lines:
         self._sum = Sum(jobs)
         self._jobs = frozenset(jobs)
         self._now_s = now_s
-        self._told: dict[str, tuple[float, Progress]] = {}
+        self._printed: dict[str, tuple[float, Progress]] = {}
 
     def __enter__(self) -> Self:
         return self
@@ -104,10 +104,10 @@ class Lines:
         self._sum.show(tasks)
         now_s = self._now_s()
         for job, progress in tasks.items():
-            told_s, told = self._told.get(job, (0.0, None))
-            due = told is None or now_s - told_s >= LINES_APART_S
-            if job in self._jobs and progress != told and due:
-                self._told[job] = (now_s, progress)
+            printed_s, printed = self._printed.get(job, (0.0, None))
+            due = printed is None or now_s - printed_s >= LINES_APART_S
+            if job in self._jobs and progress != printed and due:
+                self._printed[job] = (now_s, progress)
                 click.echo(f"{job} {_far(progress)} {progress.message}".rstrip(), err=True)
 
     def end(self, job: str, state: State) -> None:

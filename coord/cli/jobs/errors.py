@@ -3,7 +3,7 @@
 import click
 import msgspec
 
-from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import NotDone

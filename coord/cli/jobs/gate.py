@@ -7,16 +7,16 @@ from typing import Any, Literal
 import click
 
 from coord.cli.arguments import SECONDS
-from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.gate_condition import condition_of, condition_options
 from coord.cli.jobs.job_store import with_job_store
-from coord.cli.jobs.known_names import known_option, tell_unknown
-from coord.cli.jobs.redrawing import shown, watch_option
+from coord.cli.jobs.known_names import known_option, warn_unknown
+from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import ErrorCode, Unavailable
 from coord.workers.app.json_form import as_json
 from coord.workers.gates.conditions import signal_names_of
-from coord.workers.gates.gate import Gate, GatePlaces, GateState
+from coord.workers.gates.gate import Gate, GateKeys, GateState
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.gate_text import COLUMNS, explanation_json, gate_json, gate_row
@@ -125,7 +125,7 @@ async def list_(store: JobStore, form: Format, watch: bool) -> None:
             for each, state in found:
                 click.echo(f"{each.name} {state.word}")
 
-    await shown(store.client, GatePlaces(store.places).now, show_all, watch=watch)
+    await shown(store.client, GateKeys(store.places).now, show_all, watch=watch)
 
 
 @gate.command(name="show")
@@ -181,9 +181,9 @@ async def signal(
         given = await gates.withdraw(name, signal_name)
         click.echo(f"signal {signal_name} is withdrawn" if given else "it was not given")
         return
-    await _tell_unknown_gate(gates, name)
+    await _warn_unknown_gate(gates, name)
     awaited = signal_names_of((await gates.explain(name)).gate.condition)
-    tell_unknown("signal", signal_name, awaited, only_known=only_known)
+    warn_unknown("signal", signal_name, awaited, only_known=only_known)
     await gates.signal(name, signal_name, message, by)
     click.echo(f"signal {signal_name} is set")
 
@@ -199,7 +199,7 @@ async def open_(store: JobStore, name: str, by: str) -> None:
     Example:
         coord gate open release --by ann
     """
-    await _tell_unknown_gate(_gates(store), name)
+    await _warn_unknown_gate(_gates(store), name)
     await _gates(store).open(name, by)
     click.echo(f"gate {name} is open")
 
@@ -215,7 +215,7 @@ async def shut(store: JobStore, name: str, by: str) -> None:
     Example:
         coord gate shut release
     """
-    await _tell_unknown_gate(_gates(store), name)
+    await _warn_unknown_gate(_gates(store), name)
     await _gates(store).shut(name, by)
     click.echo(f"gate {name} is shut")
 
@@ -257,7 +257,7 @@ def _gates(store: JobStore) -> GateStore:
     return GateStore(store.client, store.places, store.site.timer)
 
 
-async def _tell_unknown_gate(gates: GateStore, name: str) -> None:
+async def _warn_unknown_gate(gates: GateStore, name: str) -> None:
     """Print similar names if the gate does not exist."""
     known = [found.name for found, _ in await gates.list()]
     if name not in known and (near := difflib.get_close_matches(name, known)):

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import click
 
 from coord.cli.jobs import job_history
-from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_codecs import codecs, decoded
 from coord.cli.jobs.job_flows import answer, flows_of, redo, resolve, signal, wake
 from coord.cli.jobs.job_logs import logs
@@ -13,7 +13,7 @@ from coord.cli.jobs.job_reasons import reasons
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.job_submit import submit
 from coord.cli.jobs.job_wait import wait
-from coord.cli.jobs.redrawing import shown, watch_option
+from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Refused
 from coord.workers.jobs.cancellation import WAITING

@@ -13,7 +13,7 @@ from coord.client.ops import prefix_end
 from coord.recipes.parts.paging import read_page
 from coord.workers.codecs.chain import RESULT
 from coord.workers.facade.load import load_app
-from coord.workers.jobs.encoded import ENCODED, START, in_words, is_encoded
+from coord.workers.jobs.encoded import ENCODED, START, codecs_text, is_encoded
 from coord.workers.jobs.job import Ending, Job, plain_result
 from coord.workers.jobs.lookup import Found
 from coord.workers.jobs.store import JobStore
@@ -44,7 +44,7 @@ async def codecs(store: JobStore, form: Format) -> None:
             found = ENCODED.finditer(kv.value.decode("latin-1"))
             counts.update({(name, where) for each in found for name in each[1].split()})
         start = page.kvs[-1].key + b"\0" if page.more else b""
-    rows = [(name, in_words(name), where, counts[name, where]) for name, where in sorted(counts)]
+    rows = [(name, codecs_text(name), where, counts[name, where]) for name, where in sorted(counts)]
     columns = ("codec", "meaning", "where", "records")
     if form is Format.JSON:
         print_json([dict(zip(columns, row, strict=True)) for row in rows])

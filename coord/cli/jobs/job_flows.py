@@ -7,7 +7,7 @@ import click
 import msgspec
 
 from coord.cli.jobs.application import named_codecs
-from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, write_out
 from coord.workers.flows.store import FlowStore

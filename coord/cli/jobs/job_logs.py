@@ -45,10 +45,10 @@ async def logs(
     if found.state is State.HELD and attempt in (None, found.attempt):
         running = await log_so_far(store, job_id)
     if form is Format.JSON:
-        told = [_as_json(each) for each in ended]
+        entries = [_as_json(each) for each in ended]
         if running is not None:
-            told.append({"attempt": running.attempt, "log": _text(running), "cause": ""})
-        print_json(told)
+            entries.append({"attempt": running.attempt, "log": _text(running), "cause": ""})
+        print_json(entries)
         return
     for each in ended:
         _print_ended(each)

@@ -28,8 +28,8 @@ async def reasons(store: JobStore, found: Found) -> AsyncIterator[str]:
             yield line
     view = await store.view(found.id.queue)
     shut = await closed_by(store.site, found, view.shut)
-    for why, said in sorted(shut.items()):
-        yield f"waits for its queue to open: {why} {said}".rstrip()
+    for why, detail in sorted(shut.items()):
+        yield f"waits for its queue to open: {why} {detail}".rstrip()
     if found.state is State.READY and not shut:
         others = view.counts[State.READY] - 1
         yield f"waits for a worker, like {others} other jobs of its queue"

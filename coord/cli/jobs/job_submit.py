@@ -11,7 +11,7 @@ from coord.cli.jobs.job_flags import job_flags
 from coord.cli.jobs.job_flows import IDEMPOTENCY_KEY, typed_value
 from coord.cli.jobs.job_options import option_changes, typed_call
 from coord.cli.jobs.job_store import with_job_store
-from coord.cli.jobs.known_names import tell_if_nobody_runs
+from coord.cli.jobs.known_names import warn_if_unrunnable
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.jobs.options import OPTIONS
 from coord.workers.jobs.store import JobStore
@@ -65,11 +65,11 @@ async def submit(
     async with using_catalog(store.client, store.places, checks=checks) as catalog:
         call = typed_call(name, app, arguments, given, option_changes(said), catalog)
     new = call.new_job(store.site.timer.now_unix_ms())
-    await tell_if_nobody_runs(store.client, store.places, new.queue, new.job)
+    await warn_if_unrunnable(store.client, store.places, new.queue, new.job)
     job = msgspec.structs.replace(new.job, needs_hooks=True)
     if signal is None:
         job_id = await store.enqueue(new.queue, job, new.priority, new.when_taken, new.wait_max_ms)
-        await store.activity.note("start", "job", job_id, name)
+        await store.activity.record("start", "job", job_id, name)
     else:
         signal_name, has_value, text = signal.partition("=")
         job_id = await store.signal_or_start(

@@ -34,7 +34,7 @@ def known_option(command: Callable[..., Any]) -> Callable[..., Any]:
     )(command)
 
 
-def tell_unknown(what: str, name: str, known: Collection[str], *, only_known: bool) -> None:
+def warn_unknown(what: str, name: str, known: Collection[str], *, only_known: bool) -> None:
     """Warn about an unknown name, and suggest similar ones.
 
     If no names are known yet, there is no warning.
@@ -45,11 +45,11 @@ def tell_unknown(what: str, name: str, known: Collection[str], *, only_known: bo
     if name in known or not (known or only_known):
         return
     near = difflib.get_close_matches(name, known)
-    said = f"unknown {what} {name!r}"
-    said += f"; similar names: {', '.join(near)}" if near else ""
+    warning = f"unknown {what} {name!r}"
+    warning += f"; similar names: {', '.join(near)}" if near else ""
     if only_known:
-        raise NotDone(said)
-    click.echo(f"coord: {said}", err=True)
+        raise NotDone(warning)
+    click.echo(f"coord: {warning}", err=True)
 
 
 async def known_queues(store: JobStore, name: str = "") -> set[str]:
@@ -82,7 +82,7 @@ def _fits(name: str, pattern: str) -> bool:
     return fnmatchcase(name, pattern.replace("[", "[[]").replace("?", "[?]"))
 
 
-async def tell_if_nobody_runs(
+async def warn_if_unrunnable(
     client: KeyStore, places: Places, queue: str, job: Job, *, only_known: bool = False
 ) -> None:
     """Warn about a job that no living worker can run, and suggest similar functions.
@@ -96,12 +96,12 @@ async def tell_if_nobody_runs(
     if any(not fault for fault in faults.values()):
         return
     serving = [each for each in living if each.worker.runs(queue)]
-    said = f"no living worker runs queue {queue}"
+    warning = f"no living worker runs queue {queue}"
     if serving:
-        said = f"no living worker of queue {queue} can run it: {faults[serving[0].worker.name]}"
+        warning = f"no living worker of queue {queue} can run it: {faults[serving[0].worker.name]}"
         known = {name for each in serving if each.known for name in each.known.functions}
         near = [name for name in difflib.get_close_matches(job.name, known) if name != job.name]
-        said += f"; similar names: {', '.join(near)}" if near else ""
+        warning += f"; similar names: {', '.join(near)}" if near else ""
     if only_known:
-        raise NotDone(f"job {job.name}: {said}")
-    click.echo(f"coord: job {job.name} will wait: {said}", err=True)
+        raise NotDone(f"job {job.name}: {warning}")
+    click.echo(f"coord: job {job.name} will wait: {warning}", err=True)

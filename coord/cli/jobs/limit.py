@@ -6,7 +6,7 @@ import click
 
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
-from coord.cli.jobs.known_names import known_limits, known_option, tell_unknown
+from coord.cli.jobs.known_names import known_limits, known_option, warn_unknown
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
@@ -84,7 +84,7 @@ async def set_(
     rule = Rule(concurrency or 0, rate or 0, period_ms, burst or 0)
     limits = _limits(store)
     name = check_rule_name(name)
-    tell_unknown("limit", name, await known_limits(store, name), only_known=only_known)
+    warn_unknown("limit", name, await known_limits(store, name), only_known=only_known)
     await limits.set(name, rule)
     if form is Format.SIMPLE:
         click.echo(f"{name}: {rule}")
@@ -145,13 +145,13 @@ async def explain(store: JobStore, form: Format, job_id: JobId) -> None:
     if not standings:
         raise click.ClickException(f"job {job_id} waits for no limit")
     if form is Format.JSON:
-        print_json([_standing_json(standing) for standing in standings])
+        print_json([_status_json(status) for status in standings])
     elif form is Format.TABLE:
         columns = ("limit", "rule", "full", "admitted", "ahead")
-        print_table(columns, [tuple(_standing_json(each).values()) for each in standings])
+        print_table(columns, [tuple(_status_json(each).values()) for each in standings])
     else:
-        for standing in standings:
-            click.echo(_sentence(standing))
+        for status in standings:
+            click.echo(_sentence(status))
         pipelines = PipelineStore(store.client, store.places, store.site.timer)
         for reason in (await explain_job(pipelines, job_id)).reasons:
             if reason.what in ("order", "gate", "pause"):
@@ -203,19 +203,19 @@ def _view_json(view: LimitView) -> dict[str, object]:
     }
 
 
-def _standing_json(standing: LimitStatus) -> dict[str, object]:
-    view = standing.limit
+def _status_json(status: LimitStatus) -> dict[str, object]:
+    view = status.limit
     return {
         "limit": view.name,
         "rule": str(view.rule) if view.rule else None,
-        "full": standing.is_full,
+        "full": status.is_full,
         "admitted": view.admitted,
-        "ahead": standing.ahead,
+        "ahead": status.ahead,
     }
 
 
-def _sentence(standing: LimitStatus) -> str:
-    view = standing.limit
-    state = "full" if standing.is_full else "has free slots"
-    counts = f"{view.admitted} admitted, {standing.ahead} ahead"
+def _sentence(status: LimitStatus) -> str:
+    view = status.limit
+    state = "full" if status.is_full else "has free slots"
+    counts = f"{view.admitted} admitted, {status.ahead} ahead"
     return f"{view.name} ({view.rule_text}): {state}, {counts}"

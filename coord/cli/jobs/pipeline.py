@@ -5,12 +5,12 @@ from collections.abc import Sequence
 import click
 
 from coord.cli.jobs.application import check_option, using_catalog
-from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
-from coord.cli.jobs.known_names import known_option, tell_unknown
-from coord.cli.jobs.pipeline_following import show, wait
+from coord.cli.jobs.known_names import known_option, warn_unknown
+from coord.cli.jobs.pipeline_show import show, wait
 from coord.cli.jobs.pipeline_source import find_pipeline
-from coord.cli.jobs.redrawing import shown, watch_option
+from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.jobs.run_params import param_option, parse_params
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Refused
@@ -144,9 +144,9 @@ async def explain(store: JobStore, form: Format, job: JobId) -> None:
     """
     found = await explain_job(_pipelines(store), job)
     if form is Format.JSON:
-        told = as_json(found)
-        told["pipeline"] = None if found.pipeline is None else explanation_json(found.pipeline)
-        print_json(told)
+        fields = as_json(found)
+        fields["pipeline"] = None if found.pipeline is None else explanation_json(found.pipeline)
+        print_json(fields)
     else:
         click.echo("\n".join(found.lines()))
 
@@ -169,7 +169,7 @@ async def signal(
     """
     pipelines = _pipelines(store)
     awaited = (await pipelines.spec(id_)).signal_names
-    tell_unknown("signal", name, awaited, only_known=only_known)
+    warn_unknown("signal", name, awaited, only_known=only_known)
     await pipelines.signal(id_, name, message, by)
     click.echo(f"signal {name} is set")
 

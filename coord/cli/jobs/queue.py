@@ -5,10 +5,10 @@ from typing import Any
 
 import click
 
-from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
-from coord.cli.jobs.known_names import known_option, known_queues, tell_unknown
-from coord.cli.jobs.redrawing import shown, watch_option
+from coord.cli.jobs.known_names import known_option, known_queues, warn_unknown
+from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.cli.recipes.items import under_former_name
 from coord.workers.jobs.cancellation import WAITING
@@ -22,7 +22,7 @@ from coord.workers.jobs.tracebacks import headline
 from coord.workers.views.job_text import job_json, when
 
 COUNTED = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
-COLUMNS = ("queue", *(state.label for state in COUNTED), "limit", "shut by")
+COLUMNS = ("queue", *(state.label for state in COUNTED), "limit", "closed by")
 _PURGED = [state.value for state in State if state is not State.HELD]
 
 
@@ -87,8 +87,8 @@ async def show(store: JobStore, form: Format, name: str, watch: bool) -> None:
             click.echo(f"{state.label:9} {view.counts[state]}")
         if view.limit:
             click.echo(f"limit     {view.limit}")
-        for why, said in sorted(view.shut.items()):
-            click.echo(f"shut by   {why} {said}".rstrip())
+        for why, summary in sorted(view.shut.items()):
+            click.echo(f"closed by {why} {summary}".rstrip())
         if view.paused_by:
             click.echo(f"paused by user {view.paused_by}")
         await _print_oldest(store, view)
@@ -108,7 +108,7 @@ async def pause(store: JobStore, name: str, reason: str, only_known: bool) -> No
     Example:
         coord queue pause mail --reason "provider is down"
     """
-    tell_unknown("queue", name, await known_queues(store, name), only_known=only_known)
+    warn_unknown("queue", name, await known_queues(store, name), only_known=only_known)
     await store.pause(name, reason)
     click.echo(f"{name} is paused")
 
@@ -125,8 +125,8 @@ async def resume(store: JobStore, name: str) -> None:
     """
     was_paused = await store.resume(name)
     click.echo(f"{name} is resumed" if was_paused else f"{name} was not paused")
-    for why, said in sorted((await store.view(name)).shut.items()):
-        click.echo(f"shut by   {why} {said}".rstrip())
+    for why, summary in sorted((await store.view(name)).shut.items()):
+        click.echo(f"closed by {why} {summary}".rstrip())
 
 
 @queue.command(name="purge")
@@ -154,8 +154,8 @@ async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) ->
     """
     wanted = [State(state) for state in states]
     found = {state.value: await _count(store, name, state) for state in wanted}
-    said = ", ".join(f"{count} {state}" for state, count in found.items())
-    confirm(f"purge {sum(found.values())} jobs of {name} ({said})", yes)
+    summary = ", ".join(f"{count} {state}" for state, count in found.items())
+    confirm(f"purge {sum(found.values())} jobs of {name} ({summary})", yes)
     gone = sum([await store.purge(name, state) for state in wanted])
     click.echo(f"purged {gone} jobs of {name}")
 

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from pathlib import Path
 
-LOOK_S = 1.0
+POLL_S = 1.0
 FILES_MAX = 10_000
 _PASSED_OVER = {".git", ".venv", "venv", "node_modules", "__pycache__"}
 
@@ -13,7 +13,7 @@ async def call_on_change(folder: Path, changed: Callable[[], None]) -> None:
     """Call `changed` when a Python file below `folder` was changed, added or removed."""
     before = await asyncio.to_thread(times, folder)
     while True:
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
         now = await asyncio.to_thread(times, folder)
         if now != before:
             before = now

@@ -2,7 +2,7 @@
 
 import click
 
-from coord.cli.jobs.redrawing import shown, watch_option
+from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.jobs.schedule_acts import pause, remove, resume, undo
 from coord.cli.jobs.schedule_runs import backfill, run, runs
 from coord.cli.jobs.schedule_set import set_

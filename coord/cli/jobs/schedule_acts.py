@@ -2,7 +2,7 @@
 
 import click
 
-from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.schedule_store import signed, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.workers.errors import UnknownSchedule

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from coord.cli.jobs.confirming import YES, confirm
+from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.run_params import param_option, parse_params
 from coord.cli.jobs.schedule_store import this_person, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from coord.cli.jobs.application import check_option, using_catalog
-from coord.cli.jobs.known_names import known_option, tell_if_nobody_runs
+from coord.cli.jobs.known_names import known_option, warn_if_unrunnable
 from coord.cli.jobs.schedule_options import Said, schedule_options
 from coord.cli.jobs.schedule_store import signed, with_schedules
 from coord.cli.output import Format, print_json, print_table, write_out
@@ -67,7 +67,7 @@ async def set_(
         _print_dry(as_meant(schedule), form)
         return
     for queue, job in schedule.kinds_of_jobs:
-        await tell_if_nobody_runs(
+        await warn_if_unrunnable(
             store.client, store.places.space, queue, job, only_known=only_known
         )
     await store.update(

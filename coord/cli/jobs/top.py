@@ -26,7 +26,7 @@ from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode
 from coord.recipes.parts.interfaces import Following, next_batch
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.reader import look, with_members
+from coord.workers.overview.reader import read_overview, with_members
 from coord.workers.overview.text import Part, as_json, fitted, head, parts
 from coord.workers.overview.values import Overview, Rates, rates
 from coord.workers.views.job_text import when
@@ -63,11 +63,11 @@ async def top(store: JobStore, form: Format, interval_ms: int, once: bool) -> No
         coord top --once -w json
     """
     if form is Format.JSON:
-        print_json(as_json(await look(store), Rates({}, {})))
+        print_json(as_json(await read_overview(store), Rates({}, {})))
     elif once or form is Format.SIMPLE or not sys.stdout.isatty():
         width = None if sys.stdout.isatty() else PIPED_WIDTH
         console = Console(file=sys.stdout, highlight=False, width=width)
-        now = await look(store)
+        now = await read_overview(store)
         console.print(screen(now, Rates({}, {}), "", now.unix_ms))
     else:
         await _live(store, interval_ms)
@@ -106,19 +106,19 @@ async def follow(store: JobStore, draw: Draw, interval_ms: int) -> None:
     while True:
         try:
             async with store.client.watch(store.places.space, prefix=True) as watch:
-                now = await look(store)
+                now = await read_overview(store)
                 is_new = before is None or not now.shows_the_same(before)
                 ended, before = rates(before, now), now
                 draw(now, ended, "")
                 if not is_new:
-                    await _until_news(store, watch, now, draw, interval_ms)
+                    await _until_change(store, watch, now, draw, interval_ms)
         except CoordError as error:
             if error.code is not ErrorCode.COMPACTED:
                 draw(before, Rates({}, {}), str(error))
         await asyncio.sleep(interval_ms / 1000)
 
 
-async def _until_news(
+async def _until_change(
     store: JobStore, watch: Following, seen: Overview, draw: Draw, interval_ms: int
 ) -> None:
     """Wait for a change, while updating the times on the screen; ask the members regularly."""

@@ -86,14 +86,14 @@ async def inspect(store: JobStore, form: Format, name: str, stacks: bool) -> Non
         coord worker show box-4711 --stacks
     """
     [entry] = await _find(store.client, store.places, name)
-    told = await _stacks(store.client, store.places, name) if stacks else ""
+    dump = await _stacks(store.client, store.places, name) if stacks else ""
     if form is Format.JSON:
-        print_json({**_json(entry), **({"stacks": told} if stacks else {})})
+        print_json({**_json(entry), **({"stacks": dump} if stacks else {})})
         return
     for line in _lines(entry):
         click.echo(line)
     if stacks:
-        click.echo(told)
+        click.echo(dump)
 
 
 worker.add_command(inspect, "show")
@@ -143,8 +143,8 @@ stop = worker.command(
 async def _order(store: JobStore, name: str, order: WorkerCommand) -> None:
     if not await send_command(store.client, store.places, name, order):
         raise _unknown(name)
-    await store.activity.note(order.value, "worker", name)
-    click.echo(f"{name}: told to {order.value}")
+    await store.activity.record(order.value, "worker", name)
+    click.echo(f"{name}: asked to {order.value}")
 
 
 async def _wait_for_end(store: JobStore, names: Sequence[str], wait_ms: int) -> None:
@@ -216,7 +216,7 @@ def _lines(found: WorkerFunctions) -> list[str]:
         + (", ".join(entry.tags) or "none"),
         f"functions: {functions}",
         f"done: {entry.done}; failed attempts: {entry.failed}; holds: {entry.held}"
-        + (f"; told to {entry.ending}" if entry.ending else ""),
+        + (f"; asked to {entry.ending}" if entry.ending else ""),
     ]
     if entry.queue_patterns:
         lines.insert(2, f"serves now: {', '.join(entry.queues) or 'none'}")

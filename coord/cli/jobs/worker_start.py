@@ -300,7 +300,7 @@ def _settings(
     include: Sequence[str],
     **options: Any,
 ) -> WorkerSettings:
-    crew = CrewSettings(
+    pool = CrewSettings(
         app=app or "coord.workers.facade.empty:app",
         slots=1 if only_steward else slots,
         jobs_per_child_max=options["jobs_per_child_max"],
@@ -313,7 +313,7 @@ def _settings(
     return WorkerSettings(
         # Containers may share a host name, and each has a process 1.
         name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(4)}",
-        crew,
+        pool,
         queues=()
         if only_steward
         else tuple(queue.strip() for queue in ",".join(queues).split(",")),
@@ -358,8 +358,8 @@ async def _work(
             await pool.start()
             own = pool.application.endpoints
             if own and set(own).isdisjoint(endpoints_from(endpoints, {})):
-                told = "the application names other addresses than those this worker uses"
-                structlog.get_logger("workers").warning(told, application=",".join(own))
+                summary = "the application names other addresses than those this worker uses"
+                structlog.get_logger("workers").warning(summary, application=",".join(own))
             if until_empty:
                 places = settings.places
                 if places is PLACES_OF_APP:
@@ -423,9 +423,11 @@ def _summary(name: str, tally: WorkerCounters) -> str:
         "expired": tally.expired,
         "stale": tally.stale,
     }
-    told = ", ".join(f"{count} {what}" for what, count in counts.items() if count or what == "done")
+    summary = ", ".join(
+        f"{count} {what}" for what, count in counts.items() if count or what == "done"
+    )
     back = ", ".join(tally.handed_back) or "nothing"
-    return f"worker {name}: {told}; returned {back}"
+    return f"worker {name}: {summary}; returned {back}"
 
 
 def _hard_memory(limit_bytes: int) -> int:

@@ -137,7 +137,7 @@ class Bootstrap:
                 # It considers this node a member, and may be at an address that we do not know.
                 self._reach([frame.peer_address])
             elif isinstance(frame, Introduce) and not self._was_answered:
-                # The same, from a version that cannot answer a Knock.
+                # The same, from a version that cannot answer a JoinRequest.
                 self._doubt_for(
                     f"a member of a running cluster knows {self._me.name}, whose data "
                     "folder is empty, but runs an older version: update that member, "

@@ -361,7 +361,7 @@ METRICS: tuple[Metric[Watched], ...] = (
     Metric(
         "coord_trouble",
         GAUGE,
-        "Whether this member steps back because of a trouble.",
+        "Whether this member is degraded, and so avoids leading.",
         lambda it: {each.label: each in it.parts.vitals.troubles_since_ms for each in Degradation},
         labels=("kind",),
     ),

@@ -12,7 +12,7 @@ import msgspec
 from coord.client import ops
 from coord.client.tasks import first_of
 from coord.errors import CoordError
-from coord.recipes.parts.timer import LOOK_S
+from coord.recipes.parts.timer import RECHECK_S
 from coord.simulation.jobs.schedule_rules import check_books
 from coord.simulation.recipes.actor import Actor
 from coord.simulation.recipes.workloads import Part
@@ -26,7 +26,7 @@ from coord.workers.errors import (
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.chore import ScheduleChore
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.schedule import CatchUp, Cron, Every, Overlap, Rule, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.steward.steward import Steward
@@ -51,7 +51,7 @@ class LoopTimer:
     async def until(self, unix_ms: int) -> None:
         """Return when the time is at least `unix_ms`."""
         while (left_ms := unix_ms - self.now_unix_ms()) > 0:  # noqa: ASYNC110 - this is the clock
-            await asyncio.sleep(min(left_ms / 1000, LOOK_S))
+            await asyncio.sleep(min(left_ms / 1000, RECHECK_S))
 
 
 async def steward(actor: Actor) -> None:
@@ -94,7 +94,7 @@ async def worker(actor: Actor) -> None:
             found = (await actor.client.get(at.ready, prefix=True, limit=1)).kvs
             for kv in found:
                 name = b"default:" + kv.key.rpartition(b"/")[2]
-                places = SchedulePlaces(Places(SPACE))
+                places = ScheduleKeys(Places(SPACE))
                 unique = [ops.delete(places.standing(each) + name) for each in NAMES]
                 await actor.client.txn([ops.exists(kv.key)], [ops.delete(kv.key), *unique])
         except CoordError as error:

@@ -14,7 +14,7 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes.key_history import Events
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.checks import decode_schedule
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.schedule import Cause, Firing, Schedule, ScheduleState, decode
 from coord.workers.schedules.times import dues
 
@@ -39,7 +39,7 @@ def check_books(events: Events, space: bytes) -> Counter[str]:
     Raises:
         Violation: a due time was decided twice or never, or a job was enqueued without one.
     """
-    places = SchedulePlaces(Places(space))
+    places = ScheduleKeys(Places(space))
     books: dict[str, _Book] = {}
     for revision in sorted(events):
         _enter(places, books, events[revision])
@@ -50,7 +50,7 @@ def check_books(events: Events, space: bytes) -> Counter[str]:
     return counts
 
 
-def _enter(places: SchedulePlaces, books: dict[str, _Book], events: object) -> None:
+def _enter(places: ScheduleKeys, books: dict[str, _Book], events: object) -> None:
     """Add the events of one revision: states before edits, because an edit writes both."""
     assert isinstance(events, list | tuple)
     for kind, take in (

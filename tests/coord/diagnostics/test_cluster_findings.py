@@ -64,7 +64,7 @@ def test_a_silent_member_whose_address_nobody_knows_is_told_too() -> None:
 
 def test_a_member_that_others_hear_has_a_wrong_address() -> None:
     listed = _listed("n3", "voter", silent_ms=40)
-    assert "look at its address for clients" in _told(status(1), status(2), "no", listed=listed)[0]
+    assert "check its client address" in _told(status(1), status(2), "no", listed=listed)[0]
 
 
 def test_a_member_of_another_cluster_is_named_and_counts_for_nothing() -> None:

@@ -71,7 +71,7 @@ def test_a_member_cut_off_from_all_others_is_named_and_keeps_its_data() -> None:
     cut = _answers(3, deaf=_both((1, 3), (2, 3)), leaderless=[3])
     assert _told(cut) == [
         "error member n3: is cut off from n1 and n2 for 12 s; the cluster goes on without it. Keep"
-        " the data, and look at the network between p3 and the others, and at firewalls",
+        " the data, and check the network between p3 and the others, and firewalls",
         "warning cluster: n3 is cut off; if one more member is lost, nothing can be written",
     ]
 
@@ -109,7 +109,7 @@ def test_a_link_that_works_one_way_is_told_so() -> None:
 def test_a_leader_that_only_this_machine_cannot_reach_is_no_loss() -> None:
     assert _told(_answers(3, away=[1])) == [
         "warning member n1: this machine cannot reach it at c1: connection refused. n1 leads, and"
-        " n2 and n3 hear it: look at its address for clients, and at firewalls"
+        " n2 and n3 hear it: check its client address and firewalls"
     ]
 
 
@@ -140,7 +140,7 @@ def test_a_lost_majority_is_told_with_who_is_missing() -> None:
         "error cluster: nobody has led for 1 min: nothing is written, no read is answered" in told
     )
     assert (
-        "error cluster: 1 of 3 voters answer; 2 are needed: start n1 and n2, or mend the network if"
+        "error cluster: 1 of 3 voters answer; 2 are needed: start n1 and n2, or fix the network if"
         " they run" in told
     )
     assert "replace" not in " ".join(told)

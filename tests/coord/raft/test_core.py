@@ -103,7 +103,7 @@ def test_a_write_names_the_hard_state_only_when_it_is_news() -> None:
         effects = lone.step(event)
         if effects.write is not None:
             written.append(effects.write.hard_state)
-    # Standing; the empty entry, under the same term and vote; an entry with which commit rides.
+    # SoftState; the empty entry, under the same term and vote; an entry with which commit rides.
     assert written == [HardState(1, 1, 0), None, HardState(1, 1, 1)]
 
 

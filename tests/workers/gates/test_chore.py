@@ -250,7 +250,7 @@ async def test_explained_it_tells_value_and_target_of_each_part_and_who_made_it_
         "gate g is shut since 2023-11-14 22:13:20Z",
         "note: nightly",
         "it holds queue q shut, 1 jobs ready",
-        "queue q is also held shut by pause",
+        "queue q is also closed by pause",
         "it opens when",
         "  no  all of: 1 of 2",
         "    no  at least 3 jobs ready in queue q: 1 of 3",

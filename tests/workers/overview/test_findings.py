@@ -162,7 +162,7 @@ async def test_a_worker_that_is_told_to_end_runs_no_queue() -> None:
     await ready(patient.store, queue="other")
     told = await patient.told()
     assert "no living worker runs this queue" in told[0]
-    assert told[1] == "note worker v: is told to drain; it holds 0 jobs"
+    assert told[1] == "note worker v: was asked to drain; it holds 0 jobs"
 
 
 @in_loop
@@ -188,9 +188,9 @@ async def test_a_queue_that_moves_is_fine() -> None:
 async def test_a_queue_held_shut_is_told_by_whom() -> None:
     patient = await _well()
     await patient.store.pause("q", "s3cret")
-    assert await patient.told() == ["note queue q: is held shut by pause; 0 jobs are ready"]
+    assert await patient.told() == ["note queue q: is closed by pause; 0 jobs are ready"]
     await ready(patient.store)
-    assert await patient.told() == ["warning queue q: is held shut by pause; 1 job is ready"]
+    assert await patient.told() == ["warning queue q: is closed by pause; 1 job is ready"]
 
 
 @in_loop
@@ -346,5 +346,5 @@ async def test_parked_jobs_of_a_queue_that_is_closed_or_has_no_worker_are_told_a
     await patient.store.pause("q")
     assert await patient.told() == [
         "error queue unserved: 1 job is parked, and no living worker runs this queue",
-        "warning queue q: is held shut by pause; 0 jobs are ready, 1 parked",
+        "warning queue q: is closed by pause; 0 jobs are ready, 1 parked",
     ]

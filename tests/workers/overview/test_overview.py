@@ -14,7 +14,7 @@ from coord.testing.local import LocalClient, LocalCluster, in_loop
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
-from coord.workers.overview.reader import look
+from coord.workers.overview.reader import read_overview
 from coord.workers.overview.text import as_json, head, parts, span_text
 from coord.workers.overview.values import Overview, Rates, rates
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
@@ -55,7 +55,7 @@ async def test_everything_is_seen_in_one_look() -> None:
     await client.put("coord/progress/q:500000000000000010000", '{"done":3,"total":9}')
     await ready(store)
     await store.pause("q")
-    seen = await look(store)
+    seen = await read_overview(store)
     assert [line for line, _ in head(seen)] == [
         f"revision {seen.revision}, steward w",
         "1 of 2 members answer; n1 leads term 3",
@@ -79,7 +79,7 @@ async def test_members_to_come_and_those_without_a_vote_are_told() -> None:
             )
             return MembersReply(5, states)
 
-    seen = await look(JobStore(Grows(LocalCluster()), timer=HandTimer()))
+    seen = await read_overview(JobStore(Grows(LocalCluster()), timer=HandTimer()))
     assert [line for line, _ in head(seen)][1:] == [
         "n4 follows without a vote, 12 log entries behind",
         "n5 is expected and has not started yet",
@@ -92,7 +92,7 @@ async def test_jobs_are_counted_and_never_read() -> None:
     store = JobStore(client, timer=HandTimer())
     for _ in range(50):
         await ready(store)
-    seen = await look(store)
+    seen = await read_overview(store)
     assert seen.queues[0].counts[State.READY] == 50
     assert client.jobs_read <= 1
 
@@ -101,18 +101,18 @@ async def test_jobs_are_counted_and_never_read() -> None:
 async def test_the_same_is_shown_as_the_same() -> None:
     store = _store()
     await ready(store)
-    first = await look(store)
+    first = await read_overview(store)
     await store.client.put("elsewhere", "x")
-    second = await look(store)
+    second = await read_overview(store)
     assert second.revision > first.revision
     assert second.shows_the_same(first)
     await ready(store)
-    assert not (await look(store)).shows_the_same(second)
+    assert not (await read_overview(store)).shows_the_same(second)
 
 
 @in_loop
 async def test_rates_are_what_ended_between_two_looks() -> None:
-    before = await look(_store())
+    before = await read_overview(_store())
     worker = entry("w", "q")
     queue = QueueView("q", dict.fromkeys(State, 0), {}, "", "", 1)
     before = evolve(before, workers=(worker,), queues=(queue,))
@@ -131,7 +131,7 @@ def test_spans_of_time_have_two_units_at_most() -> None:
 
 @in_loop
 async def test_beyond_what_fits_it_is_told_how_many_more_there_are() -> None:
-    seen = await look(_store())
+    seen = await read_overview(_store())
     many = tuple(entry(f"w{number}", "q") for number in range(30))
     (part,) = parts(evolve(seen, workers=many), NO_RATES, START_UNIX_MS)
     assert len(part.rows) + part.more == 30
@@ -140,7 +140,9 @@ async def test_beyond_what_fits_it_is_told_how_many_more_there_are() -> None:
 
 @in_loop
 async def test_programs_get_every_part() -> None:
-    seen = evolve(await look(_store()), members=(Member("c1", status(1)), Member("c2", error="x")))
+    seen = evolve(
+        await read_overview(_store()), members=(Member("c1", status(1)), Member("c2", error="x"))
+    )
     told = as_json(seen, NO_RATES)
     assert told["members"][0]["name"] == "n1"
     assert told["members"][1] == {"endpoint": "c2", "error": "x"}

@@ -75,7 +75,7 @@ async def test_a_job_tells_its_queue_its_gate_and_its_stage() -> None:
         lines = list((await explain_job(world.store, job)).lines())
     assert lines[:6] == [
         f"job {job} is ready",
-        "  queue default is held shut by gate quiet",
+        "  queue default is closed by gate quiet",
         "    no  signal go was given",
         "  no living worker runs queue default",
         "it is of stage load of",

@@ -9,7 +9,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import Places
 from coord.workers.schedules.checks import JOB_BYTES_MAX, check_schedule
 from coord.workers.schedules.firing import ScheduleSnapshot, take
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.plan import DUES_MAX, plan
 from coord.workers.schedules.schedule import (
     Backfill,
@@ -21,7 +21,7 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.steward.chore import MOVES_BYTES
 
-PLACES = SchedulePlaces(Places())
+PLACES = ScheduleKeys(Places())
 
 
 @pytest.mark.parametrize("backfill", [None, Backfill(0, 10**9)])

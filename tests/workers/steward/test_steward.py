@@ -169,7 +169,7 @@ async def test_an_election_that_cannot_be_held_is_tried_again() -> None:
 async def test_chores_begin_anew_when_the_clock_was_set_back(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(steward_module, "LOOK_S", 0)
+    monkeypatch.setattr(steward_module, "RECHECK_S", 0)
     diary, hand = _Diary(), HandTimer()
     clock = SkewedTimer(hand, 8 * 3_600_000)
     steward = await _Candidate.start(LocalCluster(), clock, diary)

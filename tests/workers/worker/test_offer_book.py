@@ -55,7 +55,7 @@ async def table() -> AsyncIterator[Table]:
         made = Table(client, session, Offers(client, session, AT, "w"), [])
         following = asyncio.create_task(made.offers.follow(made.told.append))
         await settle()
-        made.offers.standing = True
+        made.offers.is_published = True
         yield made
         following.cancel()
         await asyncio.gather(following, return_exceptions=True)
@@ -113,7 +113,7 @@ async def test_out_of_line_a_note_goes_and_nothing_is_offered() -> None:
     async with table() as at:
         await at.do(at.offers.making(1))
         (claim,) = await at.handed(1)
-        at.offers.standing = False
+        at.offers.is_published = False
         await at.do(at.offers.settling(claim, 5))
         assert await at.offered() == []
         assert (await at.client.get(AT.handed_to("w"), prefix=True)).count == 0

@@ -48,7 +48,7 @@ async def test_a_job_handed_back_while_the_worker_drains_returns_to_the_queue() 
     (run,) = (held.run for held in pool.assigned if held.id == returned)
     child = pool._children[0]
     assert isinstance(child, InlineChild)
-    child._hear(Recalled((run,)))
+    child._on_message(Recalled((run,)))
     await settle()
     found = await store.find(returned)
     assert found is not None

@@ -65,7 +65,7 @@ async def start(request: Request) -> dict[str, str]:
     job_id = await console.jobs.enqueue(
         new.queue, job, new.priority, new.when_taken, new.wait_max_ms
     )
-    await console.jobs.activity.note("start", "job", job_id, body.name)
+    await console.jobs.activity.record("start", "job", job_id, body.name)
     return {"id": str(job_id)}
 
 

@@ -51,7 +51,7 @@ def _end_worker(order: WorkerCommand) -> Callable[[Request], Awaitable[dict[str,
         await read_body(request, EmptyBody)
         if not await send_command(jobs.client, jobs.places, name, order):
             raise Refused(f"no living worker named {name!r:.200}")
-        await jobs.activity.note(order.value, "worker", name)
+        await jobs.activity.record(order.value, "worker", name)
         return {"worker": name, "told_to": order.value}
 
     return end

@@ -12,14 +12,14 @@ from attrs import Factory, define, evolve, frozen
 
 from coord.protocol.model import Event, EventKind
 from coord.simulation.jobs.schedule_programs import START_UNIX_MS
-from coord.workers.gates.gate import Gate, GatePlaces, GateState, decode
+from coord.workers.gates.gate import Gate, GateKeys, GateState, decode
 from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.rule import Limit, decode_rule
 
 PLACES = Places()
-GATES = GatePlaces(PLACES)
+GATES = GateKeys(PLACES)
 IN_LINE = (State.READY, State.PARKED)
 _KEPT = (b"gate/now/", b"pipeline/", b"signal/")  # besides queues and rules
 

@@ -20,7 +20,7 @@ from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import end_held
 from coord.workers.schedules.chore import ScheduleChore
-from coord.workers.schedules.keys import SchedulePlaces
+from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.schedule import Cron, Overlap, Schedule
 from coord.workers.schedules.store import ScheduleStore
 from coord.workers.schedules.times import parse_time
@@ -42,7 +42,7 @@ class ScheduleWorld:
         self.timer = HandTimer(START_UNIX_MS)
         self.schedules = ScheduleStore(self.client, PLACES, self.timer)
         self.jobs = JobStore(self.client, PLACES, self.timer)
-        self.places = SchedulePlaces(PLACES)
+        self.places = ScheduleKeys(PLACES)
         self._stewards: dict[asyncio.Task[None], None] = {}
 
     async def steward(

@@ -1,6 +1,6 @@
 """A Timer with an error that a test can change, for one process among several."""
 
-from coord.recipes.parts.timer import LOOK_S, Timer
+from coord.recipes.parts.timer import RECHECK_S, Timer
 
 
 class SkewedTimer:
@@ -15,7 +15,7 @@ class SkewedTimer:
         return self._timer.now_unix_ms() + self.ahead_ms
 
     async def until(self, unix_ms: int) -> None:
-        """Return when it shows `unix_ms`; like WallTimer, it notices changes within LOOK_S."""
+        """Return when it shows `unix_ms`; like WallTimer, it notices changes within RECHECK_S."""
         while (left_ms := unix_ms - self.now_unix_ms()) > 0:
-            look_ms = min(left_ms, int(LOOK_S * 1000))
+            look_ms = min(left_ms, int(RECHECK_S * 1000))
             await self._timer.until(self._timer.now_unix_ms() + look_ms)

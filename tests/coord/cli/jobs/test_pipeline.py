@@ -218,7 +218,7 @@ def test_a_job_is_explained_up_to_its_pipeline(coord_command: JobCommands, spec:
     ready = asyncio.run(coord_command.store.client.get(b"coord/queue/default/ready/", prefix=True))
     job = "default:" + ready.kvs[0].key.rpartition(b"/")[2].decode()
     told = coord_command("pipeline", "explain", job).output
-    assert "queue default is held shut by pause: deploy" in told
+    assert "queue default is closed by pause: deploy" in told
     assert f"pipeline {made} (nightly) is running" in told
     found = json.loads(coord_command("pipeline", "explain", job, "-w", "json").stdout)
     assert (found["stage"], found["pipeline"]["id"], found["reasons"][0]["what"]) == (

@@ -43,7 +43,7 @@ def test_queues_are_listed_with_their_counts_and_what_holds_them_shut(coord_comm
     assert as_json[1]["shut"] == {"pause": "deploy"}
     lines = coord_command("queue", "list", "-w", "simple").stdout.splitlines()
     assert lines[1] == "web 1 0 0 0 0 0  pause"
-    assert "shut by" in coord_command("queue", "list").stdout
+    assert "closed by" in coord_command("queue", "list").stdout
 
 
 def test_a_queue_is_shown_with_what_comes_next(coord_command: Any) -> None:
@@ -54,7 +54,7 @@ def test_a_queue_is_shown_with_what_comes_next(coord_command: Any) -> None:
     shown = coord_command("queue", "show", "mail").stdout.splitlines()
     assert shown[0] == "ready     1"
     assert "limit     queue.mail" in shown
-    assert "shut by   pause" in shown
+    assert "closed by pause" in shown
     assert shown[-1].startswith(f"next      {job_id} send since ")
     assert json.loads(coord_command("queue", "show", "mail", "-w", "json").stdout)
 
@@ -78,7 +78,7 @@ def test_a_queue_is_paused_and_resumed(coord_command: Any) -> None:
     shut = coord_command.store.places.queue("mail").shut
     coord_command.cluster.write(ops.put(shut + b"gate-night", "until six"))
     said = coord_command("queue", "resume", "mail").stdout
-    assert said == "mail is resumed\nshut by   gate-night until six\n"
+    assert said == "mail is resumed\nclosed by gate-night until six\n"
     assert "was not paused" in coord_command("queue", "resume", "mail").stdout
 
 

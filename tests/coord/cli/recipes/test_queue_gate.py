@@ -1,4 +1,4 @@
-"""`coord queue gate`: queues held shut by a person, and takers that obey at once."""
+"""`coord queue gate`: queues closed by a person, and takers that obey at once."""
 
 import json
 import time

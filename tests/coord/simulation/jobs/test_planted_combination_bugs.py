@@ -117,7 +117,7 @@ def _edit_overwrites_a_deployment(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("plant", "needs", "said"),
     [
-        (_returned_jobs_stay_behind, {"gates"}, "(?s)without a reason.*held shut by gate"),
+        (_returned_jobs_stay_behind, {"gates"}, "(?s)without a reason.*closed by gate"),
         (_prefetched_jobs_stay_behind, {"gates", "prefetch"}, "waits without a reason"),
         (_parked_jobs_do_not_count, {"gates", "limits"}, r"gate \w+ stays shut without a reason"),
         (_batch_ends_before_its_parked_jobs, {"gates", "limits"}, "of its batch behind"),

@@ -223,7 +223,7 @@ def test_work_begun_before_it_is_free_is_noticed(monkeypatch: pytest.MonkeyPatch
     async def give_up(self: coord.recipes.partitioner.Partitioner, items: list[str]) -> None:
         shares = [self._held[item][0] for item in items]
         for share in shares:
-            await self._let_go(share.key, share.token)
+            await self._release(share.key, share.token)
         await self._stop(items)
 
     monkeypatch.setattr(coord.recipes.partitioner.Partitioner, "_give_up", give_up)
@@ -272,12 +272,12 @@ def test_turns_owed_to_those_who_stay_are_noticed(monkeypatch: pytest.MonkeyPatc
 def test_a_monitor_that_takes_a_death_for_a_leave_is_noticed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    tell = Monitor._tell
+    tell = Monitor._dispatch
 
     def told(self: Monitor, key: bytes, what: What, value: bytes, revision: int) -> None:
         tell(self, key, What.LEFT if what is What.VANISHED else what, value, revision)
 
-    monkeypatch.setattr(Monitor, "_tell", told)
+    monkeypatch.setattr(Monitor, "_dispatch", told)
     assert "monitor: got" in _first_failure("monitor", 10)
 
 

@@ -47,7 +47,7 @@ async def shown(
         changed.set()
 
     try:
-        with _told_when_unread(nobody_reads):
+        with _on_broken_pipe(nobody_reads):
             while True:
                 await _next(changed, following)
                 if unread:
@@ -85,7 +85,7 @@ async def _follow(client: KeyStore, prefix: bytes, changed: asyncio.Event) -> No
 
 
 @contextmanager
-def _told_when_unread(tell: Callable[[], None]) -> Iterator[None]:
+def _on_broken_pipe(callback: Callable[[], None]) -> Iterator[None]:
     """Call `tell` when standard output is a pipe without a reader.
 
     Otherwise only the next write would notice, which may never happen.
@@ -102,7 +102,7 @@ def _told_when_unread(tell: Callable[[], None]) -> Iterator[None]:
 
     def hung_up() -> None:
         loop.remove_reader(out)
-        tell()
+        callback()
 
     loop.add_reader(out, hung_up)  # readable only once the reader is gone
     try:

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from coord.cli.jobs.redrawing import shown
+from coord.cli.jobs.redraw import shown
 from coord.testing.local import LocalCluster, in_loop
 
 

@@ -10,7 +10,7 @@ from rich.progress import Progress as RichProgress
 
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.job_store import with_job_store
-from coord.cli.jobs.redrawing import APART_S, watch_option
+from coord.cli.jobs.redraw import APART_S, watch_option
 from coord.cli.output import Format, print_json, write_out
 from coord.errors import ErrorCode, Unavailable
 from coord.workers.errors import PipelineFailed

@@ -12,7 +12,7 @@ import pytest
 
 from coord.workers.app.context import Context
 from coord.workers.app.hooks import Hooks
-from coord.workers.app.running import Runnable
+from coord.workers.app.runnable import Runnable
 from coord.workers.child.attempt import CancelFlag
 from coord.workers.errors import BadArguments
 from coord.workers.facade.app import App
