@@ -51,6 +51,10 @@ class Cron(msgspec.Struct, frozen=True, omit_defaults=True, tag="cron"):
     zone: str = "UTC"
     calendar: Calendar | None = None
 
+    def __repr__(self) -> str:
+        calendar = "" if self.calendar is None else f", calendar={self.calendar!r}"
+        return f"Cron(line={self.line!r}, zone={self.zone!r}{calendar})"
+
 
 class Every(msgspec.Struct, frozen=True, omit_defaults=True, tag="every", metaclass=AliasedMeta):
     """Due at `anchor_unix_ms` and every `interval_ms` after it, regardless of daylight saving time.
