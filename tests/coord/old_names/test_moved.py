@@ -114,7 +114,7 @@ def test_a_moved_module_is_still_an_attribute_of_the_package() -> None:
 @pytest.mark.parametrize("name", ["recipes", "transport", "workers"])
 def test_a_clone_without_symbolic_links_says_so(name: str, tmp_path: Path) -> None:
     (tmp_path / "coord").mkdir()
-    for part in ("__init__.py", "old_names"):
+    for part in set(os.listdir(coord.__path__[0])) - {name, "__pycache__"}:
         (tmp_path / "coord" / part).symlink_to(Path(coord.__file__).with_name(part))
     (tmp_path / "coord" / name).write_text(f"../{name}")
     command = [sys.executable, "-c", f"import coord.{name}"]
