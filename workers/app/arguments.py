@@ -171,6 +171,11 @@ class Signature:
         return self._hints.find("return")
 
     @property
+    def declared_result(self) -> Any:
+        """The annotated return type, even if nothing can check it."""
+        return self._hints.declared("return")
+
+    @property
     def parameters(self) -> tuple[inspect.Parameter, ...]:
         """Its parameters, with the annotations they are checked by."""
         return tuple(

@@ -5,6 +5,7 @@ only looked up among loaded classes, and nothing but a data class is instantiate
 """
 
 import dataclasses
+import functools
 import typing
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -21,6 +22,11 @@ _COLLECTIONS: dict[str, Any] = {each.__name__: each for each in (list, tuple, se
 
 def field_names(cls: type) -> tuple[str, ...] | None:
     """Return the fields of a data class of any library; None for another class."""
+    return _field_names(cls)
+
+
+@functools.lru_cache(maxsize=1024)
+def _field_names(cls: type) -> tuple[str, ...] | None:
     if dataclasses.is_dataclass(cls):
         return tuple(each.name for each in dataclasses.fields(cls))
     if attrs.has(cls):

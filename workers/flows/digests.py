@@ -3,6 +3,7 @@
 import msgspec
 
 from coord.workers.app.arguments import to_plain
+from coord.workers.app.pydantic_types import is_of_pydantic, plain_form
 from coord.workers.flows.source import short_hash
 
 _SCALARS = (type(None), bool, int, float, str, bytes)
@@ -31,7 +32,7 @@ class Digester:
 
     def _plain(self, found: object) -> object:
         try:
-            return to_plain(found)
+            return _sorted_plain(found) if is_of_pydantic(type(found)) else to_plain(found)
         except TypeError:
             self.opaque.append(found)
             return type(found).__name__
@@ -49,6 +50,19 @@ class Digester:
             if isinstance(value, int):
                 return _pack(hex(value))
             raise
+
+
+def _sorted_plain(value: object) -> object:
+    """Return a plain form in which the sets of Pydantic's models are sorted, as all others are."""
+    if is_of_pydantic(type(value)):
+        return plain_form(value, _sorted_plain)
+    if isinstance(value, set | frozenset) and not all(type(each) is int for each in value):
+        return sorted(map(_sorted_plain, value), key=digest_of)
+    if isinstance(value, list | tuple):
+        return list(map(_sorted_plain, value))
+    if isinstance(value, dict):
+        return {to_plain(key): _sorted_plain(each) for key, each in value.items()}
+    return to_plain(value)
 
 
 def digest_of(arguments: object) -> bytes:

@@ -55,12 +55,16 @@ def _mentions(expression: ast.AST, name: str) -> bool:
 
 @functools.lru_cache(maxsize=256)
 def _loops(path: str, code: CodeType) -> tuple[LoopNode, ...]:
+    loops = _parse_loops("".join(linecache.getlines(path)))
+    return tuple(each for each in loops if each.lineno >= code.co_firstlineno)
+
+
+@functools.lru_cache(maxsize=16)
+def _parse_loops(source: str) -> tuple[LoopNode, ...]:
     try:
-        tree = ast.parse("".join(linecache.getlines(path)))
+        return tuple(node for node in ast.walk(ast.parse(source)) if isinstance(node, LoopNode))
     except SyntaxError:  # the file has changed since it was imported
         return ()
-    loops = (node for node in ast.walk(tree) if isinstance(node, LoopNode))
-    return tuple(each for each in loops if each.lineno >= code.co_firstlineno)
 
 
 @functools.lru_cache(maxsize=256)

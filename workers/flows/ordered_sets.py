@@ -46,25 +46,30 @@ def with_stable_arguments(call: Callable[[], Any]) -> Callable[[], Any]:
 
 def with_stable_sets(value: Any) -> Any:
     """Return a newly decoded value, changed in place, with a stable order in each of its sets."""
+    return _stabilized(value, set())
+
+
+def _stabilized(value: Any, seen: set[int]) -> Any:
     cls = type(value)
-    if cls in SCALARS:
+    if cls in SCALARS or id(value) in seen:
         return value
     if cls in (set, frozenset):
         if all(type(each) in (int, float) for each in value):  # their hashes have no seed
             return value
         return SortedSet(value) if cls is set else SortedFrozenSet(value)
     if cls in (list, tuple):
-        return cls(map(with_stable_sets, value))
+        return cls([_stabilized(each, seen) for each in value])
     if cls is dict:
-        return {key: with_stable_sets(each) for key, each in value.items()}
+        return {key: _stabilized(each, seen) for key, each in value.items()}
     names = field_names(cls) or ()
     if names and isinstance(value, tuple):
-        return cls(*map(with_stable_sets, value))
+        return cls(*(_stabilized(each, seen) for each in value))
+    seen.add(id(value))  # a constructor may have linked it to its parts
     for name in names:
         if type(field := getattr(value, name, None)) in SCALARS:
             continue
         if isinstance(value, msgspec.Struct):
-            msgspec.structs.force_setattr(value, name, with_stable_sets(field))
+            msgspec.structs.force_setattr(value, name, _stabilized(field, seen))
         else:
-            object.__setattr__(value, name, with_stable_sets(field))
+            object.__setattr__(value, name, _stabilized(field, seen))
     return value

@@ -4,11 +4,13 @@ Calls for the time or for random numbers are noticed when the body makes them. F
 each function that has returned is replayed once more, and must make the same calls.
 """
 
+import ast
 import os
 import random
 import sys
 import time
 import traceback
+from collections import ChainMap
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import date
@@ -18,9 +20,11 @@ from typing import Any
 from coord.workers.app.context import body_here
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.digests import digest_of
+from coord.workers.flows.loop_syntax import loops_around
+from coord.workers.flows.ordered_sets import SortedFrozenSet, SortedSet
 from coord.workers.flows.records import Kind, Status, short_name
 from coord.workers.flows.replay.run import Run
-from coord.workers.flows.source import LIBRARIES
+from coord.workers.flows.source import LIBRARIES, callers, calling_frame, line_text
 
 _CLOCK, _CHANCE = ("the clock", "flow.now()"), ("chance", "flow.random, flow.uuid()")
 _PASSING_ON = ("random", "uuid", "secrets")  # modules that ask on behalf of their caller
@@ -50,6 +54,8 @@ class FlowInspector:
         def notice(frame: FrameType, event: str, called: Any) -> None:
             if event == "c_call" and (source := _source(called)) and body_here.get() is not None:
                 self._note(name, frame, *source)
+            elif event == "call" and frame.f_code is Run.match.__code__:
+                self._check_loops(name, frame)
 
         before = sys.getprofile()
         if before is None or callable(before):  # else it is a profiler that cannot be restored
@@ -67,6 +73,16 @@ class FlowInspector:
         if not (path.startswith(LIBRARIES) or _is_in_codec(frame)):
             line = f"{os.path.basename(path)}:{frame.f_lineno}"
             self._faults[f"{name} asks {source} at {line}; use {instead} or a step"] = None
+
+    def _check_loops(self, name: str, matching: FrameType) -> None:
+        """Note a call within a loop over a set, which another process iterates in another order."""
+        if matching.f_locals["call"].kind not in (Kind.STEP, Kind.ENQUEUE):
+            return
+        for frame in callers(calling_frame()):
+            for loop in loops_around(frame.f_code, frame.f_lineno):
+                if isinstance(loop, ast.For) and _has_random_order(loop, frame):
+                    line = line_text(frame.f_code.co_filename, loop.lineno)
+                    self._faults[f"{name} loops over a set at {line}; use sorted()"] = None
 
     def review(self, name: str, run: Run) -> None:
         """Note why a run waits for a fix, and what it has warned of."""
@@ -99,6 +115,29 @@ class FlowInspector:
             return
         advice = "what differs must come from a step, and a loop must save all that it needs"
         self._faults[f"a replay of {name} {what}: {advice}"] = None
+
+
+def _has_random_order(loop: ast.For, frame: FrameType) -> bool:
+    """Tell whether a loop visibly goes through an ordinary set of anything but numbers."""
+    variables = ChainMap(frame.f_locals, frame.f_globals)
+
+    def is_set(node: ast.expr, *, is_operand: bool = False) -> bool:
+        match node:
+            case ast.Set() | ast.SetComp() | ast.Call(ast.Name("set" | "frozenset")):
+                return True
+            case ast.Call(ast.Name("enumerate" | "list" | "tuple"), [inner, *_]):
+                return is_set(inner)
+            case ast.BinOp(left):
+                return is_set(left, is_operand=True)
+            case ast.Name(name):
+                value = variables.get(name)
+                is_sorted = isinstance(value, SortedSet | SortedFrozenSet) and not is_operand
+                return isinstance(value, set | frozenset) and not is_sorted
+            case _:
+                return False
+
+    items = (variables.get(each.id) for each in ast.walk(loop.target) if isinstance(each, ast.Name))
+    return is_set(loop.iter) and not all(type(each) in (int, float) for each in items)
 
 
 def _is_in_codec(frame: FrameType) -> bool:

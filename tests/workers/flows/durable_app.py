@@ -1,6 +1,7 @@
 """Durable functions for real child processes; their effects are lines of a file."""
 
 import os
+import signal
 import sys
 import threading
 from pathlib import Path
@@ -48,3 +49,14 @@ async def awaited(flow: AsyncFlow, path: Path) -> int:
     await flow.options(hard_limit_ms=200, attempts_max=100).step(hang_once, path)
     await flow.step(note, path, await flow.wait("word", str))
     return len(data)
+
+
+def print_ticket(path: Path) -> None:
+    note(path, "printed")
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+@app.job
+def crashing(flow: Flow, path: Path) -> None:
+    flow.undo(note, path, "refunded")
+    flow.options(max_attempts=2).step(print_ticket, path)

@@ -2,12 +2,16 @@
 
 import hashlib
 
+import pydantic
+
 from coord.workers import App, Flow, Kit
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.records import Kind, Record, Status, decode_record, encode_record
 from coord.workers.jobs.durable import FlowKeys, Mark, SentSignal, decode_signal, mark_of, marked
+from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import Job, JobId, decode_job, encode_job
 from coord.workers.jobs.keys import Places
+from tests.workers.flows.releases import Releases
 
 
 def test_records_signals_and_marks() -> None:
@@ -64,3 +68,20 @@ def test_a_strict_step_refuses_arguments_that_it_cannot_compare() -> None:
 
     with Kit(app):
         assert "cannot be encoded to compare them" in order.enqueue().wait().cause
+
+
+def test_a_worker_that_reads_only_the_first_format_leaves_a_job_alone(releases: Releases) -> None:
+    releases.deploy("flow.wait('go')")
+    args = releases.handle.status().job.args
+    assert args == {"@flow": [1, 0, 1], "@flow.format2": None}
+    assert "later version of coord" in Parameters(version=1, extra=True).fault(args)
+    assert Parameters(version=1, journal_format=2).fault(args) == ""
+
+
+def test_the_order_of_a_set_in_a_model_does_not_change_its_digest() -> None:
+    class Order(pydantic.BaseModel):
+        weights: set[float]
+
+    one, other = (Order(weights=set(each)) for each in ([1.0, 9.0], [9.0, 1.0]))
+    assert list(one.weights) != list(other.weights)
+    assert digest_of(one) == digest_of(other) != b""

@@ -30,3 +30,18 @@ async def test_only_the_step_whose_process_ended_runs_again(
     assert ending.journal[2].attempts >= 2
     assert ending.journal[2].note == "TimeoutError: hard limit of 200 ms exceeded"
     assert ending.log == "ran hang\nran last\n"
+
+
+@in_loop
+async def test_a_step_that_kills_its_process_uses_up_its_own_attempts(
+    app: str, store: JobStore, tmp_path: Path
+) -> None:
+    effects = tmp_path / "effects"
+    job_id = await store.enqueue(
+        "default", Job("crashing", {"path": str(effects)}, backoff=AT_ONCE)
+    )
+    async with working(store.client, "tests.workers.flows.durable_app:app"):
+        ending = await store.wait(job_id)
+    assert ending.cause.startswith("step print_ticket#1 at durable_app.py:")
+    assert "failed after 2 attempts: ChildProcessError" in ending.cause
+    assert effects.read_text().split() == ["printed", "printed", "refunded"]

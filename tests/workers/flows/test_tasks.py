@@ -174,3 +174,18 @@ def test_two_waits_of_one_name_get_a_signal_each_and_are_cancelled_together() ->
         handle.cancel()
         assert handle.wait().state is State.CANCELLED
         assert sorted(map(repr, seen)) == ["1", "2", "Cancelled('')", "Cancelled('')"]
+
+
+def test_an_await_that_cannot_wake_the_function_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("coord.workers.flows.scheduler.GRACE_S", 0.01)
+    app = App()
+
+    async def read_socket() -> None:
+        await asyncio.Future()
+
+    @app.job
+    async def listen(flow: AsyncFlow) -> None:
+        await asyncio.gather(read_socket(), flow.wait("go"))
+
+    with Kit(app), pytest.raises(NotDeterministic, match=r"test_tasks.py:\d+ awaits cannot wake"):
+        listen.enqueue().wait()

@@ -4,6 +4,7 @@ import inspect
 import itertools
 import random
 import uuid
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from time import time
 from typing import Any
@@ -70,3 +71,45 @@ def test_a_replay_must_do_the_same(is_async: bool, fault: str, said: str) -> Non
 
     with Kit(shop.app), pytest.raises(NotDeterministic, match=said):
         shop.durable(careless).enqueue().result()
+
+
+@dataclass
+class Paid:
+    receipt: str
+
+
+@dataclass
+class Declined:
+    reason: str
+
+
+@pytest.mark.parametrize(
+    ("trap", "said"),
+    [
+        ("bug", r"is suspended: KeyError at test_kit_flows.py:\d+"),
+        ("set", r"loops over a set at test_kit_flows.py:\d+; use sorted"),
+        ("union", r"the result of charge comes to test_kit_flows.py:\d+ as a dict"),
+    ],
+)
+def test_traps_are_found_by_line_in_a_function_that_waits(
+    is_async: bool, trap: str, said: str
+) -> None:
+    shop = Shop(is_async=is_async)
+
+    @shop.app.job
+    def charge() -> Paid | Declined:
+        return Paid("1")
+
+    async def careless(flow: Any) -> None:
+        names: dict[str, Any] = {"set": {"ann", "bob"}, "union": {1, 2}}
+        payees = names[trap]
+        for payee in payees:
+            await do(flow.step(shop.note, payee))
+        if trap == "union":
+            await (await charge.enqueue_async()).wait() if is_async else charge.enqueue().wait()
+        await do(flow.sleep(days=1))
+
+    with Kit(shop.app) as kit:
+        shop.durable(careless).enqueue()
+        with pytest.raises(NotDeterministic, match=f"^careless:? {said}"):
+            kit.run()

@@ -2,11 +2,13 @@
 
 from asyncio import CancelledError
 from collections.abc import Collection, Iterable, Sequence
+from typing import Any
 
 from msgspec.structs import replace
 
 from coord.errors import CoordError
 from coord.workers.errors import DuplicateJob, NotKept, UnknownJob
+from coord.workers.flows.classes import classes_in, field_names
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Suspended, misuse
 from coord.workers.flows.messages import (
@@ -63,6 +65,8 @@ class Children:
 
     def __init__(self, run: Run) -> None:
         self._run = run
+        self._checked: set[str] = set()
+        """The job functions whose result types were checked."""
         self._families: dict[str, str] = {}
         """For each child, the family that keeps its ending."""
         self._behind: set[JobId] = set()
@@ -260,7 +264,23 @@ class Children:
         stored = self._run.journal.records[name].value
         if not is_done(stored):
             self._run.errors[job] = job, (*self._run.errors.get(job, (job, (name,)))[1], call.name)
-        return decode_ending(stored) or (NotKept.of(job) if stored == NOT_KEPT else UnknownJob(job))
+        if (ending := decode_ending(stored)) is None:
+            return NotKept.of(job) if stored == NOT_KEPT else UnknownJob(job)
+        if ending.name not in self._checked:
+            self._check_result_type(call, ending.name)
+        return ending
+
+    def _check_result_type(self, call: Call, name: str) -> None:
+        """Warn of a result that loses its class: unlike a step, a job stores only the fields."""
+        self._checked.add(name)
+        app: Any = self._run.declared.app
+        if name not in app.names or (signature := app.job_type(name).signature).returns is not Any:
+            return
+        if any(map(field_names, classes_in(signature.declared_result))):
+            self._run.warn(
+                f"the result of {name} comes to {call.line} as a dict, since a job does not store "
+                "which class it returns; give it one class, or a union of tagged structs"
+            )
 
 
 def _contexts(error: BaseException | None) -> set[int]:

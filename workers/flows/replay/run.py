@@ -291,7 +291,7 @@ class Run:
         yield BEGIN  # by then, recorded timers and races have cancelled it
         if has_consequences() and call.kind is not Kind.TIMEOUT:
             yield Linger(record.ended_unix_ms - record.started_unix_ms + LINGER_MS)
-            if has_consequences() and call.kind in (Kind.STEP, Kind.ENQUEUE, Kind.SIGNAL):
+            if has_consequences():
                 self.resolve(call, Ambiguity.NOT_CANCELLED, call.name)
 
     def unreached_undos(self) -> list[str]:
