@@ -21,8 +21,8 @@ from coord import aio
 from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.testing.local_cluster import started_cluster
-from coord.workers.jobs.job import Attempt, Ending, Job, JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import end_steps
 from tests.workers.console.chromium import Page, chromium
@@ -44,11 +44,11 @@ def endings(ended: int) -> Iterator[list[TxnOp]]:
         cause = f"Error{number // 11 % KINDS}: order {number} failed" if is_dead else ""
         job = job.with_attempt(Attempt(1, cause, "w", at_ms, at_ms)) if is_dead else job
         state = State.DEAD if is_dead else State.DONE
-        ending = Ending(
+        ending = JobOutcome(
             state, "send", 1, 1, "w", cause=cause, created_unix_ms=at_ms, ended_unix_ms=at_ms
         )
         steps += end_steps(
-            Places(), JobId(f"q{number % 11 // 6}", f"5{number + 1:016x}0000"), job, ending
+            KeyLayout(), JobId(f"q{number % 11 // 6}", f"5{number + 1:016x}0000"), job, ending
         )
         if len(steps) > 1000 or number == count - 1:
             yield steps

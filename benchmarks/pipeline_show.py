@@ -10,16 +10,16 @@ import msgspec
 
 from coord import aio, ops
 from coord.testing.local_cluster import started_cluster
-from coord.workers.jobs.job import Ending, encode_ending
+from coord.workers.jobs.job import JobOutcome, encode_ending
 from coord.workers.jobs.states import State
 from coord.workers.pipelines import Call, Pipeline, PipelineStore, Stage
 
 CHUNK = 500
-DONE = Ending(State.DONE, "job", result=msgspec.Raw(msgspec.json.encode("x" * 1000)))
+DONE = JobOutcome(State.DONE, "job", result=msgspec.Raw(msgspec.json.encode("x" * 1000)))
 KEYS = {
     "waiting": {"open": b""},
     "done": {"ended": encode_ending(DONE)},
-    "cancelled": {"ended": encode_ending(Ending(State.CANCELLED, "job")), "kept": b"{}"},
+    "cancelled": {"ended": encode_ending(JobOutcome(State.CANCELLED, "job")), "kept": b"{}"},
 }
 
 

@@ -3,7 +3,7 @@
 import asyncio
 
 from coord import aio
-from coord.recipes import Group, Monitor, Sighting
+from coord.recipes import Group, KeyChange, Monitor
 
 PREFIX = "examples/nodes/"
 
@@ -12,7 +12,7 @@ async def main() -> None:
     async with aio.connect() as client:
         await client.delete(PREFIX, prefix=True)
         group = Group(client, PREFIX)
-        sightings: asyncio.Queue[Sighting] = asyncio.Queue()
+        sightings: asyncio.Queue[KeyChange] = asyncio.Queue()
 
         async with Monitor(client, PREFIX) as monitor:
             monitor.on(sightings.put_nowait)

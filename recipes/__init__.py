@@ -37,7 +37,7 @@ __all__, __getattr__ = lazy_names(
         "coord.recipes.lock": "Lock",
         "coord.recipes.membership": "Group Member",
         "coord.recipes.mirror": "Mirror",
-        "coord.recipes.monitor": "Monitor Sighting What",
+        "coord.recipes.monitor": "ChangeKind KeyChange Monitor Sighting What",
         "coord.recipes.multilock": "MultiHold MultiLock",
         "coord.recipes.partitioner": "Partitioner Share",
         "coord.recipes.parts.claims": "Claimer",

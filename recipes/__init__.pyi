@@ -57,6 +57,8 @@ from coord.recipes.lock import Lock as Lock
 from coord.recipes.membership import Group as Group
 from coord.recipes.membership import Member as Member
 from coord.recipes.mirror import Mirror as Mirror
+from coord.recipes.monitor import ChangeKind as ChangeKind
+from coord.recipes.monitor import KeyChange as KeyChange
 from coord.recipes.monitor import Monitor as Monitor
 from coord.recipes.monitor import Sighting as Sighting
 from coord.recipes.monitor import What as What

@@ -6,6 +6,7 @@ api` generates.
 """
 
 from coord.lazy_names import public_dir
+from coord.recipes.face import BlockingProxy as BlockingProxy
 from coord.recipes.face import Face as Face
 from coord.recipes.face import face as face
 from coord.recipes.face import faces
@@ -54,6 +55,6 @@ _RETURNED = {
     "Transaction": "stm",
 }
 
-__all__ = ["Face", "face", "transact", *RECIPES, *_RETURNED]
+__all__ = ["BlockingProxy", "Face", "face", "transact", *RECIPES, *_RETURNED]
 __getattr__ = faces("coord.recipes", RECIPES | _RETURNED)
 __dir__ = public_dir(__name__)

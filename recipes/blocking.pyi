@@ -18,6 +18,7 @@ from coord.recipes.config import Change, Setting
 from coord.recipes.consumer import Marker
 from coord.recipes.counter import Versioned
 from coord.recipes.election import Leader
+from coord.recipes.face import BlockingProxy as BlockingProxy
 from coord.recipes.face import Face as Face
 from coord.recipes.gates.conditions import Condition
 from coord.recipes.gates.gate import Guards, Opening
@@ -25,7 +26,7 @@ from coord.recipes.gates.records import Explanation
 from coord.recipes.hand_over import Request
 from coord.recipes.lock import Contender
 from coord.recipes.membership import Member
-from coord.recipes.monitor import Handler, What
+from coord.recipes.monitor import ChangeKind, Handler
 from coord.recipes.parts.hold import Hold as AsyncHold
 from coord.recipes.parts.timer import Timer
 from coord.recipes.progress import Progress
@@ -37,7 +38,7 @@ _T = TypeVar("_T")
 
 class AtomicValue:
     """One key that is replaced only if it has not changed since it was read."""
-    def __init__(self, client: Client | Face, /, key: Text) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, key: Text) -> None: ...
     def get(self) -> Versioned:
         """Return the current value. One linearizable read."""
     def replace(self, seen: Versioned, value: Text) -> Versioned | None:
@@ -47,7 +48,7 @@ class AtomicValue:
 
 class Barrier:
     """One barrier, closed while its key exists."""
-    def __init__(self, client: Client | Face, /, key: Text) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, key: Text) -> None: ...
     def shut(self, session: Session | None = ...) -> None:
         """Close it. With a session, it opens by itself when the session ends."""
     def open(self) -> None:
@@ -81,7 +82,7 @@ class BatchGate(Gate):
 
 class Board:
     """The tasks under a prefix, live. Use as `async with Board(client, prefix) as board`."""
-    def __init__(self, client: Client | Face, /, prefix: Text) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
     @property
@@ -96,7 +97,7 @@ class Board:
 class Build:
     """One build and its versions."""
     def __init__(
-        self, client: Client | Face, /, prefix: Text, *, blobs: BlobStore | None = ...
+        self, client: Client | BlockingProxy, /, prefix: Text, *, blobs: BlobStore | None = ...
     ) -> None: ...
     @property
     def key(self) -> bytes: ...
@@ -119,7 +120,7 @@ class Build:
 
 class Config:
     """The settings under one prefix. Use as `async with Config(client, "config/app/") as config`."""
-    def __init__(self, client: Client | Face, /, prefix: Text) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     @property
     def revision(self) -> int:
         """The revision up to which changes are known."""
@@ -173,7 +174,7 @@ class Consumer:
 
 class Counter:
     """A whole number of any size, stored in decimal digits. 0 if the key does not exist."""
-    def __init__(self, client: Client | Face, /, key: Text) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, key: Text) -> None: ...
     def get(self) -> int:
         """Return the current number."""
     def add(self, by: int = ...) -> int:
@@ -183,7 +184,7 @@ class DelayQueue(Queue):
     """One queue. Its consumers are those of `Queue`. It needs at least one running `Mover`."""
     def __init__(
         self,
-        client: Client | Face,
+        client: Client | BlockingProxy,
         /,
         prefix: Text,
         settings: QueueSettings | None = ...,
@@ -191,7 +192,7 @@ class DelayQueue(Queue):
         timer: Timer | None = ...,
     ) -> None: ...
     @property
-    def timer(self) -> Face: ...
+    def timer(self) -> BlockingProxy: ...
     @property
     def later(self) -> bytes:
         """The prefix of items that are not yet due."""
@@ -224,7 +225,9 @@ class DelayQueue(Queue):
 
 class DoubleBarrier:
     """One double barrier. Its keys are NAME/inside/LEASE and NAME/together."""
-    def __init__(self, client: Client | Face, /, name: Text, participants: int) -> None: ...
+    def __init__(
+        self, client: Client | BlockingProxy, /, name: Text, participants: int
+    ) -> None: ...
     def enter(
         self,
         session: Session,
@@ -236,7 +239,7 @@ class DoubleBarrier:
 
 class Election:
     """One election. All who use the same prefix take part in it."""
-    def __init__(self, client: Client | Face, /, prefix: Text) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     def campaign(self, session: Session, value: Text = ...) -> Leadership:
         """Wait in line until this session leads."""
     def hold(self, session: Session, value: Text = ...) -> Hold:
@@ -250,7 +253,7 @@ class Gate:
     """One gate, with its state in keys below its name."""
     def __init__(
         self,
-        client: Client | Face,
+        client: Client | BlockingProxy,
         /,
         name: Text,
         condition: Condition,
@@ -282,7 +285,7 @@ class Gate:
 
 class Group:
     """One group. Its keys begin with `prefix`, best with a final slash. `async with` follows it."""
-    def __init__(self, client: Client | Face, /, prefix: Text) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     def join(
         self, name: str, value: Text = ..., *, ttl: Duration | None = ..., ttl_ms: int = ...
     ) -> Presence:
@@ -307,7 +310,7 @@ class Group:
 
 class HandOver:
     """The requests concerning one name. Their keys are NAME~asked/LEASE."""
-    def __init__(self, client: Client | Face, /, name: Text) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, name: Text) -> None: ...
     def ask(self, session: Session, token: int, message: str = ...) -> None:
         """Ask the holder with this token to release it. Replaces the session's previous request."""
     def withdraw(self, session: Session) -> None:
@@ -390,7 +393,7 @@ class Latch:
     """Use as `async with Latch(client, "office/", "worker-7") as latch`."""
     def __init__(
         self,
-        client: Client | Face,
+        client: Client | BlockingProxy,
         /,
         prefix: Text,
         value: Text = ...,
@@ -427,7 +430,9 @@ class Leadership:
 
 class Lock:
     """One lock. Its keys are NAME/LEASE, the layout of etcd's lock."""
-    def __init__(self, client: Client | Face, /, name: Text, value: Text = ...) -> None: ...
+    def __init__(
+        self, client: Client | BlockingProxy, /, name: Text, value: Text = ...
+    ) -> None: ...
     def acquire(
         self,
         session: Session,
@@ -443,7 +448,9 @@ class Lock:
 
 class Mirror:
     """Use as `async with Mirror(client, "config/") as mirror`. Read `keys`, await `change`."""
-    def __init__(self, client: Client | Face, /, key: Text, *, prefix: bool = ...) -> None: ...
+    def __init__(
+        self, client: Client | BlockingProxy, /, key: Text, *, prefix: bool = ...
+    ) -> None: ...
     @property
     def revision(self) -> int: ...
     @property
@@ -456,7 +463,7 @@ class Mirror:
 
 class Monitor:
     """Use as `async with Monitor(client, "services/") as monitor`."""
-    def __init__(self, client: Client | Face, /, prefix: Text) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     @property
     def present(self) -> tuple[str, ...]:
         """The names of the existing keys."""
@@ -466,7 +473,7 @@ class Monitor:
     @property
     def error(self) -> CoordError | None:
         """Why changes cannot be seen at the moment, or None."""
-    def on(self, handler: Handler, *whats: What) -> None:
+    def on(self, handler: Handler, *whats: ChangeKind) -> None:
         """Call `handler` on the event loop for each change, or only for the given kinds."""
     def until(self, holds: Callable[[], bool]) -> None:
         """Wait until `holds()` is true. It is called after every change."""
@@ -493,7 +500,7 @@ class MultiHold:
 class MultiLock:
     """Several locks. Each is the `Lock` of its name, which others may also take alone."""
     def __init__(
-        self, client: Client | Face, /, names: Iterable[Text], value: Text = ...
+        self, client: Client | BlockingProxy, /, names: Iterable[Text], value: Text = ...
     ) -> None: ...
     def acquire(
         self,
@@ -508,7 +515,7 @@ class MultiLock:
 
 class NoticeBoard:
     """One board. The notices are the keys under `prefix`, which should end with a slash."""
-    def __init__(self, client: Client | Face, /, prefix: Text) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, prefix: Text) -> None: ...
     def write(self, subject: str, body: Text, *, lease: int = ...) -> int:
         """Write a notice on a subject, which replaces the previous one. Return the revision."""
     def append(self, body: Text, *, lease: int = ...) -> int:
@@ -524,7 +531,7 @@ class Presence:
     """Use as `async with Presence(client, "members/me", "10.0.0.7:80") as presence`."""
     def __init__(
         self,
-        client: Client | Face,
+        client: Client | BlockingProxy,
         /,
         key: Text,
         value: Text = ...,
@@ -562,10 +569,10 @@ class PriorityQueue(Queue):
 class Queue:
     """One queue. Its keys begin with `prefix`, which should end with a slash."""
     def __init__(
-        self, client: Client | Face, /, prefix: Text, settings: QueueSettings | None = ...
+        self, client: Client | BlockingProxy, /, prefix: Text, settings: QueueSettings | None = ...
     ) -> None: ...
     @property
-    def client(self) -> Face: ...
+    def client(self) -> BlockingProxy: ...
     @property
     def prefix(self) -> bytes: ...
     @property
@@ -608,7 +615,9 @@ class Queue:
 
 class RWLock:
     """One read-write lock. Its keys are NAME/read/LEASE and NAME/write/LEASE."""
-    def __init__(self, client: Client | Face, /, name: Text, value: Text = ...) -> None: ...
+    def __init__(
+        self, client: Client | BlockingProxy, /, name: Text, value: Text = ...
+    ) -> None: ...
     def read(
         self,
         session: Session,
@@ -632,7 +641,7 @@ class RWLock:
 
 class Registry:
     """The services under one prefix. The keys are PREFIX + SERVICE/ADDRESS, the values JSON."""
-    def __init__(self, client: Client | Face, /, prefix: Text = ...) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, prefix: Text = ...) -> None: ...
     def register(
         self, service: str, instance: Instance, *, ttl: Duration | None = ..., ttl_ms: int = ...
     ) -> Presence:
@@ -647,7 +656,7 @@ class Registry:
 class Reporter:
     """Reports the tasks of one session. Use as `async with Reporter(client, session, prefix)`."""
     def __init__(
-        self, client: Client | Face, /, session: Session, prefix: Text, by: str = ...
+        self, client: Client | BlockingProxy, /, session: Session, prefix: Text, by: str = ...
     ) -> None: ...
     def __enter__(self) -> Self: ...
     def __exit__(self, *error: object) -> None: ...
@@ -658,7 +667,7 @@ class Reporter:
 
 class Semaphore:
     """One semaphore. Its keys are NAME/limit and NAME/permits/LEASE-NUMBER."""
-    def __init__(self, client: Client | Face, /, name: Text, limit: int) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, name: Text, limit: int) -> None: ...
     @property
     def limit(self) -> int: ...
     def acquire(
@@ -678,7 +687,7 @@ class ShardedQueue(Queue):
     """One queue with `shards` shards, the same for all users. Its consumers are those of `Queue`."""
     def __init__(
         self,
-        client: Client | Face,
+        client: Client | BlockingProxy,
         /,
         prefix: Text,
         shards: int,
@@ -697,7 +706,7 @@ class ShardedQueue(Queue):
 
 class SignalGate:
     """One gate, open while its key exists. `coord put KEY` opens it too."""
-    def __init__(self, client: Client | Face, /, key: Text) -> None: ...
+    def __init__(self, client: Client | BlockingProxy, /, key: Text) -> None: ...
     def guard(self) -> Compare:
         """Return the condition that makes a transaction fail while this gate is closed."""
     def opening(self, message: Text = ...) -> Put:
@@ -715,7 +724,9 @@ class SignalGate:
 
 class SizeGate(Gate):
     """A gate that opens once the prefix `items` has `target` keys."""
-    def __init__(self, client: Client | Face, /, name: Text, items: Text, target: int) -> None: ...
+    def __init__(
+        self, client: Client | BlockingProxy, /, name: Text, items: Text, target: int
+    ) -> None: ...
 
 class Transaction:
     """Gives the function of `transact` access to keys. Unusable after the function has returned."""
@@ -726,7 +737,7 @@ class Transaction:
     def delete(self, key: Text) -> None:
         """Delete a key when the transaction is committed."""
 
-def face(recipe: type) -> Callable[..., Face]: ...
+def face(recipe: type) -> Callable[..., BlockingProxy]: ...
 def transact(
     client: Client,
     work: Callable[[Transaction], _T],

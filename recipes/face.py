@@ -26,7 +26,7 @@ from coord.recipes.parts.threads import is_async
 T = TypeVar("T")
 
 
-def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], type["Face"]]:
+def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], type["BlockingProxy"]]:
     """Return a module's `__getattr__` that provides the faces of a package's classes.
 
     Args:
@@ -34,7 +34,7 @@ def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], type["Face"
         homes: for each class, the module below the package that defines it.
     """
 
-    def find(name: str) -> type[Face]:
+    def find(name: str) -> type[BlockingProxy]:
         home = homes.get(name)
         if home is None:
             raise AttributeError(f"no blocking {name!r} in {package}")
@@ -44,10 +44,10 @@ def faces(package: str, homes: Mapping[str, str]) -> Callable[[str], type["Face"
 
 
 @functools.cache
-def face(recipe: Callable[..., object]) -> type["Face"]:
+def face(recipe: Callable[..., object]) -> type["BlockingProxy"]:
     """Return the blocking class of a recipe; its first argument is a blocking client or a face."""
     if not isinstance(recipe, type):  # a function that makes one, or `Recipe[int]`
-        return type("Face", (Face,), {"__init__": _constructor(recipe)})
+        return type("Face", (BlockingProxy,), {"__init__": _constructor(recipe)})
     is_ours = recipe.__module__.startswith(("coord.recipes.", "coord.workers."))
     package = ".".join(recipe.__module__.split(".")[:2])
     members: dict[str, object] = {
@@ -63,20 +63,22 @@ def face(recipe: Callable[..., object]) -> type["Face"]:
         elif isinstance(member, property):
             members[name] = property(functools.partial(_read, name), doc=member.__doc__)
     bases = tuple(face(base) for base in recipe.__bases__ if base is not object)
-    return type(recipe.__name__, bases or (Face,), members)
+    return type(recipe.__name__, bases or (BlockingProxy,), members)
 
 
-def wrap(portal: Portal, target: object, kind: type["Face"] | None = None) -> "Face":
+def wrap(
+    portal: Portal, target: object, kind: type["BlockingProxy"] | None = None
+) -> "BlockingProxy":
     """Return the face of an existing object; `kind` replaces its blocking class."""
     recipe: type = type(target)
     made = object.__new__(kind or face(recipe))
-    Face.__init__(made, portal, target)
+    BlockingProxy.__init__(made, portal, target)
     return made
 
 
 def transact(
     client: Client,
-    work: Callable[["Face"], T],
+    work: Callable[["BlockingProxy"], T],
     isolation: stm.Isolation = stm.Isolation.SERIALIZABLE_SNAPSHOT,
     *,
     max_attempts: int | None = None,
@@ -95,7 +97,7 @@ def transact(
     )
 
 
-class Face:
+class BlockingProxy:
     """The blocking version of one object: the same names, but calls wait for their results."""
 
     def __init__(self, portal: Portal, target: Any) -> None:
@@ -115,7 +117,7 @@ class Face:
             return functools.partial(_call, self._portal, self._target, name)
         return _read(name, self)
 
-    def __enter__(self) -> "Face":
+    def __enter__(self) -> "BlockingProxy":
         entered = self._portal.run(self._target.__aenter__())
         return self if entered is self._target else wrap(self._portal, entered)
 
@@ -140,26 +142,31 @@ class Face:
         return _face(self._portal, item)
 
 
+Face = BlockingProxy  # its former name
+
+
 def _constructor(recipe: Any) -> Callable[..., None]:
     @functools.wraps(recipe.__init__)
-    def init(self: Face, client: Client | Face, /, *args: Any, **kwargs: Any) -> None:
+    def init(
+        self: BlockingProxy, client: Client | BlockingProxy, /, *args: Any, **kwargs: Any
+    ) -> None:
         async def made() -> Any:
             return recipe(_behind(client), *map(_behind, args), **_all_behind(kwargs))
 
-        Face.__init__(self, client._portal, client._portal.run(made()))
+        BlockingProxy.__init__(self, client._portal, client._portal.run(made()))
 
     return init
 
 
 def _method(name: str, original: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(original, updated=())
-    def method(self: Face, /, *args: Any, **kwargs: Any) -> Any:
+    def method(self: BlockingProxy, /, *args: Any, **kwargs: Any) -> Any:
         return _call(self._portal, self._target, name, *args, **kwargs)
 
     return method
 
 
-def _read(name: str, of: Face) -> Any:
+def _read(name: str, of: BlockingProxy) -> Any:
     async def read() -> Any:
         return getattr(of._target, name)
 
@@ -193,7 +200,7 @@ def _behind(given: Any) -> Any:
             return given._client
         case Session():
             return given._session
-        case Face():
+        case BlockingProxy():
             return given._target
         case _:
             return given

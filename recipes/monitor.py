@@ -29,7 +29,7 @@ from coord.recipes.live import Live
 from coord.recipes.parts.interfaces import KeyStore
 
 
-class What(Enum):
+class ChangeKind(Enum):
     """What happened to a key."""
 
     CAME = "came"
@@ -38,17 +38,23 @@ class What(Enum):
     VANISHED = "vanished"  #: its lease expired
 
 
+What = ChangeKind  # its former name
+
+
 @frozen
-class Sighting:
+class KeyChange:
     """One change: name, what happened, value (the last one if it is gone), and revision."""
 
     name: str
-    what: What
+    what: ChangeKind
     value: bytes
     revision: int
 
 
-Handler = Callable[[Sighting], None]
+Sighting = KeyChange  # its former name
+
+
+Handler = Callable[[KeyChange], None]
 
 
 class Monitor:
@@ -57,7 +63,7 @@ class Monitor:
     def __init__(self, client: KeyStore, prefix: Text) -> None:
         self._prefix = ops.key_bytes(prefix)
         self._live = Live(client, prefix, self._take)
-        self._handlers: list[tuple[frozenset[What], Handler]] = []
+        self._handlers: list[tuple[frozenset[ChangeKind], Handler]] = []
         self._seen: dict[bytes, tuple[int, bytes]] = {}
 
     @property
@@ -75,13 +81,13 @@ class Monitor:
         """Why changes cannot be seen at the moment, or None."""
         return self._live.error
 
-    def on(self, handler: Handler, *whats: What) -> None:
+    def on(self, handler: Handler, *whats: ChangeKind) -> None:
         """Call `handler` on the event loop for each change, or only for the given kinds.
 
         An exception from a handler goes to the loop's exception handler and affects nothing else.
         Keys that exist at the start are not reported; see `present`.
         """
-        self._handlers.append((frozenset(whats or What), handler))
+        self._handlers.append((frozenset(whats or ChangeKind), handler))
 
     async def until(self, holds: Callable[[], bool]) -> None:
         """Wait until `holds()` is true. It is called after every change."""
@@ -111,17 +117,17 @@ class Monitor:
                 if known is not None and known[0] != kv.create_revision:
                     # It was deleted and created again between two reads, without a watch in
                     # between.
-                    self._dispatch(kv.key, What.LEFT, known[1], kv.mod_revision)
+                    self._dispatch(kv.key, ChangeKind.LEFT, known[1], kv.mod_revision)
                     known = None
-                what = What.CAME if known is None else What.CHANGED
+                what = ChangeKind.CAME if known is None else ChangeKind.CHANGED
                 self._dispatch(kv.key, what, kv.value, kv.mod_revision)
             elif known is not None:
                 del self._seen[kv.key]
-                what = What.VANISHED if event.cause is Cause.EXPIRED else What.LEFT
+                what = ChangeKind.VANISHED if event.cause is Cause.EXPIRED else ChangeKind.LEFT
                 self._dispatch(kv.key, what, known[1], kv.mod_revision)
 
-    def _dispatch(self, key: bytes, what: What, value: bytes, revision: int) -> None:
-        sighting = Sighting(self._name(key), what, value, revision)
+    def _dispatch(self, key: bytes, what: ChangeKind, value: bytes, revision: int) -> None:
+        sighting = KeyChange(self._name(key), what, value, revision)
         for wanted, handler in self._handlers:
             if what in wanted:
                 asyncio.get_running_loop().call_soon(handler, sighting)

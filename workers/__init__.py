@@ -31,25 +31,26 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.app.json_form": "as_json",
         "coord.workers.app.stages": "listed template",
         "coord.workers.errors": (
-            "AppNotFound BadArguments DuplicateJob JobFailed NotEnded NotKept NotReplayable "
-            "NothingToRetry NothingToUndo PipelineEnded PipelineFailed PipelineRuns "
-            "ScheduleChanged SoftLimitExceeded StillFilling UnknownFunction UnknownGate "
-            "UnknownJob UnknownPipeline UnknownSchedule WorkerStopping NoBackfill"
+            "AppNotFound BackfillInProgress BadArguments DuplicateJob JobFailed NoBackfill "
+            "NotEnded NotKept NotReplayable NothingToRetry NothingToUndo PipelineEnded "
+            "PipelineFailed PipelineRuns PipelineStillRunning ScheduleChanged SoftLimitExceeded "
+            "StillFilling UnknownFunction UnknownGate UnknownJob UnknownPipeline UnknownSchedule "
+            "WorkerStopping"
         ),
         "coord.workers.flows.async_flow": "AsyncFlow",
-        "coord.workers.flows.errors": "Cancelled NotMendable StepFailed",
+        "coord.workers.flows.errors": "Cancelled JournalNotEditable NotMendable StepFailed",
         "coord.workers.flows.flow": "Flow",
         "coord.workers.flows.history": "HistoryEntry",
         "coord.workers.flows.replay.first": "OnSignal Winner",
         "coord.workers.flows.store": "FlowStore FlowView",
         "coord.workers.gates.conditions": (
-            "AllOf AnyOf Drained Ended JobThere PipelineDone QueueSize RunTime Signal Size Time "
-            "Waited"
+            "AllOf AnyOf Drained Ended JobExists JobThere PipelineDone QueueSize RunTime Signal "
+            "Size Time Waited"
         ),
         "coord.workers.gates.gate": "Gate GateState",
         "coord.workers.gates.store": "GateStore",
-        "coord.workers.jobs.lookup": "Found",
-        "coord.workers.jobs.job": "Backoff Ending Job JobId",
+        "coord.workers.jobs.lookup": "Found JobStatus",
+        "coord.workers.jobs.job": "Backoff Ending Job JobId JobOutcome",
         "coord.workers.jobs.new_job": "NewJob WhenTaken",
         "coord.workers.jobs.options": "Unique",
         "coord.workers.jobs.events": "EventType LifecycleEvent",
@@ -72,14 +73,14 @@ __all__, __getattr__ = lazy_names(
             "Backfill CatchUp Cron Every Once Overlap Schedule ScheduleRule schedule_for"
         ),
         "coord.workers.schedules.store": "ScheduleStore",
-        "coord.workers.jobs.keys": "Places",
+        "coord.workers.jobs.keys": "KeyLayout Places",
         "coord.workers.steward.steward": "Steward",
         "coord.workers.steward.chore": "Chore Tenure Term",
         "coord.workers.testing.kit": "AsyncKit Kit",
         "coord.workers.testing.kit_flows": "NotDeterministic",
         "coord.workers.testing.kit_world": "StillRunning Stuck",
         "coord.workers.testing.running_worker": "working",
-        "coord.workers.worker.settings": "CrewSettings WorkerSettings",
+        "coord.workers.worker.settings": "CrewSettings PoolSettings WorkerSettings",
         "coord.workers.worker.worker": "Worker",
     },
 )

@@ -24,6 +24,7 @@ from coord.workers.codecs.compression import Compression as Compression
 from coord.workers.codecs.encryption import Encryption as Encryption
 from coord.workers.codecs.large_values import LargeValues as LargeValues
 from coord.workers.errors import AppNotFound as AppNotFound
+from coord.workers.errors import BackfillInProgress as BackfillInProgress
 from coord.workers.errors import BadArguments as BadArguments
 from coord.workers.errors import DuplicateJob as DuplicateJob
 from coord.workers.errors import JobFailed as JobFailed
@@ -36,6 +37,7 @@ from coord.workers.errors import NotReplayable as NotReplayable
 from coord.workers.errors import PipelineEnded as PipelineEnded
 from coord.workers.errors import PipelineFailed as PipelineFailed
 from coord.workers.errors import PipelineRuns as PipelineRuns
+from coord.workers.errors import PipelineStillRunning as PipelineStillRunning
 from coord.workers.errors import ScheduleChanged as ScheduleChanged
 from coord.workers.errors import SoftLimitExceeded as SoftLimitExceeded
 from coord.workers.errors import StillFilling as StillFilling
@@ -48,6 +50,7 @@ from coord.workers.errors import WorkerStopping as WorkerStopping
 from coord.workers.facade.app import App as App
 from coord.workers.flows.async_flow import AsyncFlow as AsyncFlow
 from coord.workers.flows.errors import Cancelled as Cancelled
+from coord.workers.flows.errors import JournalNotEditable as JournalNotEditable
 from coord.workers.flows.errors import NotMendable as NotMendable
 from coord.workers.flows.errors import StepFailed as StepFailed
 from coord.workers.flows.flow import Flow as Flow
@@ -60,6 +63,7 @@ from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
 from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import Ended as Ended
+from coord.workers.gates.conditions import JobExists as JobExists
 from coord.workers.gates.conditions import JobThere as JobThere
 from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize
@@ -77,8 +81,11 @@ from coord.workers.jobs.job import Backoff as Backoff
 from coord.workers.jobs.job import Ending as Ending
 from coord.workers.jobs.job import Job as Job
 from coord.workers.jobs.job import JobId as JobId
+from coord.workers.jobs.job import JobOutcome as JobOutcome
+from coord.workers.jobs.keys import KeyLayout as KeyLayout
 from coord.workers.jobs.keys import Places as Places
 from coord.workers.jobs.lookup import Found as Found
+from coord.workers.jobs.lookup import JobStatus as JobStatus
 from coord.workers.jobs.new_job import NewJob as NewJob
 from coord.workers.jobs.new_job import WhenTaken as WhenTaken
 from coord.workers.jobs.options import Unique as Unique
@@ -128,5 +135,6 @@ from coord.workers.testing.kit_world import StillRunning as StillRunning
 from coord.workers.testing.kit_world import Stuck as Stuck
 from coord.workers.testing.running_worker import working as working
 from coord.workers.worker.settings import CrewSettings as CrewSettings
+from coord.workers.worker.settings import PoolSettings as PoolSettings
 from coord.workers.worker.settings import WorkerSettings as WorkerSettings
 from coord.workers.worker.worker import Worker as Worker

@@ -5,6 +5,7 @@ Type checkers and editors use `blocking.pyi`, which `make api` creates.
 """
 
 from coord.lazy_names import public_dir
+from coord.recipes.face import BlockingProxy as BlockingProxy
 from coord.recipes.face import Face as Face
 from coord.recipes.face import faces
 

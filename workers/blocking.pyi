@@ -7,7 +7,7 @@ from typing import Any, Literal
 
 from coord.aliases import Duration
 from coord.client.blocking import Client
-from coord.recipes.face import Face as Face
+from coord.recipes.face import BlockingProxy as BlockingProxy
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.catalog import Application
 from coord.workers.codecs.chain import Codecs
@@ -17,10 +17,10 @@ from coord.workers.gates.evaluation import GateExplanation
 from coord.workers.gates.gate import Gate, GateEvent, GateState
 from coord.workers.jobs import signals
 from coord.workers.jobs.activity import Activity, Source
-from coord.workers.jobs.job import Ending, Job, JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import Job, JobId, JobOutcome
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.listing import Page
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.site import Site
@@ -45,7 +45,7 @@ class ActivityLog:
     """The log of one space."""
     def acting(self, source: Source) -> Iterator[None]:
         """Record the changes made inside, when it ends; also those before an error."""
-    def note(self, action: str, kind: str, name: str, detail: str = ..., by: str = ...) -> None:
+    def record(self, action: str, kind: str, name: str, detail: str = ..., by: str = ...) -> None:
         """Record a change that has been made; if that fails, it is only logged."""
     def newest(self) -> Iterator[tuple[str, Activity]]:
         """Yield all records with their ids, newest first."""
@@ -54,9 +54,9 @@ class FlowStore:
     """The durable jobs of one space. To signal, wake and cancel them, see JobStore."""
     def __init__(
         self,
-        client: Client | Face,
+        client: Client | BlockingProxy,
         /,
-        places: Places | None = ...,
+        places: KeyLayout | None = ...,
         timer: Timer | None = ...,
         codecs: Codecs | None = ...,
     ) -> None: ...
@@ -82,7 +82,11 @@ class FlowStore:
 class GateStore:
     """The gates of one space, accessed through one client."""
     def __init__(
-        self, client: Client | Face, /, places: Places | None = ..., timer: Timer | None = ...
+        self,
+        client: Client | BlockingProxy,
+        /,
+        places: KeyLayout | None = ...,
+        timer: Timer | None = ...,
     ) -> None: ...
     @property
     def activity(self) -> ActivityLog: ...
@@ -117,9 +121,9 @@ class JobStore:
     """The jobs of one space, accessed through one client."""
     def __init__(
         self,
-        client: Client | Face,
+        client: Client | BlockingProxy,
         /,
-        places: Places | None = ...,
+        places: KeyLayout | None = ...,
         timer: Timer | None = ...,
         *,
         seal: signals.Seal | None = ...,
@@ -129,10 +133,10 @@ class JobStore:
     @property
     def activity(self) -> ActivityLog: ...
     @property
-    def client(self) -> Face:
+    def client(self) -> BlockingProxy:
         """The client it uses."""
     @property
-    def places(self) -> Places:
+    def places(self) -> KeyLayout:
         """The keys of the space."""
     def enqueue(
         self,
@@ -147,9 +151,9 @@ class JobStore:
         """Enqueue one job, in one transaction, or two if its queue is under a limit."""
     def enqueue_many(self, news: Iterable[NewJob]) -> builtins.list[JobId]:
         """Enqueue jobs in order, about a thousand per transaction."""
-    def find(self, job_id: JobId | str) -> Found | None:
+    def find(self, job_id: JobId | str) -> JobStatus | None:
         """Return a job as it is now; None if it is unknown, or no longer known."""
-    def wait(self, job_id: JobId | str) -> Ending:
+    def wait(self, job_id: JobId | str) -> JobOutcome:
         """Wait until a job has ended, with a watch, and return its ending."""
     def endings(
         self,
@@ -189,7 +193,7 @@ class JobStore:
         """Return a dead job to its old place in the queue, with its attempts counted from 0."""
     def list(self, queue: str, state: State, limit: int = ..., after: str = ...) -> Page:
         """Return a page of a queue's jobs of one state, by priority and time of arrival."""
-    def every(self, queue: str, state: State) -> Iterator[Found]:
+    def every(self, queue: str, state: State) -> Iterator[JobStatus]:
         """Iterate over a queue's jobs of one state; each page is as of the time when it is read."""
     def counts(self, queue: str) -> dict[State, int]:
         """Return the number of jobs of a queue in each state, all at one revision."""
@@ -209,7 +213,11 @@ class JobStore:
 class LimitStore:
     """The limits of one space, accessed through one client."""
     def __init__(
-        self, client: Client | Face, /, places: Places | None = ..., timer: Timer | None = ...
+        self,
+        client: Client | BlockingProxy,
+        /,
+        places: KeyLayout | None = ...,
+        timer: Timer | None = ...,
     ) -> None: ...
     @property
     def activity(self) -> ActivityLog: ...
@@ -228,9 +236,9 @@ class PipelineStore:
     """The pipelines of one space, accessed through one client."""
     def __init__(
         self,
-        client: Client | Face,
+        client: Client | BlockingProxy,
         /,
-        places: Places | None = ...,
+        places: KeyLayout | None = ...,
         timer: Timer | None = ...,
         before_start: Callable[[Pipeline], Pipeline] | None = ...,
         codecs: Codecs | None = ...,
@@ -287,22 +295,22 @@ class ScheduleStore:
     """The schedules of one space, accessed through one client."""
     def __init__(
         self,
-        client: Client | Face,
+        client: Client | BlockingProxy,
         /,
-        places: Places | None = ...,
+        places: KeyLayout | None = ...,
         timer: Timer | None = ...,
         app: Application | None = ...,
     ) -> None: ...
     @property
     def activity(self) -> ActivityLog: ...
     @property
-    def client(self) -> Face:
+    def client(self) -> BlockingProxy:
         """The client it uses."""
     @property
     def places(self) -> ScheduleKeys:
         """The keys of schedules."""
     @property
-    def timer(self) -> Face:
+    def timer(self) -> BlockingProxy:
         """The clock for the times of edits."""
     def set(
         self, schedule: Schedule, *, by: str = ..., why: str = ..., revision: int | None = ...

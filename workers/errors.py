@@ -61,6 +61,9 @@ class PipelineRuns(Refused):
     """The pipeline has not ended; nothing was changed."""
 
 
+PipelineStillRunning = PipelineRuns  # the class keeps its name, which stored errors contain
+
+
 class NothingToRetry(Refused):
     """All jobs in question have succeeded; nothing was changed."""
 
@@ -92,6 +95,9 @@ class NothingToUndo(Refused):
 
 class StillFilling(Refused):
     """The previous backfill has not ended."""
+
+
+BackfillInProgress = StillFilling  # the class keeps its name, which stored errors contain
 
 
 class NoBackfill(Refused):

@@ -11,7 +11,7 @@ from coord.client.auth import permission
 from coord.client.ops import prefix_end
 from coord.errors import ErrorCode, error_from
 from coord.workers.jobs.features import Feature
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.transitions import queue_limit
 from coord.workers.reconcile.kind import record_key
@@ -30,7 +30,7 @@ def enqueuer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]
     With queues, only for jobs of those queues, and without pipelines. Without queues, the role also
     has the permissions to pause a queue.
     """
-    at = Places(space)
+    at = KeyLayout(space)
     for_jobs = [at.due, at.uniques, at.groups, at.cancels, at.logs, at.outbox]
     if not queues:
         return _writing(space, [*for_jobs, at.queues, at.limits, at.pipelines])
@@ -47,7 +47,7 @@ def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...
 
     It reads the receipts of idempotency keys, and which version the workers have.
     """
-    at = Places(space)
+    at = KeyLayout(space)
     starts = [f"{check_name('queue', name)}:".encode() for name in queues] or [b""]
     versions = (at.workers, at.feature(Feature.SIGNALS.value))
     return (
@@ -70,8 +70,8 @@ def operator(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]
 def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     """May run jobs and be the steward, but not edit schedules."""
     _check_no(queues)
-    schedules = ScheduleKeys(Places(space))
-    declared, low = record_key(Places(space), "schedule"), space
+    schedules = ScheduleKeys(KeyLayout(space))
+    declared, low = record_key(KeyLayout(space), "schedule"), space
     given = list(viewer(space))
     for closed in sorted((schedules.specs, schedules.histories, declared)):
         given.append(permission("write", low, range_end=closed))

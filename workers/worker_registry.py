@@ -19,7 +19,7 @@ from coord.workers.jobs.functions import (
     wanted_by,
 )
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import best_match
 
 JOBS_LISTED_MAX = 50
@@ -101,14 +101,16 @@ class WorkerCommand(Enum):
     STACKS = "stacks"  #: write the stacks of the jobs' threads
 
 
-async def living_workers(client: KeyStore, places: Places) -> list[WorkerEntry]:
+async def living_workers(client: KeyStore, places: KeyLayout) -> list[WorkerEntry]:
     """Return all living workers, by name."""
     found, _ = await read_all(client, places.workers, prefix=True)
     entries = (read_entry(kv.value) for _, kv in sorted(found.items()))
     return [entry for entry in entries if entry is not None]
 
 
-async def send_command(client: KeyStore, places: Places, worker: str, order: WorkerCommand) -> int:
+async def send_command(
+    client: KeyStore, places: KeyLayout, worker: str, order: WorkerCommand
+) -> int:
     """Give an order to a worker; if it ends before it receives the order, that is deleted.
 
     Returns:
@@ -160,7 +162,7 @@ class WorkerFunctions:
 
 
 async def knowing_workers(
-    client: KeyStore, places: Places, workers: Sequence[WorkerEntry] | None = None
+    client: KeyStore, places: KeyLayout, workers: Sequence[WorkerEntry] | None = None
 ) -> list[WorkerFunctions]:
     """Return the living workers, by name, with their job functions.
 
@@ -189,13 +191,13 @@ def unrun_text(name: str, why: str) -> str:
     return f"no living worker runs {name} ({why})"
 
 
-async def wanted_in(client: KeyStore, places: Places, queue: str) -> list[Wanted]:
+async def wanted_in(client: KeyStore, places: KeyLayout, queue: str) -> list[Wanted]:
     """Return what workers need to run the left jobs of a queue, as far as there are any."""
     announced = await client.get(places.queue(queue).wanted, prefix=True, limit=KINDS_MAX)
     return [wanted for kv in announced.kvs if (wanted := decode_wanted(kv.value)) is not None]
 
 
-async def left_as(client: KeyStore, places: Places, job_id: JobId, job: Job) -> Wanted | None:
+async def left_as(client: KeyStore, places: KeyLayout, job_id: JobId, job: Job) -> Wanted | None:
     """Return what a worker needs to run a left job; None if the job is parked for its limits."""
     at, args = places.queue(job_id.queue), tuple(sorted(job.args))
     kinds = await wanted_in(client, places, job_id.queue)
@@ -207,7 +209,7 @@ async def left_as(client: KeyStore, places: Places, job_id: JobId, job: Job) -> 
 
 
 async def why_unrun(
-    client: KeyStore, places: Places, queue: str, job: Job, left: Wanted | None = None
+    client: KeyStore, places: KeyLayout, queue: str, job: Job, left: Wanted | None = None
 ) -> str:
     """Return why no living worker runs a job of a queue; "" if one does, or may.
 
@@ -229,7 +231,7 @@ async def why_unrun(
 
 
 async def unrun_in(
-    client: KeyStore, places: Places, queue: str, living: Iterable[WorkerFunctions]
+    client: KeyStore, places: KeyLayout, queue: str, living: Iterable[WorkerFunctions]
 ) -> list[Wanted]:
     """Return the requirements of left jobs in a queue that no living worker meets."""
     kinds = await wanted_in(client, places, queue)
@@ -237,7 +239,7 @@ async def unrun_in(
 
 
 async def left_unrun(
-    client: KeyStore, places: Places, queue: str, living: Iterable[WorkerFunctions]
+    client: KeyStore, places: KeyLayout, queue: str, living: Iterable[WorkerFunctions]
 ) -> list[tuple[Wanted, frozenset[str]]]:
     """Return the left jobs of a queue that no living worker can run: requirements and first items.
 

@@ -35,7 +35,7 @@ from coord.errors import CoordError
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import WallTimer
-from coord.workers import App, Context, CrewSettings, Worker, WorkerSettings
+from coord.workers import App, Context, PoolSettings, Worker, WorkerSettings
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker.shutdown import Urgency
 
@@ -128,7 +128,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]
             self._send(cluster, ctx, entry, call)
 
         name = f"beat-{socket.gethostname()}-{os.getpid()}"
-        crew = CrewSettings("coord.celery", SLOTS)
+        crew = PoolSettings("coord.celery", SLOTS)
         settings = WorkerSettings(name, crew, queues=(queue,), places=jobs.places)
         pool = InlineChildPool(crew, WallTimer(), jobs, None)
         self._worker = Worker(cluster.client, settings, crew=pool)

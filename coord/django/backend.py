@@ -26,7 +26,7 @@ from coord.workers.app.call import Call
 from coord.workers.facade.app import App
 from coord.workers.facade.django_setup import DjangoConnections
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.options import JobOptions
 
@@ -196,14 +196,14 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
                 run = job_function(lambda: shared.tasks[name], self.alias, type(self))
                 shared.app.job(name=name, queue=task.queue_name)(run)
 
-    async def _find(self, result_id: object) -> Found | None:
+    async def _find(self, result_id: object) -> JobStatus | None:
         try:
             job_id = JobId.parse(str(result_id))
         except Misuse:
             return None
         return await (await self.app.store()).find(job_id)
 
-    def _result(self, result_id: str, found: Found | None) -> Any:
+    def _result(self, result_id: str, found: JobStatus | None) -> Any:
         tasks = self._shared.tasks
         if found is not None and found.name not in tasks:
             self.discover()  # a stored name is never imported

@@ -14,7 +14,7 @@ from coord.django.framework import base
 from coord.workers.app.handle import result_of
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.job import Attempt
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
 from coord.workers.views.job_text import attempts_of
@@ -105,7 +105,7 @@ def error_of(cause: str) -> Any:
     )
 
 
-def result_for(found: Found, task: Any, alias: str, codecs: Codecs | None) -> Any:
+def result_for(found: JobStatus, task: Any, alias: str, codecs: Codecs | None) -> Any:
     """Return the result for a job of a declared task."""
     stored: dict[str, Any] = found.args or {}
     ended, ending = attempts_of(found), found.ending

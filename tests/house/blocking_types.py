@@ -32,7 +32,7 @@ STUBS = {
 }
 FUNCTIONS = {
     "coord.recipes": """
-def face(recipe: type) -> Callable[..., Face]: ...
+def face(recipe: type) -> Callable[..., BlockingProxy]: ...
 
 def transact(
     client: Client,
@@ -64,7 +64,8 @@ class Stub:
         """Return the stub as it is before it is formatted."""
         if self._package == "coord.recipes":
             for module, name in (
-                ("collections.abc", "Callable"), ("typing", "TypeVar"), (FACE, "Face"),
+                ("collections.abc", "Callable"), ("typing", "TypeVar"), (FACE, "BlockingProxy"),
+                (FACE, "Face"),
                 (FACE, "T"), (BLOCKING, "Client"), ("coord.recipes.stm", "Isolation"),
             ):  # fmt: skip
                 self.use(module, name)
@@ -73,7 +74,7 @@ class Stub:
         classes = [_ClassStub(self, kind, made=kind in self._made).text() for kind in self._faces]
         imports = [
             f"from {module} import {name} as {local}"
-            if local in {"Face", f"Async{name}"} or local != name
+            if local in {"BlockingProxy", "Face", f"Async{name}"} or local != name
             else f"from {module} import {name}"
             for local, (module, name) in sorted(self._imports.items())
         ]
@@ -243,7 +244,7 @@ class _Names(ast.NodeTransformer):
             return _name(f"builtins.{node.id}") if node.id in self._own else node
         module, name = self._source.origins[node.id]
         if self._faced and name in CLIENTS:
-            face = self._stub.use(FACE, "Face")
+            face = self._stub.use(FACE, "BlockingProxy")
             return _name(f"{self._stub.use(BLOCKING, 'Client')} | {face}" if self._taken else face)
         if self._faced and self._taken and name in SESSIONS:
             return _name(self._stub.use(BLOCKING, "Session"))
@@ -254,7 +255,7 @@ class _Names(ast.NodeTransformer):
         if not getattr(kind, "_is_protocol", False):
             return _name(self._stub.face_of(kind))
         if not self._taken:
-            return _name(self._stub.use(FACE, "Face"))
+            return _name(self._stub.use(FACE, "BlockingProxy"))
         # Of the gates that a recipe takes there are several, and they have no class in common.
         is_recipes_port = module == "coord.recipes.parts.interfaces"
         return _name("object" if is_recipes_port else self._stub.use(module, name))

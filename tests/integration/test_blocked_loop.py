@@ -19,8 +19,8 @@ from coord.recipes import Build, Leadership, Lock, Presence, SessionLost
 from coord.simulation.cluster.users import apply_change, user_ops, users_on
 from coord.testing.local import in_loop
 from coord.testing.local_cluster import started_cluster, wait_for
-from coord.workers.jobs.keys import Places
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 
@@ -129,8 +129,8 @@ async def test_a_presence_ends_with_a_loop_that_hangs(endpoints) -> None:
 
 @in_loop
 async def test_a_worker_whose_loop_hangs_loses_its_lease(endpoints) -> None:
-    crew = CrewSettings("coord.cli.demo.index.app:app")
-    settings = WorkerSettings(name="w1", crew=crew, ttl_ms=TTL_MS, places=Places())
+    crew = PoolSettings("coord.cli.demo.index.app:app")
+    settings = WorkerSettings(name="w1", crew=crew, ttl_ms=TTL_MS, places=KeyLayout())
     async with aio.connect(endpoints) as client:
         worker = Worker(client, settings)
         async with client.watch(settings.places.workers, prefix=True) as watch:

@@ -17,7 +17,7 @@ from coord.errors import ErrorCode, Refused
 from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import LocalProcesses, started_cluster, wait_for
 from coord.workers import App, roles
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 
 pytestmark = pytest.mark.integration
 
@@ -226,7 +226,7 @@ def test_a_role_that_does_not_cover_the_index_of_errors_still_changes_failed_job
 
     (tmp_path / "shop_of_roles.py").write_text(SHOP)
     monkeypatch.syspath_prepend(tmp_path)
-    at = Places(SPACE)
+    at = KeyLayout(SPACE)
     written = [permission("write", each, prefix=True) for each in (at.queues, at.due, at.cancels)]
     with coord.connect(cluster.endpoints, user="root", password=ROOT_PASSWORD) as client:
         client.auth.add_role("narrow", (*roles.viewer(SPACE), *written))

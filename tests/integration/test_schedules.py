@@ -15,7 +15,7 @@ from coord.simulation.jobs.harness.schedule_world import due_of
 from coord.testing.local_cluster import started_cluster, stop, wait_for
 from coord.workers.blocking import ScheduleStore
 from coord.workers.jobs.job import Job, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.schedules.schedule import Every, Overlap, Schedule
 from coord.workers.schedules.times import parse_time
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.integration
 
 INTERVAL_MS = 100
 APP = "from coord.workers import App\n\napp = App()\n"
-PLACES = Places()
+PLACES = KeyLayout()
 
 
 @contextmanager

@@ -11,7 +11,7 @@ from coord import aio
 from coord.client.blocking import Client
 from coord.client.settings import Settings
 from coord.recipes import blocking
-from coord.recipes.monitor import Sighting, What
+from coord.recipes.monitor import ChangeKind, KeyChange
 from coord.recipes.registry import Instance
 from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
@@ -75,8 +75,8 @@ def test_a_board_is_followed_by_an_ordinary_loop(client: Client) -> None:
 
 
 def test_sightings_come_to_a_queue(client: Client) -> None:
-    seen: queue.Queue[Sighting] = queue.Queue()
+    seen: queue.Queue[KeyChange] = queue.Queue()
     with blocking.Monitor(client, "g/") as monitor:
         monitor.on(seen.put)
         client.put("g/a", "1")
-        assert seen.get(timeout=WAIT_S).what is What.CAME
+        assert seen.get(timeout=WAIT_S).what is ChangeKind.CAME

@@ -2,11 +2,11 @@
 
 from coord.protocol.requests import Compact
 from coord.recipes.membership import Group
-from coord.recipes.monitor import Monitor, Sighting, What
+from coord.recipes.monitor import ChangeKind, KeyChange, Monitor
 from coord.testing.local import LocalCluster, in_loop, settle
 
 
-def _told(sightings: list[Sighting]) -> list[tuple[str, What]]:
+def _told(sightings: list[KeyChange]) -> list[tuple[str, ChangeKind]]:
     return [(sighting.name, sighting.what) for sighting in sightings]
 
 
@@ -16,12 +16,16 @@ async def test_coming_changing_and_leaving_in_order_are_told_once_each() -> None
     group = Group(client, "g/")
     async with group.join("before"), Monitor(client, "g/") as monitor:
         assert monitor.present == ("before",)
-        seen: list[Sighting] = []
+        seen: list[KeyChange] = []
         monitor.on(seen.append)
         async with group.join("a", "1") as a:
             await a.update("2")
         await settle()
-        assert _told(seen) == [("a", What.CAME), ("a", What.CHANGED), ("a", What.LEFT)]
+        assert _told(seen) == [
+            ("a", ChangeKind.CAME),
+            ("a", ChangeKind.CHANGED),
+            ("a", ChangeKind.LEFT),
+        ]
         assert [sighting.value for sighting in seen] == [b"1", b"2", b"2"]
         assert monitor.present == ("before",)
 
@@ -31,27 +35,27 @@ async def test_one_whose_heart_beats_stop_has_vanished_within_its_time_to_live()
     cluster = LocalCluster()
     client = cluster.client()
     async with Group(client, "g/").join("a", ttl_ms=1000), Monitor(client, "g/") as monitor:
-        seen: list[Sighting] = []
-        monitor.on(seen.append, What.VANISHED)
+        seen: list[KeyChange] = []
+        monitor.on(seen.append, ChangeKind.VANISHED)
         cluster.sessions[0].stall()
         cluster.advance(999)
         await settle()
         assert seen == []
         cluster.advance(1)
         await settle()
-        assert _told(seen) == [("a", What.VANISHED)]
+        assert _told(seen) == [("a", ChangeKind.VANISHED)]
 
 
 @in_loop
 async def test_a_handler_hears_of_what_it_asked_for_only() -> None:
     client = LocalCluster().client()
     async with Monitor(client, "g/") as monitor:
-        left: list[Sighting] = []
-        monitor.on(left.append, What.LEFT, What.VANISHED)
+        left: list[KeyChange] = []
+        monitor.on(left.append, ChangeKind.LEFT, ChangeKind.VANISHED)
         await client.put("g/a", "1")
         await client.delete("g/a")
         await settle()
-        assert _told(left) == [("a", What.LEFT)]
+        assert _told(left) == [("a", ChangeKind.LEFT)]
 
 
 @in_loop
@@ -61,7 +65,7 @@ async def test_after_compaction_what_changed_in_between_is_told_by_its_outcome()
     for name in ("goes", "returns", "stays"):
         await client.put(f"g/{name}", "1")
     async with Monitor(client, "g/") as monitor:
-        seen: list[Sighting] = []
+        seen: list[KeyChange] = []
         monitor.on(seen.append)
         cluster.cut_watches()
         await client.delete("g/goes")
@@ -73,10 +77,10 @@ async def test_after_compaction_what_changed_in_between_is_told_by_its_outcome()
         cluster.fail_cut_watches()
         await settle()
         assert sorted(_told(seen), key=lambda told: told[0]) == [
-            ("goes", What.LEFT),
-            ("new", What.CAME),
-            ("returns", What.LEFT),
-            ("returns", What.CAME),
-            ("stays", What.CHANGED),
+            ("goes", ChangeKind.LEFT),
+            ("new", ChangeKind.CAME),
+            ("returns", ChangeKind.LEFT),
+            ("returns", ChangeKind.CAME),
+            ("stays", ChangeKind.CHANGED),
         ]
         assert monitor.present == ("new", "returns", "stays")

@@ -9,7 +9,7 @@ from coord.client.client import Client
 from coord.client.settings import Settings
 from coord.recipes.board import Notice, NoticeBoard
 from coord.recipes.config import Config
-from coord.recipes.monitor import Monitor, Sighting, What
+from coord.recipes.monitor import ChangeKind, KeyChange, Monitor
 from coord.recipes.registry import Instance, Registry
 from coord.simulation.cluster.harness.instant_node import InstantDialer, InstantNode
 
@@ -83,7 +83,7 @@ def test_a_board_tells_each_change_once_and_in_order() -> None:
 def test_an_instance_whose_lease_was_taken_registers_again_and_the_monitor_tells_both() -> None:
     async def script(client: Client, node: InstantNode) -> None:
         registry = Registry(client)
-        seen: list[Sighting] = []
+        seen: list[KeyChange] = []
         async with (
             Monitor(client, "services/s/") as monitor,
             registry.follow("s") as instances,
@@ -100,6 +100,6 @@ def test_an_instance_whose_lease_was_taken_registers_again_and_the_monitor_tells
             await presence.here()
             await asyncio.sleep(0)
             assert presence.appearances == 2
-            assert [sighting.what for sighting in seen][-2:] == [What.LEFT, What.CAME]
+            assert [sighting.what for sighting in seen][-2:] == [ChangeKind.LEFT, ChangeKind.CAME]
 
     _run(script)

@@ -12,7 +12,7 @@ import pytest
 from coord.errors import ErrorCode, Unavailable
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import DEADLINE_S, ended, shows, working
@@ -27,7 +27,7 @@ from coord.workers.worker_registry import (
     send_command,
 )
 
-PLACES = Places()
+PLACES = KeyLayout()
 ENTRY = WorkerEntry("w", "host", 1, "1.0", ("default",), 2)
 
 

@@ -22,7 +22,7 @@ from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.bad_arguments import BadArguments
 from coord.workers.jobs.encoded import ENCRYPTED
 from coord.workers.jobs.functions import KnownFunctions, decode_functions, last_functions_key
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.options import JobOptions
 from coord.workers.worker_registry import knowing_workers
 
@@ -143,7 +143,7 @@ class Catalog:
 
 
 async def read_catalog(
-    client: KeyStore, places: Places, app: Application | None = None, *, checks: bool = True
+    client: KeyStore, places: KeyLayout, app: Application | None = None, *, checks: bool = True
 ) -> Catalog:
     """Return the functions of living workers, and those that each application has last had."""
     try:

@@ -30,8 +30,8 @@ from coord.workers.app.timeouts import explain_timeout
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.sealing import unseal_async
 from coord.workers.errors import JobFailed, NotKept, UnknownJob
-from coord.workers.jobs.job import Ending, JobId
-from coord.workers.jobs.lookup import Found, find, find_surely
+from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.lookup import JobStatus, find, find_surely
 from coord.workers.jobs.published import (
     DEFAULT_STREAM,
     StreamItem,
@@ -67,7 +67,7 @@ class AsyncJobHandle(Generic[R]):
         self.id = job_id
         self.is_kept = is_kept  #: False if its ending is known not to be stored
 
-    async def status(self) -> Found:
+    async def status(self) -> JobStatus:
         """Return the current state of the job.
 
         Raises:
@@ -77,7 +77,7 @@ class AsyncJobHandle(Generic[R]):
 
     async def wait(
         self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
-    ) -> Ending:
+    ) -> JobOutcome:
         """Wait until the job has ended, for at most `timeout`, and return its ending.
 
         A job that waits for another one occupies its slot meanwhile, so always give it a time
@@ -225,7 +225,7 @@ class AsyncJobHandle(Generic[R]):
         return await self._store() if callable(self._store) else self._store
 
 
-def _only(batches: list[list[Told]]) -> Ending:
+def _only(batches: list[list[Told]]) -> JobOutcome:
     """Return the ending of the one job in some batches, or raise why there is none."""
     (((_, end),),) = batches
     if isinstance(end, Exception):
@@ -254,14 +254,14 @@ class JobHandle(Generic[R]):
         self.is_kept = handle.is_kept
         self.codecs = handle.codecs
 
-    def status(self) -> Found:
+    def status(self) -> JobStatus:
         """See AsyncJobHandle.status."""
-        found: Found = self._wait(self._handle.status())
+        found: JobStatus = self._wait(self._handle.status())
         return found
 
     def wait(
         self, timeout_s: float | timedelta | None = None, *, timeout: Duration | None = None
-    ) -> Ending:
+    ) -> JobOutcome:
         """See AsyncJobHandle.wait.
 
         Raises:
@@ -271,7 +271,7 @@ class JobHandle(Generic[R]):
         self._refuse_to_stop_loop("wait")
         if (body := body_here.get()) is not None:
             return _only(list(body.endings_recorded([self.id], timeout_s)))
-        ending: Ending = self._wait(self._handle.wait(timeout_s))
+        ending: JobOutcome = self._wait(self._handle.wait(timeout_s))
         return ending
 
     def result(
@@ -354,7 +354,7 @@ class JobHandle(Generic[R]):
 
 
 def result_of(
-    job_id: JobId, ending: Ending, returns: Any = Any, codecs: Codecs | None = None
+    job_id: JobId, ending: JobOutcome, returns: Any = Any, codecs: Codecs | None = None
 ) -> Any:
     """Return the result of a job that has ended.
 
@@ -385,7 +385,7 @@ def result_of(
         return plain
 
 
-def _error_of(job_id: JobId, ending: Ending, codecs: Codecs | None) -> CoordError | None:
+def _error_of(job_id: JobId, ending: JobOutcome, codecs: Codecs | None) -> CoordError | None:
     """Return why an ending has no result; None if it has one."""
     if ending.pages:
         return NotKept(
@@ -417,7 +417,7 @@ class JobResult(Generic[R]):
     """
 
     handle: JobHandle[R] | AsyncJobHandle[R]
-    ending: Ending | None
+    ending: JobOutcome | None
     error: CoordError | TimeoutError | None
 
     @property
@@ -479,11 +479,11 @@ def results_of(
 
 
 def _result(
-    handle: JobHandle[Any] | AsyncJobHandle[Any], end: Ending | CoordError | TimeoutError
+    handle: JobHandle[Any] | AsyncJobHandle[Any], end: JobOutcome | CoordError | TimeoutError
 ) -> JobResult[Any]:
     if isinstance(end, UnknownJob):
         end = missing(handle, end)
-    if not isinstance(end, Ending):
+    if not isinstance(end, JobOutcome):
         return JobResult(handle, None, end)
     return JobResult(handle, end, _error_of(handle.id, end, handle.codecs))
 

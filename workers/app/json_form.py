@@ -10,8 +10,8 @@ import attrs
 import msgspec
 
 from coord.workers.app.handle import JobResult
-from coord.workers.jobs.job import Ending
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.job import JobOutcome
+from coord.workers.jobs.lookup import JobStatus
 
 
 def as_json(value: Any) -> Any:
@@ -20,7 +20,7 @@ def as_json(value: Any) -> Any:
     Empty fields are included, and bytes are in base64. Values of other types stay as they are.
     """
     match value:
-        case Found() | Ending() | JobResult():
+        case JobStatus() | JobOutcome() | JobResult():
             return dict(value)
         case msgspec.Struct():
             kind = value.__struct_config__.tag

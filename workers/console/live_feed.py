@@ -17,7 +17,7 @@ from attrs import define, field
 from coord.diagnostics.members import leader_text
 from coord.errors import CoordError, ErrorCode, Misuse, Unavailable
 from coord.recipes.parts.interfaces import Following, next_batch
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 from coord.workers.overview.reader import read_members
 
@@ -28,7 +28,7 @@ QUIET_S = 2.0  # time without events after which a request is sent
 ANSWER_S = 2.0  # timeout of that request
 LISTENERS_MAX = 10_000
 LOG_IN = (ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
-TOPICS: dict[str, Callable[[Places], bytes]] = {
+TOPICS: dict[str, Callable[[KeyLayout], bytes]] = {
     "all": lambda places: places.space,
     "jobs": lambda places: places.queues,
     "schedules": lambda places: places.schedules,

@@ -9,7 +9,7 @@ import msgspec
 from coord.protocol.model import KeyValue
 from coord.workers.app.json_form import as_json
 from coord.workers.jobs.error_kinds import kind_of
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.states import State
 
 
@@ -43,7 +43,7 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
         """Whether it has only queues and states, so that the store can count the jobs."""
         return self == Match(self.queue, self.state)
 
-    def __call__(self, found: Found) -> bool:
+    def __call__(self, found: JobStatus) -> bool:
         """Whether a job matches; its queue and state are not checked."""
         worker = found.worker or (found.ending.worker if found.ending else "")
         return (
@@ -69,7 +69,7 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
         return _may_contain(self.text or self.tag or self.worker or self.name)
 
 
-def _has_error(found: Found, group_id: str) -> bool:
+def _has_error(found: JobStatus, group_id: str) -> bool:
     job = found.job
     return bool(job and job.history and f"{found.id.queue}:{kind_of(job).hash}" == group_id)
 
@@ -90,7 +90,7 @@ def _may_contain(text: str) -> Callable[[KeyValue], bool]:
     return test
 
 
-def _searched_text(found: Found) -> str:
+def _searched_text(found: JobStatus) -> str:
     known = found.job or found.ending
     causes = [attempt.cause for attempt in known.history] if known else []
     args = msgspec.json.encode(as_json(found.args)).decode() if found.args else ""

@@ -12,13 +12,13 @@ from coord.client import ops
 from coord.client.auth import Auth
 from coord.errors import ErrorCode, Refused
 from coord.workers.console.console import Console
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.schedules.keys import ScheduleKeys
 
 Allowed = dict[str, bool | list[str]]
 """For each action: whether it is allowed, or in which queues."""
 
-_QUEUE_ACTIONS: dict[str, Callable[[Places, str], Iterable[bytes]]] = {
+_QUEUE_ACTIONS: dict[str, Callable[[KeyLayout, str], Iterable[bytes]]] = {
     "jobs/cancel": lambda at, queue: (
         *_job_keys(at, queue),
         at.cancels,
@@ -32,7 +32,7 @@ _QUEUE_ACTIONS: dict[str, Callable[[Places, str], Iterable[bytes]]] = {
     "queues/pause": lambda at, queue: (at.queue(queue).shut, at.queue(queue).pauser),
     "queues/resume": lambda at, queue: (at.queue(queue).shut, at.queue(queue).pauser),
 }
-_ACTIONS: dict[str, Callable[[Places], Iterable[bytes]]] = {
+_ACTIONS: dict[str, Callable[[KeyLayout], Iterable[bytes]]] = {
     "limits": lambda at: (at.limits, at.queues),
     "schedules": lambda at: (at.schedules,),
     "schedules/run": lambda at: (ScheduleKeys(at).states, at.queues, at.uniques),
@@ -82,6 +82,6 @@ def _may_write(rights: Rights, prefixes: Iterable[bytes]) -> bool:
     return all(rights.may_write(*span_of(each, ops.prefix_end(each))) for each in prefixes)
 
 
-def _job_keys(at: Places, queue: str) -> tuple[bytes, ...]:
+def _job_keys(at: KeyLayout, queue: str) -> tuple[bytes, ...]:
     place = at.queue(queue)
     return place.ready, place.later, place.parked, place.done

@@ -45,7 +45,7 @@ from coord.workers.events.subscription import Subscription
 from coord.workers.facade.body_guard import GuardedStore
 from coord.workers.facade.connections import Connect, Connections
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import SPACE_DEFAULT, Places
+from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
 from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")
@@ -95,7 +95,7 @@ class AppBase(HidesPlumbing):
             access: `user`, `password`, `cacert` and so on, as for `coord.connect`. Workers use
                 their own options and environment instead.
         """
-        self.places = Places(key_bytes(space))
+        self.places = KeyLayout(key_bytes(space))
         self.timer = timer or WallTimer()
         self._hooks = checked_hooks(hooks)
         given = tuple(codecs)
@@ -130,7 +130,7 @@ class AppBase(HidesPlumbing):
                 nothing is changed.
         """
         named = self.endpoints if endpoints is None else endpoints_from(endpoints or None, {})
-        places = self.places if space is None else Places(key_bytes(space))
+        places = self.places if space is None else KeyLayout(key_bytes(space))
         merged: Access = {**self._access, **access}
         if (named, places, merged) != (self.endpoints, self.places, self._access):
             self._own_connections.move_to(places)

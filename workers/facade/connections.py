@@ -30,7 +30,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.context import body_here
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.signals import Seal
 from coord.workers.jobs.store import JobStore
 
@@ -50,7 +50,7 @@ class Connections:
     """The clients of one application in one process."""
 
     def __init__(
-        self, connect: Connect, places: Places, timer: Timer, seal: Seal | None = None
+        self, connect: Connect, places: KeyLayout, timer: Timer, seal: Seal | None = None
     ) -> None:
         self._seal = seal
         self._connect = connect
@@ -119,7 +119,7 @@ class Connections:
             portal.run(self.leave())
             portal.stop()
 
-    def move_to(self, places: Places) -> None:
+    def move_to(self, places: KeyLayout) -> None:
         """Close the client of the application's own thread, so that the next one is a new one.
 
         Raises:

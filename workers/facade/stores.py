@@ -15,7 +15,7 @@ from typing import (
 )
 
 from coord.client.event_loop import refuse_to_stop_loop
-from coord.recipes.face import Face, face, wrap
+from coord.recipes.face import BlockingProxy, face, wrap
 from coord.workers.app.context import refuse_in_body
 from coord.workers.app.hooks import Hooks
 from coord.workers.app.stages import with_codecs, with_hooks
@@ -81,7 +81,7 @@ class Stores(AppBase):
         plain = {name for name, each in self._runnables.items() if each.plain_result}
         return pipeline if self.codecs is None else with_codecs(pipeline, self.codecs, plain)
 
-    def _facing(self, kind: Callable[..., object], *more: object) -> Face:
+    def _facing(self, kind: Callable[..., object], *more: object) -> BlockingProxy:
         """Return a blocking store of the same space; each client has one of each kind."""
 
         async def made() -> object:
@@ -93,13 +93,13 @@ class Stores(AppBase):
 
         return self._face(self.wait(made()))
 
-    def _face(self, store: object) -> Face:
+    def _face(self, store: object) -> BlockingProxy:
         kind: type = type(store)
         return wrap(self._connections.portal, store, _guarded(kind))
 
 
 @functools.cache
-def _guarded(store: type) -> type[Face]:
+def _guarded(store: type) -> type[BlockingProxy]:
     """Return a blocking store that does not wait for the work of others on a running event loop."""
     plain, kind = face(store), store.__name__
 

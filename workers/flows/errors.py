@@ -42,6 +42,9 @@ class NotMendable(Refused):
     """The journal of a job cannot be changed as requested; the message says why."""
 
 
+JournalNotEditable = NotMendable  # the class keeps its name, which stored errors contain
+
+
 def misuse(detail: str) -> Misuse:
     """Return the error for a wrong call."""
     return Misuse(detail, ErrorCode.INVALID_OPTION)

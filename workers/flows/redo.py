@@ -13,7 +13,7 @@ from coord.workers.jobs import transitions
 from coord.workers.jobs.durable import REDO_BYTES_MAX, FlowKeys
 from coord.workers.jobs.enqueue import has_key
 from coord.workers.jobs.job import decode_job
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.transitions import Move
 
@@ -33,7 +33,7 @@ def rewind_state(keys: FlowKeys, records: Mapping[str, Record], gone: Sequence[s
     ]
 
 
-async def reopen(site: Site, found: Found) -> Move:
+async def reopen(site: Site, found: JobStatus) -> Move:
     """Return the step that puts a finished function back into its queue, with its unique key.
 
     Raises:

@@ -50,8 +50,8 @@ from coord.workers.jobs.durable import (
 )
 from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lookup import Found, find_surely, range_replies
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.lookup import JobStatus, find_surely, range_replies
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -80,7 +80,7 @@ class FlowView:
         codecs: those of its application, if they are known.
     """
 
-    found: Found
+    found: JobStatus
     records: dict[str, Record]
     acts: tuple[UserAction, ...]
     signals: dict[str, int]
@@ -145,7 +145,7 @@ class FlowStore:
     def __init__(
         self,
         client: JobClient,
-        places: Places | None = None,
+        places: KeyLayout | None = None,
         timer: Timer | None = None,
         codecs: Codecs | None = None,
     ) -> None:

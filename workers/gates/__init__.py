@@ -17,7 +17,7 @@ __all__, __getattr__ = lazy_names(
     {
         "coord.workers.errors": "UnknownGate",
         "coord.workers.gates.conditions": (
-            "AllOf AnyOf Drained JobThere PipelineDone QueueSize Signal Time Waited"
+            "AllOf AnyOf Drained JobExists JobThere PipelineDone QueueSize Signal Time Waited"
         ),
         "coord.workers.gates.gate": "Gate GateState",
         "coord.workers.gates.store": "GateStore",

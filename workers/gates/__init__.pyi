@@ -4,6 +4,7 @@ from coord.workers.errors import UnknownGate as UnknownGate
 from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
 from coord.workers.gates.conditions import Drained as Drained
+from coord.workers.gates.conditions import JobExists as JobExists
 from coord.workers.gates.conditions import JobThere as JobThere
 from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize

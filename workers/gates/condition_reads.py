@@ -17,7 +17,7 @@ from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
 from coord.workers.errors import UnknownPipeline
 from coord.workers.gates.conditions import (
     Drained,
-    JobThere,
+    JobExists,
     Leaf,
     LeafState,
     PipelineDone,
@@ -28,7 +28,7 @@ from coord.workers.gates.conditions import (
     time_text,
 )
 from coord.workers.jobs.job import PRIORITY_MAX, Job, JobId, decode_job
-from coord.workers.jobs.keys import Places, is_pipeline_id
+from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
 from coord.workers.jobs.lookup import held_keys, held_reads, range_replies
 
 _UNFINISHED = ("ready", "parked", "running", "delayed or awaiting a retry")
@@ -55,7 +55,7 @@ class Observation:
 
 async def observe(
     client: KeyStore,
-    places: Places,
+    places: KeyLayout,
     leaves: Iterable[StoreLeaf],
     now_unix_ms: int,
     beside: Sequence[Range] = (),
@@ -78,7 +78,9 @@ async def observe(
             return reader.observation(states), reply.replies[: len(beside)]
 
 
-async def check_pipelines_exist(client: KeyStore, places: Places, leaves: Iterable[Leaf]) -> None:
+async def check_pipelines_exist(
+    client: KeyStore, places: KeyLayout, leaves: Iterable[Leaf]
+) -> None:
     """Refuse leaves that wait for the id of a pipeline that does not exist.
 
     Raises:
@@ -95,12 +97,12 @@ async def check_pipelines_exist(client: KeyStore, places: Places, leaves: Iterab
 # --- the keys of each leaf ------------------------------------------------------------------------
 
 
-def queue_place(places: Places, queue: str, place: str) -> bytes:
+def queue_place(places: KeyLayout, queue: str, place: str) -> bytes:
     """Return the prefix of one place in a queue."""
     return places.queue(queue).prefix + place.encode() + b"/"
 
 
-def counted_prefixes(places: Places, leaf: QueueSize | Waited | Drained) -> tuple[bytes, ...]:
+def counted_prefixes(places: KeyLayout, leaf: QueueSize | Waited | Drained) -> tuple[bytes, ...]:
     """Return the prefixes of the jobs that count for a leaf."""
     at = places.queue(leaf.queue)
     match leaf:
@@ -114,7 +116,7 @@ def counted_prefixes(places: Places, leaf: QueueSize | Waited | Drained) -> tupl
             return at.ready, at.parked
 
 
-def job_keys(places: Places, job: JobId) -> list[bytes]:
+def job_keys(places: KeyLayout, job: JobId) -> list[bytes]:
     """Return the three keys where a job may wait, and the two where its ending may be."""
     at, item = places.queue(job.queue), job.item.encode()
     return [place + item for place in (at.ready, at.later, at.parked, at.done, at.dead)]
@@ -125,14 +127,14 @@ def run_prefix(name: str) -> bytes:
     return msgspec.json.encode({"name": name}).removesuffix(b"}") + b","
 
 
-def _reads(places: Places, leaf: StoreLeaf) -> list[Range]:
+def _reads(places: KeyLayout, leaf: StoreLeaf) -> list[Range]:
     match leaf:
         case QueueSize() | Drained():
             counted = counted_prefixes(places, leaf)
             return [ops.get(prefix, prefix=True, count_only=True) for prefix in counted]
         case Waited():
             return [_first_arrival(prefix) for prefix in counted_prefixes(places, leaf)]
-        case JobThere(job, ended):
+        case JobExists(job, ended):
             job_id = JobId.parse(job)
             there = [ops.get(key, count_only=True) for key in job_keys(places, job_id)]
             held = held_reads(places.queue(job_id.queue), job_id.item.encode())
@@ -170,7 +172,9 @@ class _Outcome(msgspec.Struct, frozen=True):
 class _Reader:
     """Turns the replies of one revision into the states of leaves."""
 
-    def __init__(self, client: KeyStore, places: Places, revision: int, now_unix_ms: int) -> None:
+    def __init__(
+        self, client: KeyStore, places: KeyLayout, revision: int, now_unix_ms: int
+    ) -> None:
         self._client = client
         self._places = places
         self._revision = revision
@@ -197,7 +201,7 @@ class _Reader:
                 return self._drained(leaf, _counts(replies))
             case Waited():
                 return await self._waited(leaf, [kv for kv in map(only, replies) if kv])
-            case JobThere():
+            case JobExists():
                 return LeafState(int(await self._is_there(leaf, replies)), 1)
             case PipelineDone():
                 return self._done(leaf, *map(only, replies))
@@ -229,7 +233,7 @@ class _Reader:
         self._wakes_unix_ms.append(since_unix_ms + leaf.for_ms)
         return waited_state(leaf, since_unix_ms, self._now_unix_ms)
 
-    async def _is_there(self, leaf: JobThere, replies: Sequence[TxnOpReply]) -> bool:
+    async def _is_there(self, leaf: JobExists, replies: Sequence[TxnOpReply]) -> bool:
         is_stored = any(_counts(replies[:3]))
         if is_stored or leaf.ended:
             return is_stored

@@ -19,14 +19,14 @@ from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.workers.gates.condition_reads import counted_prefixes, job_keys, run_prefix
 from coord.workers.gates.conditions import (
     Drained,
-    JobThere,
+    JobExists,
     PipelineDone,
     QueueSize,
     StoreLeaf,
     Waited,
 )
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import Places, is_pipeline_id
+from coord.workers.jobs.keys import KeyLayout, is_pipeline_id
 from coord.workers.jobs.lookup import range_replies
 
 
@@ -52,7 +52,7 @@ class Trigger:
         return is_wanted and self.key in (b"", event.kv.key)
 
 
-def triggers(places: Places, leaf: StoreLeaf, *, ceasing: bool = False) -> list[Trigger]:
+def triggers(places: KeyLayout, leaf: StoreLeaf, *, ceasing: bool = False) -> list[Trigger]:
     """Return the changes that may make a leaf hold; with `ceasing`, also those that may end it."""
     match leaf:
         case QueueSize():
@@ -62,7 +62,7 @@ def triggers(places: Places, leaf: StoreLeaf, *, ceasing: bool = False) -> list[
         case Waited():
             # While any job waits, the reader knows a time at which to read again.
             return [Trigger(counted_prefixes(places, leaf), 0 if ceasing else 1)]
-        case JobThere(job, ended):
+        case JobExists(job, ended):
             job_id = JobId.parse(job)
             # A job whose ending is not stored leaves no trace but the end of its claim.
             claims = [places.queue(job_id.queue).held] if ceasing and not ended else []

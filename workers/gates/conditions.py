@@ -104,11 +104,14 @@ class PipelineDone(
         within: Duration = ALIAS
 
 
-class JobThere(msgspec.Struct, frozen=True, tag="job", forbid_unknown_fields=True):
+class JobExists(msgspec.Struct, frozen=True, tag="job", forbid_unknown_fields=True):
     """A job is waiting or running; with `ended`, it has ended and its ending is stored."""
 
     job: str
     ended: bool = False
+
+
+JobThere = JobExists  # its former name
 
 
 class Signal(msgspec.Struct, frozen=True, tag="signal", forbid_unknown_fields=True):
@@ -151,7 +154,7 @@ class AllOf(Combination, frozen=True, tag="all", forbid_unknown_fields=True):
     of: tuple["Condition", ...]
 
 
-StoreLeaf: TypeAlias = QueueSize | Waited | Drained | JobThere | PipelineDone
+StoreLeaf: TypeAlias = QueueSize | Waited | Drained | JobExists | PipelineDone
 """A leaf that means the same for every gate and stage, and is read from the store."""
 Leaf: TypeAlias = Ended | Size | StoreLeaf | Signal | Time | RunTime
 Condition: TypeAlias = Leaf | AnyOf | AllOf
@@ -174,7 +177,7 @@ def condition_text(condition: Condition) -> str:
         case PipelineDone(pipeline, well, within_ms):
             within = f" within the last {duration_text(within_ms)}" if within_ms else ""
             return f"pipeline {pipeline} has ended{' well' if well else ''}{within}"
-        case JobThere(job, ended):
+        case JobExists(job, ended):
             return f"job {job} {'has ended' if ended else 'is there'}"
         case Signal(name):
             return f"signal {name} was given"
@@ -288,7 +291,7 @@ def _needs_job_in(leaf: Leaf) -> str:
             return ""
         case QueueSize() | Waited():
             return leaf.queue
-        case JobThere(job, ended=False):
+        case JobExists(job, ended=False):
             return JobId.parse(job).queue
         case _:
             return ""
@@ -310,7 +313,7 @@ def _check_leaf(what: str, leaf: Leaf) -> None:
             check_name("signal", name)
         case RunTime(at):
             parse_relative(f"{what}: time", at)
-        case JobThere(job=job):
+        case JobExists(job=job):
             JobId.parse(job)
         case Time(at_unix_ms) if not 1 <= at_unix_ms <= UNIX_MS_MAX:
             raise _wrong(what, f"time {at_unix_ms}; unix milliseconds, 1 to {UNIX_MS_MAX}")

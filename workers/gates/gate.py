@@ -28,7 +28,7 @@ from coord.workers.gates.conditions import (
     refuse_seconds,
 )
 from coord.workers.jobs.checks import check_types
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 
 ALLOWED = (*get_args(StoreLeaf), Signal, Time)
@@ -141,7 +141,7 @@ def check_gate(gate: Gate) -> None:
 class GateKeys:
     """The keys of all gates of a space."""
 
-    space: Places
+    space: KeyLayout
 
     @property
     def now(self) -> bytes:

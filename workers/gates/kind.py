@@ -20,7 +20,7 @@ from coord.workers.gates.gate import (
 )
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.features import Feature, Features
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import Move
 from coord.workers.reconcile.kind import Kind
 from coord.workers.reconcile.merge import Fields
@@ -32,7 +32,7 @@ class GateKind(Kind[Gate]):
     name = "gate"
 
     def __init__(
-        self, client: KeyStore, places: Places, timer: Timer, keep: bool | None = None
+        self, client: KeyStore, places: KeyLayout, timer: Timer, keep: bool | None = None
     ) -> None:
         self._client = client
         self._places = GateKeys(places)

@@ -20,7 +20,7 @@ from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.workers.gates.gate import Gate, GateKeys, GateState, decode
 from coord.workers.jobs.functions import RELEASED
 from coord.workers.jobs.job import PRIORITY_MAX, Job, decode_job, enqueued_revision
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.order import dead_heads, order_limit
 from coord.workers.jobs.transitions import IN_READY, Move, in_line_since, unchanged_since
@@ -92,7 +92,7 @@ class Access:
         return self.enqueued_before > 0 and all(each.covers(kv, job) for each in self.releases)
 
 
-async def read_access(client: KeyStore, places: Places, queue: str) -> Access:
+async def read_access(client: KeyStore, places: KeyLayout, queue: str) -> Access:
     """Return which jobs of a queue may start; it holds until a key under `shut` changes."""
     shut = places.queue(queue).shut
     reply = await client.get(shut, prefix=True)
@@ -103,7 +103,7 @@ async def read_access(client: KeyStore, places: Places, queue: str) -> Access:
     return Access(reply.revision, since, tuple(releases))
 
 
-async def read_release(client: KeyStore, places: Places, reason: bytes) -> Release:
+async def read_release(client: KeyStore, places: KeyLayout, reason: bytes) -> Release:
     """Return which jobs pass what closes a queue, named as under `shut`."""
     if not reason.startswith(_GATE):
         return Release()
@@ -118,7 +118,7 @@ async def read_release(client: KeyStore, places: Places, reason: bytes) -> Relea
 
 
 def held_back(
-    client: KeyStore, places: Places, gate: Gate, state: GateState, revision: int = 0
+    client: KeyStore, places: KeyLayout, gate: Gate, state: GateState, revision: int = 0
 ) -> _Pages:
     """Yield page by page the waiting jobs that need a batch gate to be open, and how many do not.
 
@@ -131,13 +131,13 @@ def held_back(
 
 
 async def is_held_back(
-    client: KeyStore, places: Places, gate: Gate, state: GateState, revision: int
+    client: KeyStore, places: KeyLayout, gate: Gate, state: GateState, revision: int
 ) -> bool:
     """Tell whether `held_back` has any job."""
     return await _has_any(held_back(client, places, gate, state, revision))
 
 
-async def has_members(client: KeyStore, places: Places, gate: Gate, state: GateState) -> bool:
+async def has_members(client: KeyStore, places: KeyLayout, gate: Gate, state: GateState) -> bool:
     """Tell whether a member of a batch has yet to be claimed, and is not behind a dead job."""
     at, release = places.queue(gate.queue), Release.of(gate, state)
 
@@ -152,7 +152,7 @@ async def has_members(client: KeyStore, places: Places, gate: Gate, state: GateS
 
 async def _unblocked(
     client: KeyStore,
-    places: Places,
+    places: KeyLayout,
     spans: Sequence[_Span],
     is_wanted: Callable[[KeyValue, Job], bool],
     revision: int,
@@ -178,7 +178,7 @@ async def _has_any(pages: _Pages) -> bool:
     return False
 
 
-def nothing_arrived(places: Places, queue: str, revision: int) -> list[Compare]:
+def nothing_arrived(places: KeyLayout, queue: str, revision: int) -> list[Compare]:
     """Return the conditions that no job has got in line in a queue after a revision."""
     at = places.queue(queue)
     return [unchanged_since(place, revision) for place in (at.ready, at.parked)]

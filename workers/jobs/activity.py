@@ -26,7 +26,7 @@ from coord.recipes.parts.expiry import ExpiryLeases, LeaseMaker
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 
 KEPT_MS = 30 * 86_400_000
 NAMES_MAX = 20
@@ -82,7 +82,7 @@ def is_person(by: str) -> bool:
 class ActivityLog:
     """The log of one space."""
 
-    def __init__(self, client: KeyStore, places: Places, timer: Timer) -> None:
+    def __init__(self, client: KeyStore, places: KeyLayout, timer: Timer) -> None:
         self._client, self._places, self._timer = client, places, timer
         self._leases = ExpiryLeases(cast("LeaseMaker", client), timer)
 

@@ -8,13 +8,13 @@ from coord.client import ops
 from coord.protocol.requests import SortOrder
 from coord.workers.jobs.enqueue import has_key
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import Found, find, range_replies
+from coord.workers.jobs.lookup import JobStatus, find, range_replies
 from coord.workers.jobs.site import Site
 
 HOLDERS_MAX = 16  # entries that are tried; those of deleted jobs stay until their lease ends
 
 
-async def find_by_key(site: Site, unique: str) -> Found | None:
+async def find_by_key(site: Site, unique: str) -> JobStatus | None:
     """Return the job that has a unique key, else the newest durable one that had it.
 
     Args:

@@ -5,8 +5,8 @@ from coord.errors import ErrorCode, Refused
 from coord.recipes.errors import Contended
 from coord.workers.jobs.durable import AT_ONCE, FlowKeys
 from coord.workers.jobs.index_fallback import send
-from coord.workers.jobs.job import Ending, JobId
-from coord.workers.jobs.lookup import Found, find_surely
+from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.lookup import JobStatus, find_surely
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.transitions import Move, ask_to_end, end_waiting
@@ -38,7 +38,7 @@ async def cancel(site: Site, job_id: JobId, reason: str, now: bool = False, by: 
     raise Contended
 
 
-async def undoing(site: Site, found: Found, reason: str, by: str = "") -> Move:
+async def undoing(site: Site, found: JobStatus, reason: str, by: str = "") -> Move:
     """Return the step that asks a started durable function to undo its work, and wakes it."""
     asking = FlowKeys(site.places, found.id).asking_to_undo(act(site, reason, by))
     if found.state is State.HELD:  # its key changes now and then, so only the claim is compared
@@ -47,7 +47,7 @@ async def undoing(site: Site, found: Found, reason: str, by: str = "") -> Move:
     return Move(move.compare, (*move.ops, asking))
 
 
-async def cancelled(site: Site, found: Found, reason: str) -> Move:
+async def cancelled(site: Site, found: JobStatus, reason: str) -> Move:
     """Return the step that ends a waiting job as cancelled.
 
     Raises:
@@ -57,7 +57,7 @@ async def cancelled(site: Site, found: Found, reason: str) -> Move:
         raise Refused(f"the value at {found.id} is not a job", ErrorCode.MALFORMED)
     job = found.job
     now = site.timer.now_unix_ms()
-    ending = Ending(
+    ending = JobOutcome(
         State.CANCELLED,
         job.name,
         attempt=job.tries + found.kv.claims,

@@ -11,7 +11,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.workers.jobs.error_kinds import without_entry
 from coord.workers.jobs.job import Job, JobId, encode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
@@ -71,7 +71,7 @@ def can_join(queue: str, waiting: Job, job: Job) -> bool:
 
 
 def join(
-    places: Places, job_id: JobId, kv: KeyValue, waiting: Job, job: Job, now_unix_ms: int
+    places: KeyLayout, job_id: JobId, kv: KeyValue, waiting: Job, job: Job, now_unix_ms: int
 ) -> Move:
     """Return the step that gives a waiting job the arguments and options of a later call.
 
@@ -120,11 +120,11 @@ def join(
     return Move(tuple(compare), tuple(steps))
 
 
-def release_key(places: Places, job_id: JobId, job: Job) -> Move:
+def release_key(places: KeyLayout, job_id: JobId, job: Job) -> Move:
     """Return the step after which calls no longer join a job, but enqueue the next one."""
     key = _key(places, job_id, job)
     return Move((ops.exists(key),), (ops.delete(key),))
 
 
-def _key(places: Places, job_id: JobId, job: Job) -> bytes:
+def _key(places: KeyLayout, job_id: JobId, job: Job) -> bytes:
     return places.unique(job.unique) + job_id.encode()

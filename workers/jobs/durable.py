@@ -18,14 +18,14 @@ from coord.workers.jobs.job import (
     FLOW,
     FLOW_FORMAT,
     JOURNAL_FORMAT,
-    Ending,
     Job,
     JobId,
+    JobOutcome,
     JournalLine,
     encode_job,
     own_args,
 )
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import FLOW_GROUPS, check_name
 from coord.workers.jobs.states import State
 
@@ -160,7 +160,7 @@ def check_signal_name(name: object) -> str:
 class FlowKeys:
     """The keys of one durable job; see `places`."""
 
-    places: Places
+    places: KeyLayout
     id: JobId
 
     @property
@@ -229,7 +229,7 @@ class FlowKeys:
         keys = (self.awaited, self.undo)
         return (*(ops.delete(each, prefix=True) for each in prefixes), *map(ops.delete, keys))
 
-    def ending(self, job: Job, ending: Ending, lease: int) -> list[TxnOp]:
+    def ending(self, job: Job, ending: JobOutcome, lease: int) -> list[TxnOp]:
         """Return the operations for its end; what is kept with the ending has the same lease."""
         is_dead, is_done = ending.state is State.DEAD, ending.state is State.DONE
         # A group can replay a job that has not succeeded, which then must find no journal.

@@ -28,8 +28,8 @@ from coord.workers.jobs.errors import DuplicateJob, NotReplayable
 from coord.workers.jobs.features import Feature
 from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId, rank
-from coord.workers.jobs.keys import Places, QueueKeys
-from coord.workers.jobs.lookup import Found, find, find_surely, range_replies
+from coord.workers.jobs.keys import KeyLayout, QueueKeys
+from coord.workers.jobs.lookup import JobStatus, find, find_surely, range_replies
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.order import check_order, order_limit
@@ -143,7 +143,7 @@ def _check(new: NewJob) -> None:
         check_debounce(new.when_taken, new.wait_max_ms, has_window=job.unique_until_unix_ms > 0)
 
 
-def placing(places: Places, new: NewJob, now_unix_ms: int) -> Move:
+def placing(places: KeyLayout, new: NewJob, now_unix_ms: int) -> Move:
     """Return the move of `enqueuing` for a job that was checked before."""
     job = new.job
     if job.unique and new.when_taken is WhenTaken.DEBOUNCE:
@@ -158,7 +158,7 @@ def placing(places: Places, new: NewJob, now_unix_ms: int) -> Move:
     return Move((*move.compare, *new.guards), (*move.ops, noting))
 
 
-def _from_origin(places: Places, new: NewJob, move: Move) -> Move:
+def _from_origin(places: KeyLayout, new: NewJob, move: Move) -> Move:
     """Return a move that takes a job from its origin under its id, and dates its key's entry."""
     if (origin := new.origin) is None:
         return move
@@ -242,7 +242,7 @@ async def _in_place_of(site: Site, new: NewJob, taken: KeyValue) -> JobId | None
     return await _replace(site, new, taken, found)
 
 
-async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: Found) -> JobId | None:
+async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: JobStatus) -> JobId | None:
     """Join the job that has the key if it is sure to run again; otherwise enqueue the next one."""
     assert found.job is not None
     # A job that was lost with its worker may have no attempt left.
@@ -269,7 +269,7 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: Found) -> J
     return found.id if is_covered else None
 
 
-async def _replace(site: Site, new: NewJob, taken: KeyValue, found: Found) -> JobId | None:
+async def _replace(site: Site, new: NewJob, taken: KeyValue, found: JobStatus) -> JobId | None:
     """Cancel the waiting job that has the key, and enqueue the new one."""
     leaving: tuple[TxnOp, ...] = ()
     if found.job and found.job.is_staged:  # its stage would count a cancelled job as a failure

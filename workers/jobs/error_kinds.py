@@ -13,7 +13,7 @@ import msgspec
 from coord.client import ops
 from coord.protocol.requests import DeleteRange, Put
 from coord.workers.jobs.job import Attempt, Job, JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
 
@@ -44,7 +44,7 @@ def kind_of(job: Job) -> ErrorKind:
     return ErrorKind(job.name, line[:start] + message)
 
 
-def error_entry(places: Places, job_id: JobId, job: Job, state: State) -> Put:
+def error_entry(places: KeyLayout, job_id: JobId, job: Job, state: State) -> Put:
     """Return the entry of a job that is DEAD, or waits for its next attempt (LATER)."""
     kind, unix_ms = kind_of(job), max(_last(job).ended_unix_ms, 0)
     prefix = places.errors_of(job_id.queue, kind.hash) + state.value.encode()
@@ -53,7 +53,7 @@ def error_entry(places: Places, job_id: JobId, job: Job, state: State) -> Put:
     )
 
 
-def without_entry(places: Places, job_id: JobId, job: Job, state: State) -> list[DeleteRange]:
+def without_entry(places: KeyLayout, job_id: JobId, job: Job, state: State) -> list[DeleteRange]:
     """Return the operations for a job that leaves the state DEAD or LATER."""
     has_entry = state is State.DEAD or is_retrying(job)
     return [ops.delete(error_entry(places, job_id, job, state).key)] if has_entry else []

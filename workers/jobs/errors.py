@@ -3,7 +3,7 @@
 from typing import Self
 
 from coord.errors import CoordError, NotDone, Refused
-from coord.workers.jobs.job import Ending, JobId
+from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.tracebacks import headline
 
 
@@ -37,7 +37,7 @@ class JobFailed(CoordError):
     The message is one line; the full cause, with the traceback, is added as a note.
     """
 
-    def __init__(self, job_id: JobId, ending: Ending) -> None:
+    def __init__(self, job_id: JobId, ending: JobOutcome) -> None:
         tried = f" at attempt {ending.attempt}" if ending.attempt else ""
         cause = ending.cause.strip("\n")
         line = headline(cause) or "no cause is known"

@@ -11,8 +11,8 @@ import msgspec
 
 from coord.client import ops
 from coord.protocol.requests import Txn
-from coord.workers.jobs.job import Ending, Job, JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import Job, JobId, JobOutcome
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.run_info import RunInfo, run_of
 from coord.workers.jobs.tracebacks import headline
 
@@ -69,7 +69,7 @@ class LifecycleEvent(msgspec.Struct, frozen=True):
         return f"{self.type} {self.name}{subject}{due}{cause}"
 
 
-def emit(places: Places, event: LifecycleEvent, run: RunInfo | None = None) -> Txn:
+def emit(places: KeyLayout, event: LifecycleEvent, run: RunInfo | None = None) -> Txn:
     """Return the operation that logs an event of `run`, if anybody subscribes to its type."""
     event = msgspec.structs.replace(event, cause=event.cause[:CAUSE_CHARS_MAX])
     if run is not None:
@@ -78,7 +78,7 @@ def emit(places: Places, event: LifecycleEvent, run: RunInfo | None = None) -> T
     return Txn((nobody,), (), (ops.put(places.events, msgspec.json.encode(event), sequence=True),))
 
 
-def emit_job_end(places: Places, job_id: JobId, job: Job, ending: Ending) -> Txn:
+def emit_job_end(places: KeyLayout, job_id: JobId, job: Job, ending: JobOutcome) -> Txn:
     """Return that operation for the ending of a job."""
     event = LifecycleEvent(
         EventType(f"job.{ending.state.value}"),

@@ -11,7 +11,7 @@ from coord.client import ops
 from coord.errors import Refused
 from coord.protocol.requests import Put, RangeReply
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 
 
 class Feature(Enum):
@@ -28,13 +28,13 @@ class Feature(Enum):
     PAGED_RESULTS = "paged-results"  #: a job of a pipeline returns a list larger than one value
 
 
-def announcing(places: Places, worker: str, lease: int) -> list[Put]:
+def announcing(places: KeyLayout, worker: str, lease: int) -> list[Put]:
     """Return the operations with which a worker announces all features."""
     name = worker.encode()
     return [ops.put(places.feature(each.value) + name, lease=lease) for each in Feature]
 
 
-async def all_know(client: KeyStore, places: Places, feature: Feature) -> bool:
+async def all_know(client: KeyStore, places: KeyLayout, feature: Feature) -> bool:
     """Tell whether every living worker knows a feature; True if there is no worker."""
     prefixes = (places.workers, places.feature(feature.value))
     counting = [ops.get(prefix, prefix=True, count_only=True) for prefix in prefixes]
@@ -47,7 +47,7 @@ async def all_know(client: KeyStore, places: Places, feature: Feature) -> bool:
 class Features:
     """The features that one client has found all workers to know."""
 
-    def __init__(self, client: KeyStore, places: Places) -> None:
+    def __init__(self, client: KeyStore, places: KeyLayout) -> None:
         self._client = client
         self._places = places
         self._known: set[Feature] = set()

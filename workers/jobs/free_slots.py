@@ -14,7 +14,7 @@ from coord.client import ops
 from coord.protocol.requests import Range, RangeReply, TxnOpReply
 from coord.workers.jobs.functions import KnownFunctions, decode_functions
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import Places, QueueKeys
+from coord.workers.jobs.keys import KeyLayout, QueueKeys
 from coord.workers.jobs.transitions import Slot, slot_of
 
 KNOWN_MAX = 16  # slots per queue
@@ -25,7 +25,7 @@ RELEASES_MAX = 100
 class FreeSlots:
     """The known slots of one client, by queue."""
 
-    def __init__(self, places: Places) -> None:
+    def __init__(self, places: KeyLayout) -> None:
         self._places = places
         self._known: dict[str, deque[Slot]] = {}
         self._functions: dict[str, KnownFunctions | None] = {"": None}

@@ -15,7 +15,7 @@ from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.encoded import MARK, codecs_text
 from coord.workers.jobs.job import FLOW, FLOW_FORMAT, Job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 
 VERSION = 1
 _HASH_CHARS = 16
@@ -135,7 +135,7 @@ def wanted_by(job: Job, refused: Collection[str] = (), why: str = "") -> Wanted:
     return Wanted(job.name, tuple(sorted(job.args)), tuple(sorted(refused)), why)
 
 
-def last_functions_key(places: Places, application: str = "") -> bytes:
+def last_functions_key(places: KeyLayout, application: str = "") -> bytes:
     """Return the key of the record that outlives an application's workers; the prefix for ""."""
     return places.space + b"application/" + application.encode()
 

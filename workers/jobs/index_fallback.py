@@ -12,14 +12,14 @@ from collections.abc import Sequence
 from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import Compare, DeleteRange, Put, Txn, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 
 log = logging.getLogger("coord.workers")
 
 
 async def send(
     client: KeyStore,
-    places: Places,
+    places: KeyLayout,
     compare: Sequence[Compare],
     steps: Sequence[TxnOp],
     otherwise: Sequence[TxnOp] = (),
@@ -37,7 +37,9 @@ async def send(
             steps = fewer
 
 
-async def _reduced(client: KeyStore, places: Places, steps: tuple[TxnOp, ...]) -> tuple[TxnOp, ...]:
+async def _reduced(
+    client: KeyStore, places: KeyLayout, steps: tuple[TxnOp, ...]
+) -> tuple[TxnOp, ...]:
     """Return the steps without events that nobody wants, or else the index, or else outcomes."""
     unlogged = _without(places.subscriptions, steps)
     if unlogged != steps and not await _has_subscriptions(client, places):
@@ -46,7 +48,7 @@ async def _reduced(client: KeyStore, places: Places, steps: tuple[TxnOp, ...]) -
     return unindexed if unindexed != steps else _without_outcomes(places, steps)
 
 
-def _without_outcomes(places: Places, steps: Sequence[TxnOp]) -> tuple[TxnOp, ...]:
+def _without_outcomes(places: KeyLayout, steps: Sequence[TxnOp]) -> tuple[TxnOp, ...]:
     def replaced(step: TxnOp) -> TxnOp:
         if not isinstance(step, Txn):
             return step
@@ -58,7 +60,7 @@ def _without_outcomes(places: Places, steps: Sequence[TxnOp]) -> tuple[TxnOp, ..
     return tuple(map(replaced, steps))
 
 
-async def _has_subscriptions(client: KeyStore, places: Places) -> bool:
+async def _has_subscriptions(client: KeyStore, places: KeyLayout) -> bool:
     try:
         return (await client.get(places.subscriptions, prefix=True, count_only=True)).count > 0
     except Refused as error:

@@ -288,7 +288,7 @@ class Job(msgspec.Struct, metaclass=AliasedMeta, frozen=True, omit_defaults=True
         yield from shown.items()
 
 
-class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
+class JobOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     """The ending of a job.
 
     Attributes:
@@ -353,13 +353,16 @@ class Ending(msgspec.Struct, frozen=True, omit_defaults=True):
         yield from shown.items()
 
 
+Ending = JobOutcome  # its former name
+
+
 _json = msgspec.json.Encoder()
 _msgpack = msgspec.msgpack.Encoder()
 _from_json = msgspec.json.Decoder(Job)
 _from_msgpack = msgspec.msgpack.Decoder(Job)
-_ending_from_json = msgspec.json.Decoder(Ending)
+_ending_from_json = msgspec.json.Decoder(JobOutcome)
 _STARTS = {
-    state: _json.encode(Ending(state, "")).partition(b",")[0]  # the state comes first
+    state: _json.encode(JobOutcome(state, "")).partition(b",")[0]  # the state comes first
     for state in (State.DONE, State.CANCELLED, State.EXPIRED)
 }
 
@@ -422,7 +425,7 @@ def plain_value(value: object) -> Any:
     return msgspec.json.decode(_json.encode(value))
 
 
-def plain_result(ending: Ending) -> Any:
+def plain_result(ending: JobOutcome) -> Any:
     """Return the result of a job in plain form, with bytes in base64; for pages, a note."""
     if ending.pages:
         return f"(a list of {sum(ending.pages)} items, stored with its pipeline)"
@@ -431,12 +434,12 @@ def plain_result(ending: Ending) -> Any:
     return msgspec.json.decode(ending.result)
 
 
-def encode_ending(ending: Ending) -> bytes:
+def encode_ending(ending: JobOutcome) -> bytes:
     """Return an ending as stored."""
     return _json.encode(ending)
 
 
-def encode_record(ending: Ending, job: Job) -> bytes:
+def encode_record(ending: JobOutcome, job: Job) -> bytes:
     """Return an ending as stored in place of its job, with what people look for in the job."""
     args = own_args(job.args)
     record = msgspec.structs.replace(
@@ -482,7 +485,7 @@ def ending_prefix(states: Set[State]) -> bytes:
     return b"" if others or state is State.DONE else _STARTS.get(state, b"")
 
 
-def decode_ending(value: bytes) -> Ending | None:
+def decode_ending(value: bytes) -> JobOutcome | None:
     """Return a decoded ending; None if the value is not one."""
     try:
         return _ending_from_json.decode(value)

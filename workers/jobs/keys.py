@@ -153,7 +153,7 @@ def _queue_places(prefix: bytes) -> QueueKeys:
 
 
 @frozen
-class Places:
+class KeyLayout:
     """The keys and prefixes of one space."""
 
     space: bytes = SPACE_DEFAULT
@@ -470,6 +470,9 @@ class Places:
     def gates(self) -> bytes:
         """The prefix of gates."""
         return self.space + b"gate/"
+
+
+Places = KeyLayout  # its former name
 
 
 def is_pipeline_id(text: str) -> bool:

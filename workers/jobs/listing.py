@@ -10,7 +10,7 @@ from coord.errors import ErrorCode, error_from
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.paging import read_page
 from coord.workers.jobs.job import JobId, ending_prefix, is_done
-from coord.workers.jobs.lookup import Found, ended, holder_of, status_from_key
+from coord.workers.jobs.lookup import JobStatus, ended, holder_of, status_from_key
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
@@ -24,13 +24,13 @@ _ENDINGS = frozenset({State.DONE, State.CANCELLED, State.EXPIRED})
 class Page:
     """Some jobs, and `after` for the next page; "" if this is the last."""
 
-    jobs: tuple[Found, ...]
+    jobs: tuple[JobStatus, ...]
     after: str
 
 
 async def list_jobs(site: Site, queue: str, state: State, limit: int, after: str) -> Page:
     """Return a page of a queue's jobs of one state; see `JobStore.list`."""
-    jobs: list[Found] = []
+    jobs: list[JobStatus] = []
     async for found, place in _scan(site, queue, {state}, after):
         if len(jobs) == limit:
             return Page(tuple(jobs), after)
@@ -39,22 +39,22 @@ async def list_jobs(site: Site, queue: str, state: State, limit: int, after: str
     return Page(tuple(jobs), "")
 
 
-async def every_job(site: Site, queue: str, state: State) -> AsyncIterator[Found]:
+async def every_job(site: Site, queue: str, state: State) -> AsyncIterator[JobStatus]:
     """Yield a queue's jobs of one state; each page is as of the time when it is read."""
     async for found, _ in _scan(site, queue, {state}, ""):
         yield found
 
 
 async def first_jobs(
-    site: Site, queue: str, states: Iterable[State], limit: int, wanted: Callable[[Found], bool]
-) -> list[Found]:
+    site: Site, queue: str, states: Iterable[State], limit: int, wanted: Callable[[JobStatus], bool]
+) -> list[JobStatus]:
     """Return the first matching jobs of a queue: all of one state, then those of the next.
 
     The states of ended jobs share one place, which is read only once for all of them.
     """
-    jobs: list[Found] = []
+    jobs: list[JobStatus] = []
     for _, group in groupby(states, key=lambda state: place_of(site, queue, state)):
-        found: dict[State, list[Found]] = {state: [] for state in group}
+        found: dict[State, list[JobStatus]] = {state: [] for state in group}
         first, looked_for = next(iter(found)), set(found)
         left = limit - len(jobs)
         if not left:
@@ -72,7 +72,7 @@ async def first_jobs(
 
 async def _scan(
     site: Site, queue: str, states: Set[State], after: str, page_jobs: int = PAGE_JOBS
-) -> AsyncIterator[tuple[Found, str]]:
+) -> AsyncIterator[tuple[JobStatus, str]]:
     """Yield the jobs of some states that share one place, each with its `after`.
 
     The caller may remove states from `states` during the iteration, except the last one.
@@ -120,7 +120,7 @@ def place_of(site: Site, queue: str, state: State) -> bytes:
     return places[state]
 
 
-def found_at(queue: str, states: Set[State], prefix: bytes, kv: KeyValue) -> Found | None:
+def found_at(queue: str, states: Set[State], prefix: bytes, kv: KeyValue) -> JobStatus | None:
     """Return the job in a key under `prefix`; None if it is in none of these states."""
     if states <= _ENDINGS:
         if State.DONE not in states and is_done(kv.value):

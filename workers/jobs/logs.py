@@ -9,7 +9,7 @@ import msgspec
 from coord.errors import CoordError
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import Following, next_batch
-from coord.workers.jobs.job import Ending, JobId
+from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.store import JobStore
 
 
@@ -83,7 +83,7 @@ async def follow_log(store: JobStore, job_id: JobId) -> AsyncGenerator[LogPiece,
             await asyncio.wait((ending,))
 
 
-async def _until(ending: asyncio.Task[Ending], watch: Following) -> AsyncIterator[LogPiece]:
+async def _until(ending: asyncio.Task[JobOutcome], watch: Following) -> AsyncIterator[LogPiece]:
     last: LogPiece | None = None
     while True:
         coming = asyncio.ensure_future(next_batch(watch))
@@ -106,7 +106,7 @@ async def _until(ending: asyncio.Task[Ending], watch: Following) -> AsyncIterato
                 yield piece
 
 
-def _is_complete(last: LogPiece | None, ending: asyncio.Task[Ending]) -> bool:
+def _is_complete(last: LogPiece | None, ending: asyncio.Task[JobOutcome]) -> bool:
     """Whether the whole output of an ended job was received."""
     error = ending.exception()
     if error is not None and not isinstance(error, CoordError):

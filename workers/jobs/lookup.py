@@ -15,14 +15,14 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import ClaimReply, Range, RangeReply, TxnOp, TxnOpReply, TxnReply
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, only
 from coord.workers.jobs.errors import UnknownJob
-from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job, own_args
+from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, own_args
 from coord.workers.jobs.keys import QueueKeys
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 
 
 @frozen
-class Found:
+class JobStatus:
     """One job at one revision.
 
     Attributes:
@@ -39,7 +39,7 @@ class Found:
     state: State
     kv: KeyValue
     job: Job | None = None
-    ending: Ending | None = None
+    ending: JobOutcome | None = None
     worker: str = ""
     cancel_reason: str | None = None
 
@@ -58,7 +58,7 @@ class Found:
 
     @property
     def args(self) -> dict[str, object] | None:
-        """The arguments by name, in plain form; None if they are not kept. See `Ending.args`."""
+        """The arguments by name, in plain form; None if not kept. See `JobOutcome.args`."""
         known = self.job or self.ending
         return own_args(known.args) if known and known.args is not None else None
 
@@ -91,36 +91,39 @@ class Found:
         yield "ending", dict(ending) if ending else None
 
 
-def status_from_key(job_id: JobId, state: State, kv: KeyValue, worker: str = "") -> Found:
+Found = JobStatus  # its former name
+
+
+def status_from_key(job_id: JobId, state: State, kv: KeyValue, worker: str = "") -> JobStatus:
     """Return a job that has not ended or is dead, from its key."""
-    return Found(job_id, state, kv, decode_job(kv.value), None, worker)
+    return JobStatus(job_id, state, kv, decode_job(kv.value), None, worker)
 
 
-def ended(job_id: JobId, kv: KeyValue) -> Found:
+def ended(job_id: JobId, kv: KeyValue) -> JobStatus:
     """Return a job of which only the ending is left."""
     ending = decode_ending(kv.value)
-    return Found(job_id, ending.state if ending else State.DONE, kv, None, ending)
+    return JobStatus(job_id, ending.state if ending else State.DONE, kv, None, ending)
 
 
-async def find(site: Site, job_id: JobId) -> Found | None:
+async def find(site: Site, job_id: JobId) -> JobStatus | None:
     """Return a job as it is now; None if it is unknown, or no longer known."""
     found, _ = await find_at(site, job_id)
     return found
 
 
-async def find_at(site: Site, job_id: JobId) -> tuple[Found | None, int]:
+async def find_at(site: Site, job_id: JobId) -> tuple[JobStatus | None, int]:
     """Return the result of `find`, and its revision."""
     (found,), revision = await _find(site, [job_id])
     return found, revision
 
 
-async def find_all(site: Site, job_ids: Sequence[JobId]) -> list[Found | None]:
+async def find_all(site: Site, job_ids: Sequence[JobId]) -> list[JobStatus | None]:
     """Return the results of `find` for several jobs of one queue, all at one revision."""
     found, _ = await _find(site, job_ids)
     return found
 
 
-async def _find(site: Site, job_ids: Sequence[JobId]) -> tuple[list[Found | None], int]:
+async def _find(site: Site, job_ids: Sequence[JobId]) -> tuple[list[JobStatus | None], int]:
     at, items = site.places.queue(job_ids[0].queue), [each.item.encode() for each in job_ids]
     reads: list[TxnOp] = [read for item in items for read in held_reads(at, item)]
     for job_id, item in zip(job_ids, items, strict=True):
@@ -141,7 +144,7 @@ async def _find(site: Site, job_ids: Sequence[JobId]) -> tuple[list[Found | None
     ], reply.revision
 
 
-def _found(job_id: JobId, at: QueueKeys, kvs: list[KeyValue | None]) -> Found | None:
+def _found(job_id: JobId, at: QueueKeys, kvs: list[KeyValue | None]) -> JobStatus | None:
     """Return a job from the keys read in all its possible places."""
     ready, later, parked, dead, done, cancel, held = kvs
     reason = cancel.value.decode(errors="replace") if cancel else None
@@ -160,7 +163,7 @@ def _found(job_id: JobId, at: QueueKeys, kvs: list[KeyValue | None]) -> Found | 
     return evolve(found, cancel_reason=reason)
 
 
-async def find_surely(site: Site, job_id: JobId) -> Found:
+async def find_surely(site: Site, job_id: JobId) -> JobStatus:
     """Return a job as it is now.
 
     Raises:

@@ -19,7 +19,7 @@ from coord.recipes.parts.interfaces import UntilCompacted
 from coord.recipes.parts.paging import read_page
 from coord.workers.jobs.job import PRIORITY_MAX, ending_prefix
 from coord.workers.jobs.listing import found_at, place_of
-from coord.workers.jobs.lookup import Found, range_replies
+from coord.workers.jobs.lookup import JobStatus, range_replies
 from coord.workers.jobs.search import PLACES
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
@@ -34,7 +34,7 @@ _NEWEST = "8" + "0" * (_DIGITS - 1)
 class SearchPage:
     """Some jobs, `after` for the next call ("" after the last), and the number left to look at."""
 
-    jobs: tuple[Found, ...]
+    jobs: tuple[JobStatus, ...]
     after: str
     left: int
 
@@ -80,7 +80,7 @@ async def search_newest(
     site: Site,
     queues: Iterable[str],
     states: Set[State],
-    wanted: Callable[[Found], bool],
+    wanted: Callable[[JobStatus], bool],
     limit: int,
     after: str = "",
     may_match: Callable[[KeyValue], bool] = lambda kv: True,
@@ -124,12 +124,12 @@ async def _merge(
     revision: int,
     ranges: list[_Range],
     left: int,
-    wanted: Callable[[Found], bool],
+    wanted: Callable[[JobStatus], bool],
     may_match: Callable[[KeyValue], bool],
     limit: int,
 ) -> SearchPage:
     """Look at the jobs of the ranges, `left` in all, from the newest on."""
-    jobs: list[Found] = []
+    jobs: list[JobStatus] = []
     scanned = 0
     while True:
         for each in ranges:

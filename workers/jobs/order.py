@@ -29,7 +29,7 @@ from coord.protocol.requests import (
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import ORDER_LIMITS
 
 WIDTH_MAX = 1_000_000
@@ -119,7 +119,7 @@ def order_limit_in(limits: Iterable[str]) -> str:
     return next((name for name in limits if name.startswith(ORDER_LIMITS)), "")
 
 
-def line_key(places: Places, limit: str, job_id: JobId) -> bytes:
+def line_key(places: KeyLayout, limit: str, job_id: JobId) -> bytes:
     """Return the key of a job's entry; without the rank of its priority, so they sort by age."""
     return places.line(limit) + job_id.item[1:].encode()
 
@@ -133,7 +133,7 @@ def job_in_line(kv: KeyValue) -> JobId:
     return JobId.parse((kv.value + kv.key.rpartition(b"/")[2]).decode(errors="replace"))
 
 
-def entering_new(places: Places, job: Job, stem: bytes) -> list[Put]:
+def entering_new(places: KeyLayout, job: Job, stem: bytes) -> list[Put]:
     """Return the operations that put the job enqueued in the same transaction in line.
 
     Args:
@@ -145,19 +145,19 @@ def entering_new(places: Places, job: Job, stem: bytes) -> list[Put]:
     return [ops.put(places.line(limit), stem, same_sequence=True)] if limit else []
 
 
-def entering(places: Places, job_id: JobId, job: Job) -> list[Put]:
+def entering(places: KeyLayout, job_id: JobId, job: Job) -> list[Put]:
     """Return the operations that put a replayed job in line, at its old position."""
     limit, stem = order_limit(job), f"{job_id.queue}:{job_id.item[0]}"
     return [ops.put(line_key(places, limit, job_id), stem)] if limit else []
 
 
-def leaving(places: Places, job_id: JobId, job: Job) -> list[DeleteRange]:
+def leaving(places: KeyLayout, job_id: JobId, job: Job) -> list[DeleteRange]:
     """Return the operations that take a job out of its line."""
     limit = order_limit(job)
     return [ops.delete(line_key(places, limit, job_id))] if limit else []
 
 
-def nobody_before(places: Places, job_id: JobId, job: Job) -> list[Compare]:
+def nobody_before(places: KeyLayout, job_id: JobId, job: Job) -> list[Compare]:
     """Return the conditions that no older job is in a job's line, unless that has a width."""
     if not (limit := order_limit(job)) or width_of(limit) > 1:
         return []
@@ -165,13 +165,15 @@ def nobody_before(places: Places, job_id: JobId, job: Job) -> list[Compare]:
     return [Compare(start, CompareTarget.CREATE, CompareResult.EQUAL, 0, own)]
 
 
-async def first_in_line(client: KeyStore, places: Places, limit: str) -> JobId | None:
+async def first_in_line(client: KeyStore, places: KeyLayout, limit: str) -> JobId | None:
     """Return the job that the others of an order key wait for; None if it has no jobs."""
     kv = only(await client.get(places.line(limit), prefix=True, limit=1))
     return job_in_line(kv) if kv else None
 
 
-async def dead_heads(client: KeyStore, places: Places, limits: Iterable[str]) -> dict[str, JobId]:
+async def dead_heads(
+    client: KeyStore, places: KeyLayout, limits: Iterable[str]
+) -> dict[str, JobId]:
     """Return those of some hundred order keys that a dead job blocks, each with that job."""
     names = sorted(limits)
     if not names:

@@ -18,7 +18,7 @@ from coord.recipes.parts.paging import read_page
 from coord.workers.jobs.checks import check_whole
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import JobFailed
-from coord.workers.jobs.job import Ending, JobId
+from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.lookup import find_surely
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.states import State
@@ -137,7 +137,7 @@ async def _follow(
         await asyncio.gather(ended, return_exceptions=True)
 
 
-async def _next_puts(watch: Following, ended: asyncio.Future[Ending]) -> list[KeyValue] | None:
+async def _next_puts(watch: Following, ended: asyncio.Future[JobOutcome]) -> list[KeyValue] | None:
     """Return the next keys of a watch; None if it has none and the job has ended."""
     batch = asyncio.ensure_future(next_batch(watch))
     try:

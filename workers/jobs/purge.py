@@ -16,7 +16,7 @@ from coord.workers.jobs.functions import wanted_by
 from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import every_job
-from coord.workers.jobs.lookup import Found, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_surely
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import Move, purge_dead, retract_left
@@ -30,7 +30,7 @@ async def purge(site: Site, queue: str, state: State) -> int:
     if state is State.HELD:
         detail = "cancel running jobs instead"
         raise Misuse(f"nothing is purged from {state.value!r}: {detail}", ErrorCode.INVALID_OPTION)
-    chunk: list[Found] = []
+    chunk: list[JobStatus] = []
     gone = 0
     kinds: set[str] = set()
     async for found in every_job(site, queue, state):
@@ -58,7 +58,7 @@ async def delete(site: Site, job_id: JobId, *, only_dead: bool = False) -> None:
         raise Refused("the job has changed in the meantime; try again")
 
 
-async def drop(site: Site, chunk: Sequence[Found]) -> int:
+async def drop(site: Site, chunk: Sequence[JobStatus]) -> int:
     """Remove at most 64 jobs as `purge` does; return how many were removed."""
     for _ in range(TRIES_MAX):
         try:
@@ -77,13 +77,13 @@ async def drop(site: Site, chunk: Sequence[Found]) -> int:
     raise Contended
 
 
-async def _drop_at_once(site: Site, chunk: Sequence[Found]) -> int:
+async def _drop_at_once(site: Site, chunk: Sequence[JobStatus]) -> int:
     steps: list[TxnOp] = [(await _dropping(site, found)).nested() for found in chunk]
     reply = await send(site.client, site.places, (), steps)
     return sum(isinstance(each, TxnReply) and each.succeeded for each in reply.replies)
 
 
-async def _dropping(site: Site, found: Found) -> Move:
+async def _dropping(site: Site, found: JobStatus) -> Move:
     if found.state in WAITING and found.job is not None:
         return await cancelled(site, found, REASON)
     if found.state is State.DEAD:

@@ -10,7 +10,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import RangeReply
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name, is_name
 
 PAGE_KEYS = 64  # one read passes many small queues, and wastes little on a large one
@@ -47,12 +47,12 @@ def best_match(entries: Iterable[str], queue: str) -> str | None:
     return best
 
 
-def prefix_of(places: Places, entry: str) -> bytes:
+def prefix_of(places: KeyLayout, entry: str) -> bytes:
     """Return the prefix of all keys of a queue, or of all queues that fit a pattern."""
     return places.queues + entry[:-1].encode() if is_pattern(entry) else places.queue(entry).prefix
 
 
-def queue_of_key(places: Places, key: bytes, parts: tuple[bytes, ...]) -> str | None:
+def queue_of_key(places: KeyLayout, key: bytes, parts: tuple[bytes, ...]) -> str | None:
     """Return the queue of a key, if the key is in one of these parts of it, such as b"ready/"."""
     name, _, rest = key.removeprefix(places.queues).partition(b"/")
     queue = name.decode(errors="replace")
@@ -61,7 +61,7 @@ def queue_of_key(places: Places, key: bytes, parts: tuple[bytes, ...]) -> str | 
 
 async def first_keys(
     client: KeyStore,
-    places: Places,
+    places: KeyLayout,
     low: bytes,
     high: bytes,
     parts: Sequence[bytes],
@@ -95,7 +95,7 @@ async def first_keys(
 
 
 async def queues_with_jobs(
-    client: KeyStore, places: Places, entries: Iterable[str], revision: int = 0
+    client: KeyStore, places: KeyLayout, entries: Iterable[str], revision: int = 0
 ) -> list[str]:
     """Return the queues of some names and patterns that have ready, held or parked jobs."""
     found: dict[str, None] = {}
@@ -106,7 +106,7 @@ async def queues_with_jobs(
     return list(found)
 
 
-def _next_start(places: Places, key: bytes, parts: Sequence[bytes], found: str | None) -> bytes:
+def _next_start(places: KeyLayout, key: bytes, parts: Sequence[bytes], found: str | None) -> bytes:
     """Return where to read on after a key: at the next part of its queue, or behind the queue."""
     name, slash, _ = key.removeprefix(places.queues).partition(b"/")
     if not slash:

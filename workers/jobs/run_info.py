@@ -14,8 +14,8 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.headers import RUN, SCHEDULE_RULE
-from coord.workers.jobs.job import Ending, Job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import Job, JobOutcome
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
 
@@ -89,7 +89,7 @@ class RunOutcome(msgspec.Struct, frozen=True, omit_defaults=True):
     error: str = ""
 
     @classmethod
-    def of_job(cls, ending: Ending) -> "RunOutcome":
+    def of_job(cls, ending: JobOutcome) -> "RunOutcome":
         """Return the outcome of a run whose job has this ending."""
         error = headline(ending.cause)[:ERROR_CHARS_MAX]
         return cls(_STATUSES.get(ending.state, "failed"), ending.ended_unix_ms, error)
@@ -159,7 +159,7 @@ def inherit_run(parent: Job, child: Job) -> Job:
 
 
 def record_outcome(
-    places: Places, run: RunInfo | None, started: str, outcome: RunOutcome | None
+    places: KeyLayout, run: RunInfo | None, started: str, outcome: RunOutcome | None
 ) -> list[TxnOp]:
     """Return the operations that store the outcome of a run, while its schedule remembers it.
 
@@ -177,7 +177,9 @@ def record_outcome(
     return [ops.txn([ops.exists(firing)], [step])]
 
 
-def record_job_outcome(places: Places, job_id: str, job: Job, ending: Ending | None) -> list[TxnOp]:
+def record_job_outcome(
+    places: KeyLayout, job_id: str, job: Job, ending: JobOutcome | None
+) -> list[TxnOp]:
     """Do the same for a job that ends or is retried, if a schedule has enqueued it."""
     if SCHEDULE_RULE not in job.headers:
         return []

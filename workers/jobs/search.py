@@ -12,7 +12,7 @@ from coord.protocol.requests import SortOrder
 from coord.recipes.parts.paging import read_page
 from coord.workers.jobs.job import ending_prefix
 from coord.workers.jobs.listing import Page, found_at, place_of
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
 
@@ -33,7 +33,7 @@ async def search(
     site: Site,
     queues: Iterable[str],
     states: Set[State],
-    wanted: Callable[[Found], bool],
+    wanted: Callable[[JobStatus], bool],
     limit: int,
     after: str = "",
 ) -> Page:
@@ -54,7 +54,7 @@ async def search(
         Misuse: `after` is not from a page, or the name of a queue is invalid.
     """
     begin = _parse_cursor(after)
-    jobs: list[Found] = []
+    jobs: list[JobStatus] = []
     scanned = 0
     for queue in queues:
         for number, place in enumerate(PLACES):
@@ -73,7 +73,7 @@ async def search(
 
 async def _scan_place(
     site: Site, queue: str, states: frozenset[State], after: str, value_prefix: bytes
-) -> AsyncIterator[tuple[Found, str]]:
+) -> AsyncIterator[tuple[JobStatus, str]]:
     """Yield the jobs of one place, each with the position to continue after it."""
     prefix = place_of(site, queue, next(iter(states)))
     first, end = prefix, ops.prefix_end(prefix)

@@ -36,7 +36,7 @@ from coord.workers.jobs.enqueue import enqueuing, has_key, limited
 from coord.workers.jobs.errors import SignalRefused, UnknownJob
 from coord.workers.jobs.features import Feature
 from coord.workers.jobs.job import DAY_MS, Job, JobId, decode_job, encode_job, rank
-from coord.workers.jobs.lookup import Found, find
+from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.new_job import NewJob, Origin, WhenTaken
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, State
@@ -216,7 +216,7 @@ async def _start(site: Site, new: NewJob) -> tuple[JobId, Move]:
     return job_id, enqueuing(site, limited(new) if only(reply.replies[0]) else new)
 
 
-async def _receptive(site: Site, found: Found) -> tuple[Compare, ...]:
+async def _receptive(site: Site, found: JobStatus) -> tuple[Compare, ...]:
     """Return the conditions that a job can still consume a signal.
 
     Raises:

@@ -7,7 +7,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.features import Features
 from coord.workers.jobs.free_slots import FreeSlots
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 
 TRIES_MAX = 100  # attempts that fail because of concurrent changes
 
@@ -17,7 +17,7 @@ class Site:
     """One space of one cluster, accessed through one client."""
 
     client: JobClient
-    places: Places
+    places: KeyLayout
     timer: Timer
     leases: ExpiryLeases
     slots: FreeSlots = field(init=False)

@@ -22,7 +22,7 @@ from coord.workers.jobs import order
 from coord.workers.jobs.debounce import can_stand_for
 from coord.workers.jobs.enqueue import placing
 from coord.workers.jobs.job import Job, JobId, encode_job, rank
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.new_job import NewJob, Origin, WhenTaken
 
 KEYS_BYTES = 400  # of the conditions and index entries for a unique key, halved
@@ -35,7 +35,7 @@ class Policy(msgspec.Struct, frozen=True):
     wait_max_ms: int = 0
 
 
-def spawning(places: Places, new: NewJob, now_unix_ms: int, *, is_contested: bool) -> TxnOp:
+def spawning(places: KeyLayout, new: NewJob, now_unix_ms: int, *, is_contested: bool) -> TxnOp:
     """Return the operation that spawns a job with a unique key.
 
     Args:
@@ -97,7 +97,7 @@ def _is_alike(first: NewJob, second: NewJob) -> bool:
     return first.when_taken is second.when_taken and not is_apart
 
 
-def read_entry(places: Places, kv: KeyValue) -> tuple[JobId, Policy]:
+def read_entry(places: KeyLayout, kv: KeyValue) -> tuple[JobId, Policy]:
     """Return the job and the policy of a pending spawn's entry.
 
     Raises:
@@ -110,13 +110,13 @@ def read_entry(places: Places, kv: KeyValue) -> tuple[JobId, Policy]:
         raise ValueError(str(error)) from None
 
 
-async def is_pending(client: KeyStore, places: Places, job_id: JobId, job: Job) -> bool:
+async def is_pending(client: KeyStore, places: KeyLayout, job_id: JobId, job: Job) -> bool:
     """Tell whether a job under ``later/`` is a pending spawn."""
     entry = places.spawns_of(job.unique) + job_id.encode()
     return bool(job.unique and (await client.get(entry)).kvs)
 
 
-def origin_of(places: Places, job_id: JobId, entry: KeyValue, job: Job) -> Origin:
+def origin_of(places: KeyLayout, job_id: JobId, entry: KeyValue, job: Job) -> Origin:
     """Return how to delete a pending spawn, unless it was enqueued, cancelled or woken."""
     key = places.queue(job_id.queue).later + job_id.item.encode()
     steps = [ops.delete(key), ops.delete(entry.key), *order.leaving(places, job_id, job)]

@@ -26,10 +26,10 @@ from coord.workers.jobs import (
     wakeup,
 )
 from coord.workers.jobs.activity import ActivityLog, recorded
-from coord.workers.jobs.job import PRIORITY_DEFAULT, Ending, Job, JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import PRIORITY_DEFAULT, Job, JobId, JobOutcome
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.listing import Page
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.site import Site
@@ -47,14 +47,14 @@ class JobStore:
     def __init__(
         self,
         client: JobClient,
-        places: Places | None = None,
+        places: KeyLayout | None = None,
         timer: Timer | None = None,
         *,
         seal: signals.Seal | None = None,
     ) -> None:
         self._seal = seal
         timer = timer or WallTimer()
-        self.site: Site = Site(client, places or Places(), timer, ExpiryLeases(client, timer))
+        self.site: Site = Site(client, places or KeyLayout(), timer, ExpiryLeases(client, timer))
         self._waits: Callable[[str], SharedWaits] = cache(partial(SharedWaits, self.site))
         self._newest: tuple[JobId | None, int] = None, 0
         self.activity: ActivityLog = ActivityLog(client, self.site.places, timer)
@@ -65,7 +65,7 @@ class JobStore:
         return self.site.client
 
     @property
-    def places(self) -> Places:
+    def places(self) -> KeyLayout:
         """The keys of the space."""
         return self.site.places
 
@@ -121,11 +121,11 @@ class JobStore:
         """
         return await enqueue.enqueue_many(self.site, news)
 
-    async def find(self, job_id: JobId | str) -> Found | None:
+    async def find(self, job_id: JobId | str) -> JobStatus | None:
         """Return a job as it is now; None if it is unknown, or no longer known."""
         return await lookup.find(self.site, _parsed(job_id))
 
-    async def wait(self, job_id: JobId | str) -> Ending:
+    async def wait(self, job_id: JobId | str) -> JobOutcome:
         """Wait until a job has ended, with a watch, and return its ending.
 
         Any number of waits is cheap, because many waits for jobs of one queue share a watch.
@@ -291,7 +291,7 @@ class JobStore:
         """
         return await listing.list_jobs(self.site, queue, state, limit, after)
 
-    def every(self, queue: str, state: State) -> AsyncIterator[Found]:
+    def every(self, queue: str, state: State) -> AsyncIterator[JobStatus]:
         """Iterate over a queue's jobs of one state; each page is as of the time when it is read."""
         return listing.every_job(self.site, queue, state)
 

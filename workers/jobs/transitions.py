@@ -30,16 +30,16 @@ from coord.workers.jobs.events import emit_job_end
 from coord.workers.jobs.functions import Wanted, wanted_by
 from coord.workers.jobs.job import (
     Attempt,
-    Ending,
     Job,
     JobId,
+    JobOutcome,
     encode_ending,
     encode_job,
     encode_record,
     enqueued_revision,
     rank,
 )
-from coord.workers.jobs.keys import Places, QueueKeys
+from coord.workers.jobs.keys import KeyLayout, QueueKeys
 from coord.workers.jobs.run_info import record_job_outcome
 from coord.workers.jobs.states import State
 
@@ -96,13 +96,13 @@ class Due:
     unique: str = ""
 
 
-def due_put(places: Places, unix_ms: int, job: JobId, kind: DueKind) -> Put:
+def due_put(places: KeyLayout, unix_ms: int, job: JobId, kind: DueKind) -> Put:
     """Return the operation that creates an entry for a job whose id is known."""
     return ops.put(_key(places, unix_ms, kind, str(job).encode()))
 
 
 def due_put_beside(
-    places: Places, unix_ms: int, stem: bytes, kind: DueKind, unique: str = ""
+    places: KeyLayout, unix_ms: int, stem: bytes, kind: DueKind, unique: str = ""
 ) -> Put:
     """Return the operation that creates an entry for the job enqueued in the same transaction.
 
@@ -116,12 +116,12 @@ def due_put_beside(
     return ops.put(_key(places, unix_ms, kind, stem), unique, same_sequence=True)
 
 
-def due_delete(places: Places, unix_ms: int, job: JobId, kind: DueKind) -> DeleteRange:
+def due_delete(places: KeyLayout, unix_ms: int, job: JobId, kind: DueKind) -> DeleteRange:
     """Return the operation that deletes an entry."""
     return ops.delete(_key(places, unix_ms, kind, str(job).encode()))
 
 
-def drop_due(places: Places, due: Due, *, stale: bool = False) -> Move:
+def drop_due(places: KeyLayout, due: Due, *, stale: bool = False) -> Move:
     """Return the step that deletes an entry whose job no longer needs it, as it runs or has ended.
 
     Args:
@@ -138,7 +138,7 @@ def drop_due(places: Places, due: Due, *, stale: bool = False) -> Move:
     return Move(tuple(compare), (ops.delete(due.key),))
 
 
-def forget_unique(places: Places, due: Due) -> Move:
+def forget_unique(places: KeyLayout, due: Due) -> Move:
     """Return the step that frees a unique key at the end of its period."""
     standing = places.unique(due.unique) + str(due.job).encode()
     return Move(
@@ -147,7 +147,7 @@ def forget_unique(places: Places, due: Due) -> Move:
     )
 
 
-def due_unix_ms(places: Places, key: bytes) -> int:
+def due_unix_ms(places: KeyLayout, key: bytes) -> int:
     """Return the time in the key of an entry.
 
     Raises:
@@ -156,7 +156,7 @@ def due_unix_ms(places: Places, key: bytes) -> int:
     return int(key[len(places.due) : len(places.due) + 16], 16)
 
 
-def read_due(places: Places, kv: KeyValue) -> Due:
+def read_due(places: KeyLayout, kv: KeyValue) -> Due:
     """Return a decoded entry.
 
     Raises:
@@ -170,14 +170,14 @@ def read_due(places: Places, kv: KeyValue) -> Due:
     return Due(kv.key, kv.mod_revision, int(digits, 16), DueKind(kind), job_id, kv.value.decode())
 
 
-def _key(places: Places, unix_ms: int, kind: DueKind, job: bytes) -> bytes:
+def _key(places: KeyLayout, unix_ms: int, kind: DueKind, job: bytes) -> bytes:
     return places.due_at(unix_ms) + kind.value.encode() + b"/" + job
 
 
 HANDED_BYTES_MAX = 64 * 1024  # the note contains the job again; larger jobs are claimed as usual
 
 
-def enqueue(places: Places, queue: str, priority: int, job: Job, now_unix_ms: int) -> Move:
+def enqueue(places: KeyLayout, queue: str, priority: int, job: Job, now_unix_ms: int) -> Move:
     """Return the transaction that enqueues a job.
 
     Its first operation is the sequenced put of the job, whose reply contains the key and thus the
@@ -317,7 +317,7 @@ def _nothing_before(at: QueueKeys) -> tuple[Compare, Compare]:
 
 
 def into_line(
-    places: Places, job_id: JobId, job: Job, *, queue_limited: bool, value: bytes | None = None
+    places: KeyLayout, job_id: JobId, job: Job, *, queue_limited: bool, value: bytes | None = None
 ) -> list[TxnOp]:
     """Return the operations that put a job into its queue: ready, or parked behind its limits.
 
@@ -367,7 +367,7 @@ def limits_of(job: Job, queue: str, *, queue_limited: bool) -> tuple[str, ...]:
     return (*own, queue_limit(queue)) if queue_limited else own
 
 
-def fall_due(places: Places, due: Due, kv: KeyValue, job: Job, *, queue_limited: bool) -> Move:
+def fall_due(places: KeyLayout, due: Due, kv: KeyValue, job: Job, *, queue_limited: bool) -> Move:
     """Return the step of a job that has fallen due.
 
     Args:
@@ -391,7 +391,7 @@ def fall_due(places: Places, due: Due, kv: KeyValue, job: Job, *, queue_limited:
     )
 
 
-def wake(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limited: bool) -> Move:
+def wake(places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job, *, queue_limited: bool) -> Move:
     """Return the step of a job that goes on before its time; see `fall_due` for the arguments."""
     woken = msgspec.structs.replace(job, due_unix_ms=0, signals=())
     return Move(
@@ -417,7 +417,9 @@ def nudge(held: KeyValue) -> Move:
     return Move((ops.created(held.key, "==", held.create_revision),), (touch,))
 
 
-def admit(places: Places, job_id: JobId, kv: KeyValue, job: Job, rules: Mapping[str, int]) -> Move:
+def admit(
+    places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job, rules: Mapping[str, int]
+) -> Move:
     """Return the step of a parked job that its limits admit.
 
     Args:
@@ -436,7 +438,7 @@ PENDING = b"pending"  # in the entry of an admitted job that has a token and has
 
 
 def admit_if(
-    places: Places,
+    places: KeyLayout,
     job_id: JobId,
     kv: KeyValue,
     job: Job,
@@ -466,7 +468,7 @@ def admit_if(
     return Move((is_unchanged, *unchanged, *order.nobody_before(places, job_id, job)), tuple(steps))
 
 
-def report_start(places: Places, job_id: JobId, held: KeyValue, job: Job) -> Move:
+def report_start(places: KeyLayout, job_id: JobId, held: KeyValue, job: Job) -> Move:
     """Return the step that tells the limits of a metered job, claimed as `held`, of its start."""
     return Move(
         (ops.created(held.key, "==", held.create_revision),),
@@ -475,18 +477,20 @@ def report_start(places: Places, job_id: JobId, held: KeyValue, job: Job) -> Mov
 
 
 @lru_cache(maxsize=1024)
-def _entry_prefixes(places: Places, limits: tuple[str, ...]) -> tuple[tuple[bytes, bytes], ...]:
+def _entry_prefixes(places: KeyLayout, limits: tuple[str, ...]) -> tuple[tuple[bytes, bytes], ...]:
     return tuple((places.waiting(limit), places.admitted(limit)) for limit in limits)
 
 
-def park(places: Places, job_id: JobId, kv: KeyValue, job: Job) -> Move:
+def park(places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job) -> Move:
     """Return the step that parks a ready job (`kv`) whose queue has come under a limit."""
     limits = limits_of(job, job_id.queue, queue_limited=True)
     move = revoke(places, job_id, kv, job, limits)
     return Move((*move.compare, ops.exists(places.queue(job_id.queue).limit)), move.ops)
 
 
-def revoke(places: Places, job_id: JobId, kv: KeyValue, job: Job, limits: tuple[str, ...]) -> Move:
+def revoke(
+    places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job, limits: tuple[str, ...]
+) -> Move:
     """Return the step that takes the admission of a ready job (`kv`) back; it waits for `limits`.
 
     The job itself now counts the attempts lost with workers, because the store counts them only
@@ -500,7 +504,7 @@ def revoke(places: Places, job_id: JobId, kv: KeyValue, job: Job, limits: tuple[
     )
 
 
-def _parking(places: Places, job_id: JobId, job: Job, limits: tuple[str, ...]) -> list[TxnOp]:
+def _parking(places: KeyLayout, job_id: JobId, job: Job, limits: tuple[str, ...]) -> list[TxnOp]:
     """Return the operations that free the slots of an admitted job, and let it wait for limits."""
     name, parked = job_id.encode(), places.queue(job_id.queue).parked + job_id.item.encode()
     return [
@@ -510,7 +514,9 @@ def _parking(places: Places, job_id: JobId, job: Job, limits: tuple[str, ...]) -
     ]
 
 
-def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limited: bool) -> Move:
+def replay(
+    places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job, *, queue_limited: bool
+) -> Move:
     """Return the step that puts a dead job back into the queue, with its attempts counted from 0.
 
     Args:
@@ -544,7 +550,7 @@ def replay(places: Places, job_id: JobId, kv: KeyValue, job: Job, *, queue_limit
     )
 
 
-def purge_dead(places: Places, job_id: JobId, kv: KeyValue, job: Job | None) -> Move:
+def purge_dead(places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job | None) -> Move:
     """Return the step that deletes a dead job (`kv`); `job` is None if it cannot be read."""
     done = places.queue(job_id.queue).done + job_id.item.encode()
     steps: list[TxnOp] = [ops.delete(kv.key), ops.delete(done)]
@@ -560,7 +566,7 @@ def purge_dead(places: Places, job_id: JobId, kv: KeyValue, job: Job | None) -> 
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))
 
 
-def still_unlimited(places: Places, queue: str, *, queue_limited: bool) -> tuple[Compare, ...]:
+def still_unlimited(places: KeyLayout, queue: str, *, queue_limited: bool) -> tuple[Compare, ...]:
     """Return the condition that a queue without a limit has not come under one."""
     return () if queue_limited else (ops.missing(places.queue(queue).limit),)
 
@@ -579,7 +585,7 @@ IN_READY = b"ready"  # marks the entry of a job that is ready, in a queue that i
 
 
 def end_held(
-    places: Places, job_id: JobId, job: Job, worker: str, ending: Ending, lease: int = 0
+    places: KeyLayout, job_id: JobId, job: Job, worker: str, ending: JobOutcome, lease: int = 0
 ) -> Move:
     """Return the step that ends a held job: done, dead, cancelled or expired.
 
@@ -607,7 +613,7 @@ def end_held(
 
 
 def end_steps(
-    places: Places, job_id: JobId, job: Job, ending: Ending, lease: int = 0
+    places: KeyLayout, job_id: JobId, job: Job, ending: JobOutcome, lease: int = 0
 ) -> list[TxnOp]:
     """Return the operations that end a job; the caller must delete it from its current place."""
     at, item, name = places.queue(job_id.queue), job_id.item.encode(), str(job_id).encode()
@@ -636,7 +642,9 @@ def end_steps(
     return steps + _end_in_group(places, name, job, ending, lease) if job.group else steps
 
 
-def _end_in_group(places: Places, name: bytes, job: Job, ending: Ending, lease: int) -> list[TxnOp]:
+def _end_in_group(
+    places: KeyLayout, name: bytes, job: Job, ending: JobOutcome, lease: int
+) -> list[TxnOp]:
     steps: list[TxnOp] = []
     if job.has_parent:
         # The parent deletes its group when it no longer needs the endings.
@@ -657,7 +665,13 @@ def _end_in_group(places: Places, name: bytes, job: Job, ending: Ending, lease: 
 
 
 def retry(
-    places: Places, job_id: JobId, job: Job, worker: str, token: int, attempt: Attempt, due_ms: int
+    places: KeyLayout,
+    job_id: JobId,
+    job: Job,
+    worker: str,
+    token: int,
+    attempt: Attempt,
+    due_ms: int,
 ) -> Move:
     """Return the step that records a failed attempt and lets the job wait until `due_ms` (Unix).
 
@@ -667,7 +681,7 @@ def retry(
 
 
 def snooze(
-    places: Places, job_id: JobId, job: Job, worker: str, token: int, attempt: int, due_ms: int
+    places: KeyLayout, job_id: JobId, job: Job, worker: str, token: int, attempt: int, due_ms: int
 ) -> Move:
     """Return the step that lets a job wait until `due_ms` (Unix).
 
@@ -678,7 +692,7 @@ def snooze(
 
 
 def put_back(
-    places: Places,
+    places: KeyLayout,
     job_id: JobId,
     job: Job,
     worker: str,
@@ -713,7 +727,9 @@ def _given_up(job: Job, attempt: int) -> Job:
     return marked
 
 
-def put_off(places: Places, job_id: JobId, job: Job, worker: str, token: int, due_ms: int) -> Move:
+def put_off(
+    places: KeyLayout, job_id: JobId, job: Job, worker: str, token: int, due_ms: int
+) -> Move:
     """Return the step that lets a held job wait until `due_ms` (Unix), with the value `job`."""
     at, item, name = places.queue(job_id.queue), job_id.item.encode(), str(job_id).encode()
     key = at.held_by(worker) + item
@@ -746,7 +762,7 @@ def put_off(places: Places, job_id: JobId, job: Job, worker: str, token: int, du
 # A job under limits does not count towards them while it waits for a worker. Once a worker has room
 # for it, it waits for its limits again, and then returns to the queue.
 def leave(
-    places: Places,
+    places: KeyLayout,
     job_id: JobId,
     job: Job,
     worker: str,
@@ -781,7 +797,7 @@ def leave(
     )
 
 
-def line_up(places: Places, job_id: JobId, entry: bytes, kv: KeyValue, job: Job) -> Move:
+def line_up(places: KeyLayout, job_id: JobId, entry: bytes, kv: KeyValue, job: Job) -> Move:
     """Return the step that lets a left job wait for its limits, once a worker has room for it.
 
     Args:
@@ -796,7 +812,7 @@ def line_up(places: Places, job_id: JobId, entry: bytes, kv: KeyValue, job: Job)
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), (ops.delete(entry), *steps))
 
 
-def announce_left(places: Places, left: Iterable[tuple[str, Wanted]]) -> list[TxnOp]:
+def announce_left(places: KeyLayout, left: Iterable[tuple[str, Wanted]]) -> list[TxnOp]:
     """Return the operations that announce the kinds of left jobs, unless they are announced."""
     wanted = {places.queue(queue).wanted + each.kind.encode(): each for queue, each in left}
     return [
@@ -805,7 +821,7 @@ def announce_left(places: Places, left: Iterable[tuple[str, Wanted]]) -> list[Tx
     ]
 
 
-def forget_left(places: Places, job_id: JobId, kv: KeyValue, job: Job) -> list[TxnOp]:
+def forget_left(places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job) -> list[TxnOp]:
     """Return the operations that delete the entry of a left job that ends while it waits (`kv`).
 
     With the last entry of a kind, its announcement is deleted. If an entry remains, as when the
@@ -835,7 +851,7 @@ def _none(start: bytes, end: bytes) -> Compare:
 
 
 def end_waiting(
-    places: Places, job_id: JobId, kv: KeyValue, job: Job, ending: Ending, lease: int = 0
+    places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job, ending: JobOutcome, lease: int = 0
 ) -> Move:
     """Return the step that ends a job that is ready, parked or waits for its time.
 
@@ -859,7 +875,7 @@ def end_waiting(
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))
 
 
-def ask_to_end(places: Places, job_id: JobId, held: KeyValue, reason: str) -> Move:
+def ask_to_end(places: KeyLayout, job_id: JobId, held: KeyValue, reason: str) -> Move:
     """Return the step that requests the cancellation of a running job with the key `held`.
 
     The request is stored. The job's worker sees it by watch; if that worker is lost, the next one

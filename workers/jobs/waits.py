@@ -19,8 +19,8 @@ from coord.protocol.model import EventKind
 from coord.protocol.requests import Range
 from coord.recipes.parts.interfaces import Following, UntilCompacted, next_batch, only
 from coord.workers.jobs.errors import NotKept, UnknownJob
-from coord.workers.jobs.job import Ending, JobId, decode_ending
-from coord.workers.jobs.lookup import Found, find_all, find_at, range_replies
+from coord.workers.jobs.job import JobId, JobOutcome, decode_ending
+from coord.workers.jobs.lookup import JobStatus, find_all, find_at, range_replies
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
 
@@ -49,11 +49,11 @@ async def time_limit(timeout_s: float | None, late: str) -> AsyncIterator[None]:
 SOON_S = 0.05  # most jobs that a program waits for end within this time
 READ_ENDINGS = TXN_OPS_MAX  # endings per read
 READ_JOBS = 128  # jobs without an ending per read; these are searched in all places
-Told = tuple[int, Ending | CoordError | TimeoutError]
+Told = tuple[int, JobOutcome | CoordError | TimeoutError]
 """The index of a job in the request, and its ending or the reason why that is unknown."""
 
 
-async def wait_for_new(site: Site, job_id: JobId) -> Ending:
+async def wait_for_new(site: Site, job_id: JobId) -> JobOutcome:
     """Like `wait`, for a job that was enqueued a moment ago."""
     since = int(job_id.item[1:17], 16)
     try:
@@ -69,7 +69,7 @@ async def wait_for_new(site: Site, job_id: JobId) -> Ending:
     return await wait(site, job_id)
 
 
-async def wait(site: Site, job_id: JobId) -> Ending:
+async def wait(site: Site, job_id: JobId) -> JobOutcome:
     """Wait until a job has ended and return its ending; see `JobStore.wait`."""
     while True:
         found, revision = await find_at(site, job_id)
@@ -82,7 +82,7 @@ async def wait(site: Site, job_id: JobId) -> Ending:
             return await _follow(site, job_id, revision)
 
 
-def ending_of(found: Found) -> Ending | None:
+def ending_of(found: JobStatus) -> JobOutcome | None:
     """Return the ending of a job; None if it has not ended yet.
 
     Raises:
@@ -98,7 +98,7 @@ def ending_of(found: Found) -> Ending | None:
     return None
 
 
-async def _follow(site: Site, job_id: JobId, revision: int) -> Ending:
+async def _follow(site: Site, job_id: JobId, revision: int) -> JobOutcome:
     """Return the first ending written after `revision`."""
     done = site.places.queue(job_id.queue).done + job_id.item.encode()
     async with site.client.watch(done, start_revision=revision + 1) as watch:
@@ -128,7 +128,7 @@ class SharedWaits:
         self._site = site
         self._queue = queue
         self._at = site.places.queue(queue)
-        self._expected: dict[bytes, asyncio.Future[Ending]] = {}
+        self._expected: dict[bytes, asyncio.Future[JobOutcome]] = {}
         self._waiters: Counter[bytes] = Counter()
         self._unseen: deque[bytes] = deque()
         """Items to read; nobody may be waiting for some of them any more."""
@@ -145,13 +145,13 @@ class SharedWaits:
         finally:
             self._count -= 1
 
-    async def ending(self, job_id: JobId) -> Ending:
+    async def ending(self, job_id: JobId) -> JobOutcome:
         """Wait until a job has ended and return its ending; see `JobStore.wait`."""
         with self.expecting([job_id]) as (expected,):
             return await outlasting(expected)  # other tasks may wait for the same job
 
     @contextmanager
-    def expecting(self, job_ids: Sequence[JobId]) -> Iterator[list[asyncio.Future[Ending]]]:
+    def expecting(self, job_ids: Sequence[JobId]) -> Iterator[list[asyncio.Future[JobOutcome]]]:
         """Yield a future per job with its ending, or with the error that `JobStore.wait` raises.
 
         Do not cancel the futures, because other waits may share them.
@@ -172,7 +172,7 @@ class SharedWaits:
                 self._serving.cancel()
                 self._serving = None
 
-    def _expect(self, item: bytes) -> asyncio.Future[Ending]:
+    def _expect(self, item: bytes) -> asyncio.Future[JobOutcome]:
         if item not in self._expected:
             self._expected[item] = asyncio.get_running_loop().create_future()
             self._unseen.append(item)
@@ -273,7 +273,7 @@ class SharedWaits:
         else:
             self._end(item, ending)
 
-    def _end(self, item: bytes, ending: Ending) -> None:
+    def _end(self, item: bytes, ending: JobOutcome) -> None:
         if expected := self._expected.pop(item, None):
             expected.set_result(ending)
 
@@ -306,7 +306,7 @@ async def collect(
     results: list[Told] = []
     wakeup = asyncio.Event()
 
-    def take(number: int, ended: asyncio.Future[Ending]) -> None:
+    def take(number: int, ended: asyncio.Future[JobOutcome]) -> None:
         if not ended.cancelled():
             error = ended.exception()
             assert error is None or isinstance(error, CoordError), error

@@ -7,7 +7,7 @@ from coord.workers.jobs import transitions
 from coord.workers.jobs.durable import FlowKeys, UserAction
 from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import Found, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_surely
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import Move
@@ -23,7 +23,7 @@ def act(site: Site, what: str, by: str) -> UserAction:
     return UserAction(what, author(site, by), site.timer.now_unix_ms())
 
 
-async def resuming(site: Site, found: Found) -> Move:
+async def resuming(site: Site, found: JobStatus) -> Move:
     """Return the step that puts a sleeping or dead job into its queue; any other stays as it is."""
     if found.job is None or found.state not in (State.LATER, State.DEAD):
         return Move((ops.modified(found.kv.key, "==", found.kv.mod_revision),), ())

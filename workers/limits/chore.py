@@ -31,7 +31,7 @@ from coord.recipes.parts.waiting import until_told
 from coord.workers.jobs.debounce import is_debounced, release_key
 from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.job import Job, JobId, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import Move, admit_if, into_line, park, queue_limit
 from coord.workers.limits.bucket import encode_bucket
 from coord.workers.limits.lanes import LaneKey
@@ -426,7 +426,7 @@ class _Round:
         return moves + [Move((self._fence,), (ops.delete(key(name)),)) for name in full]
 
 
-def _under_queue_limit(places: Places, job_id: JobId, kv: KeyValue, job: Job) -> Move:
+def _under_queue_limit(places: KeyLayout, job_id: JobId, kv: KeyValue, job: Job) -> Move:
     """Return the step that lets a parked job wait for the new limit of its queue, too."""
     steps = into_line(places, job_id, job, queue_limited=True)
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), tuple(steps))

@@ -10,7 +10,7 @@ from coord.client import ops
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.interfaces import user_of
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.transitions import Move
 from coord.workers.limits.rule import (
@@ -34,7 +34,7 @@ class LimitKind(Kind[Limit]):
 
     name: ClassVar[str] = "limit"
     client: KeyStore
-    places: Places
+    places: KeyLayout
 
     def definition(self, name: str, rule: Limit) -> Definition[Limit]:
         """Return the declaration of a rule; raise Misuse if it or its name is invalid."""

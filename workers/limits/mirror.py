@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from coord.client import ops
 from coord.protocol.model import Event, EventKind, KeyValue
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import PENDING
 from coord.workers.limits.backlog import Backlog
 from coord.workers.limits.bucket import decode_bucket
@@ -31,7 +31,7 @@ class LimitMirror:
         started: the limits with a job that is no longer pending; cleared by the reader.
     """
 
-    def __init__(self, client: JobClient, places: Places, revision: int) -> None:
+    def __init__(self, client: JobClient, places: KeyLayout, revision: int) -> None:
         """Prepare; `see` must get all events after `revision`, once `read_heads` has returned."""
         self.backlog = Backlog()
         self.lanes = self.backlog.lanes

@@ -15,7 +15,7 @@ from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import BUILT_IN_LIMITS
 from coord.workers.limits.bucket import Bucket, decode_bucket
 from coord.workers.limits.fifo import Line, order
@@ -80,7 +80,7 @@ class LimitView:
 
 
 async def read_limits(
-    client: JobClient, places: Places, windows: Mapping[str, int], now_unix_ms: int
+    client: JobClient, places: KeyLayout, windows: Mapping[str, int], now_unix_ms: int
 ) -> dict[str, LimitView]:
     """Return the current state of limits.
 
@@ -118,7 +118,7 @@ async def read_limits(
     return views
 
 
-async def limit_names(client: JobClient, places: Places) -> list[str]:
+async def limit_names(client: JobClient, places: KeyLayout) -> list[str]:
     """Return the names of all limits that have a rule or jobs, in order.
 
     Those of debounce and order keys are left out: there may be one for each job.
@@ -136,7 +136,7 @@ async def limit_names(client: JobClient, places: Places) -> list[str]:
         start = ops.prefix_end(prefix + built_in.encode() if built_in else places.limit(last))
 
 
-def name_of(places: Places, key: bytes) -> str:
+def name_of(places: KeyLayout, key: bytes) -> str:
     """Return the name of the limit a key belongs to."""
     return key[len(places.limits) :].partition(b"/")[0].decode(errors="replace")
 
@@ -164,7 +164,7 @@ def _rule(limit: str, answer: object) -> StoredRule:
 
 
 def _view(
-    places: Places,
+    places: KeyLayout,
     name: str,
     answers: tuple[StoredRule, RangeReply, RangeReply, RangeReply],
     kvs: list[KeyValue],
@@ -224,10 +224,10 @@ class LimitStore:
     """The limits of one space, accessed through one client."""
 
     def __init__(
-        self, client: JobClient, places: Places | None = None, timer: Timer | None = None
+        self, client: JobClient, places: KeyLayout | None = None, timer: Timer | None = None
     ) -> None:
         self._client = client
-        self._places = places or Places()
+        self._places = places or KeyLayout()
         self._timer = timer or WallTimer()
         self._kind = LimitKind(client, self._places)
         self.activity: ActivityLog = ActivityLog(client, self._places, self._timer)

@@ -20,7 +20,7 @@ from coord.monitoring.metrics import metrics_page, read_metrics
 from coord.monitoring.server import HttpServer, Page, version_page
 from coord.version import VERSION
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 from coord.workers.monitoring.job_counts import JobNumbers, count_jobs
 from coord.workers.monitoring.metrics import OF_ALL_JOBS, OF_WORKER
@@ -131,7 +131,7 @@ class _Numbers:
         self._kept: JobNumbers | None = None
         self._until_s = 0.0
 
-    def read(self, places: Places) -> JobNumbers | None:
+    def read(self, places: KeyLayout) -> JobNumbers | None:
         """Return the numbers of a space; None if the cluster does not answer."""
         with self._one_at_a_time:
             if time.monotonic() >= self._until_s:

@@ -12,7 +12,7 @@ from coord.diagnostics.cluster_facts import ClusterFacts, find_cluster_facts
 from coord.diagnostics.finding import Finding
 from coord.diagnostics.members import Member
 from coord.errors import CoordError
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.order import line_key, order_limit
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.states import State
@@ -45,9 +45,9 @@ class QueueFacts:
 
     view: QueueView
     served_by: tuple[str, ...] = ()
-    oldest: Found | None = None
-    dead: tuple[Found, ...] = ()
-    blocked: tuple[tuple[Found, int], ...] = ()
+    oldest: JobStatus | None = None
+    dead: tuple[JobStatus, ...] = ()
+    blocked: tuple[tuple[JobStatus, int], ...] = ()
 
     @property
     def causes(self) -> Counter[str]:
@@ -142,7 +142,7 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
     )
 
 
-def why_in_short(found: Found) -> str:
+def why_in_short(found: JobStatus) -> str:
     """Return the cause of a failed job in one line."""
     ending, job = found.ending, found.job
     cause = ending.cause if ending is not None else ""
@@ -199,8 +199,8 @@ async def _queue(store: JobStore, overview: Overview, view: QueueView) -> QueueF
     served_by = tuple(
         worker.name for worker in overview.workers if worker.runs(view.name) and not worker.ending
     )
-    oldest: Iterable[Found] = ()
-    dead: tuple[Found, ...] = ()
+    oldest: Iterable[JobStatus] = ()
+    dead: tuple[JobStatus, ...] = ()
     if view.counts[State.READY]:
         oldest = (await store.list(view.name, State.READY, 1)).jobs
     if view.counts[State.DEAD]:
@@ -209,7 +209,7 @@ async def _queue(store: JobStore, overview: Overview, view: QueueView) -> QueueF
     return QueueFacts(view, served_by, next(iter(oldest), None), dead, tuple(blocked))
 
 
-async def _blocked_by(store: JobStore, dead: Found) -> int:
+async def _blocked_by(store: JobStore, dead: JobStatus) -> int:
     """Return how many jobs wait behind a dead one in the line of its order key."""
     if dead.job is None or dead.job.skip_if_dead or not (limit := order_limit(dead.job)):
         return 0

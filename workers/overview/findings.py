@@ -8,7 +8,7 @@ from coord.diagnostics.cluster_findings import cluster_findings, off_text, versi
 from coord.diagnostics.finding import Finding, Severity, error, note, warning
 from coord.workers.app.context import WAITS_FOR
 from coord.workers.jobs.error_groups import ErrorGroup
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import Facts, QueueFacts, free_slots
 from coord.workers.overview.run_findings import run_findings
@@ -128,7 +128,7 @@ def _queue(facts: Facts, overview: Overview, queue: QueueFacts) -> Iterator[Find
     yield from _dead(about, queue, [each for each in overview.errors if each.queue == view.name])
 
 
-def _blocking(blocked: tuple[Found, int]) -> Finding:
+def _blocking(blocked: tuple[JobStatus, int]) -> Finding:
     dead, count = blocked
     text = f"is dead, and {_jobs(count)} waiting behind it for its order key: retry or delete it"
     return error(f"job {dead.id}", text)

@@ -18,7 +18,7 @@ import msgspec
 
 from coord.diagnostics.cluster_findings import own_statuses, tolerance_text
 from coord.version import VERSION
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.overview.facts import Facts, QueueFacts
 from coord.workers.overview.findings import Finding, is_healthy
 from coord.workers.overview.text import as_json, member_json
@@ -138,7 +138,7 @@ def _queue_json(queue: QueueFacts, *, with_values: bool) -> dict[str, Any]:
     return told
 
 
-def _job_json(found: Found, with_values: bool) -> dict[str, Any]:
+def _job_json(found: JobStatus, with_values: bool) -> dict[str, Any]:
     told: dict[str, Any] = {
         "id": str(found.id),
         "name": found.name,

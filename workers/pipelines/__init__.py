@@ -19,11 +19,12 @@ __all__, __getattr__ = lazy_names(
     {
         "coord.workers.app.stages": "listed template",
         "coord.workers.errors": (
-            "NothingToRetry PipelineEnded PipelineFailed PipelineRuns UnknownPipeline"
+            "NothingToRetry PipelineEnded PipelineFailed PipelineRuns PipelineStillRunning "
+            "UnknownPipeline"
         ),
         "coord.workers.gates.conditions": (
-            "AllOf AnyOf Drained Ended JobThere PipelineDone QueueSize RunTime Signal Size Time "
-            "Waited"
+            "AllOf AnyOf Drained Ended JobExists JobThere PipelineDone QueueSize RunTime Signal "
+            "Size Time Waited"
         ),
         "coord.workers.pipelines.job_explanation": "explain_job",
         "coord.workers.pipelines.progress": "GroupProgress PipelineProgress",

@@ -6,11 +6,13 @@ from coord.workers.errors import NothingToRetry as NothingToRetry
 from coord.workers.errors import PipelineEnded as PipelineEnded
 from coord.workers.errors import PipelineFailed as PipelineFailed
 from coord.workers.errors import PipelineRuns as PipelineRuns
+from coord.workers.errors import PipelineStillRunning as PipelineStillRunning
 from coord.workers.errors import UnknownPipeline as UnknownPipeline
 from coord.workers.gates.conditions import AllOf as AllOf
 from coord.workers.gates.conditions import AnyOf as AnyOf
 from coord.workers.gates.conditions import Drained as Drained
 from coord.workers.gates.conditions import Ended as Ended
+from coord.workers.gates.conditions import JobExists as JobExists
 from coord.workers.gates.conditions import JobThere as JobThere
 from coord.workers.gates.conditions import PipelineDone as PipelineDone
 from coord.workers.gates.conditions import QueueSize as QueueSize

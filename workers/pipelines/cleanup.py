@@ -19,7 +19,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.gates.condition_reads import run_prefix
 from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.transitions import Move, purge_dead
@@ -124,7 +124,7 @@ async def clear_stage(
     return False
 
 
-async def _purges(client: KeyStore, space: Places, jobs: list[JobId]) -> list[Move]:
+async def _purges(client: KeyStore, space: KeyLayout, jobs: list[JobId]) -> list[Move]:
     """Return steps that delete those jobs that are dead: a replay would join the stage again."""
     kvs = await read_keys(client, [space.queue(job.queue).dead + job.item.encode() for job in jobs])
     found = zip(jobs, kvs, strict=True)

@@ -10,7 +10,7 @@ from coord.workers.gates.released import read_release
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import Found, find
+from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.names import ORDER_LIMITS
 from coord.workers.jobs.order import first_in_line, line_key, order_limit, width_of
 from coord.workers.jobs.queues import view
@@ -87,7 +87,7 @@ async def explain_job(store: PipelineStore, job_id: JobId) -> JobExplanation:
     return JobExplanation(str(job_id), found.state.value, tuple(reasons), family[1], pipeline)
 
 
-async def _reasons(store: PipelineStore, found: Found) -> AsyncIterator[Reason]:
+async def _reasons(store: PipelineStore, found: JobStatus) -> AsyncIterator[Reason]:
     now_unix_ms = store.site.timer.now_unix_ms()
     if found.state in ENDED:
         cause = found.ending.cause if found.ending is not None else ""
@@ -119,7 +119,7 @@ async def _reasons(store: PipelineStore, found: Found) -> AsyncIterator[Reason]:
             yield Reason("worker", "it waits for room at a worker that can run it")
 
 
-async def _obstacles(store: PipelineStore, found: Found, *, is_left: bool) -> list[Reason]:
+async def _obstacles(store: PipelineStore, found: JobStatus, *, is_left: bool) -> list[Reason]:
     """Return what a job waits for in its order key, its limits and its queue."""
     site = store.site
     behind = await order_reason(site, found)
@@ -143,7 +143,7 @@ async def _obstacles(store: PipelineStore, found: Found, *, is_left: bool) -> li
     return reasons
 
 
-async def order_reason(site: Site, found: Found) -> Reason | None:
+async def order_reason(site: Site, found: JobStatus) -> Reason | None:
     """Return the older job of its order key that a job waits for; None if there is none."""
     if found.job is None or not (limit := order_limit(found.job)):
         return None
@@ -163,7 +163,7 @@ async def order_reason(site: Site, found: Found) -> Reason | None:
     return Reason("order", words, before, name=first_id)
 
 
-async def closed_by(site: Site, found: Found, shut: dict[str, str]) -> dict[str, str]:
+async def closed_by(site: Site, found: JobStatus, shut: dict[str, str]) -> dict[str, str]:
     """Return those of the reasons why its queue is closed (`shut`) that hold a job back."""
     if found.job is None:
         return shut
@@ -186,7 +186,7 @@ def _limit(standing: LimitStatus) -> Reason:
     return Reason("limit", words, limit.admitted, target, limit.name)
 
 
-async def _queue(store: PipelineStore, found: Found) -> AsyncIterator[Reason]:
+async def _queue(store: PipelineStore, found: JobStatus) -> AsyncIterator[Reason]:
     queue = await view(store.site, found.id.queue)
     shut = await closed_by(store.site, found, queue.shut)
     for why, said in sorted(shut.items()):

@@ -23,7 +23,7 @@ Its jobs are in the groups "pipeline.ID.STAGE", see `coord.workers.jobs.keys`.
 
 from attrs import frozen
 
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.keys import is_pipeline_id as is_pipeline_id
 from coord.workers.jobs.names import PIPELINE_GROUPS
 from coord.workers.jobs.run_info import RunInfo
@@ -36,7 +36,7 @@ KEYED_PAGES = b"k"
 class PipelinePlaces:
     """The keys of all pipelines of a space."""
 
-    space: Places
+    space: KeyLayout
 
     @property
     def specs(self) -> bytes:

@@ -16,8 +16,8 @@ from coord.errors import ErrorCode, Misuse, error_from
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.protocol.requests import Compare, Put, TxnOp
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.jobs.job import Ending, is_json
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import JobOutcome, is_json
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import enqueue, limits_of
@@ -118,7 +118,7 @@ class StagePages:
                 yield f"e{job}", partial(self._calls_for, each, job, ending)
 
     async def _calls_for(
-        self, each: ForEach, job: str, ending: Ending, first: int
+        self, each: ForEach, job: str, ending: JobOutcome, first: int
     ) -> AsyncIterator[JobTemplate]:
         """Yield the calls for one result, each made only when it is taken."""
         space, group = self.places.space, group_of(self.pipeline, each.stage)
@@ -214,7 +214,7 @@ class Batch:
         stage: the progress of the stage afterwards.
         steps: the operations that enqueue the jobs.
         compare: the conditions for them.
-        queues: the queues assumed to have no limit; see `Places.queue(Q).limit`.
+        queues: the queues assumed to have no limit; see `KeyLayout.queue(Q).limit`.
     """
 
     stage: StageRun
@@ -275,7 +275,7 @@ async def next_batch(
 class _Filling:
     """A transaction to which jobs are added."""
 
-    places: Places
+    places: KeyLayout
     group: str
     feeds: tuple[str, ...]
     now_unix_ms: int
@@ -326,6 +326,6 @@ class _Filling:
         return Batch(stage, tuple(self.steps), tuple(self.compare), tuple(self.queues))
 
 
-def limit_reads(places: Places, queues: tuple[str, ...]) -> list[TxnOp]:
+def limit_reads(places: KeyLayout, queues: tuple[str, ...]) -> list[TxnOp]:
     """Return the reads for a refused batch: which of its queues are under a limit."""
     return [ops.get(places.queue(queue).limit) for queue in queues]

@@ -18,8 +18,8 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Txn
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore, only
-from coord.workers.jobs.job import RESULT_BYTES_MAX, Ending, is_json
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import RESULT_BYTES_MAX, JobOutcome, is_json
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 
 PAGE_BYTES = 256 * KIB  # the steward reads one for each batch of jobs
@@ -53,7 +53,7 @@ def paginate(items: Sequence[object]) -> tuple[Page, ...]:
     return (*pages, (len(items) - first, encode(items[first:])))
 
 
-def pages_prefix(places: Places, group: str, job: str, token: int) -> bytes:
+def pages_prefix(places: KeyLayout, group: str, job: str, token: int) -> bytes:
     """Return the prefix of the pages that a job of a stage has written under one claim."""
     family = stage_of(group)
     assert family is not None, "only jobs of pipelines have pages"
@@ -77,7 +77,7 @@ def discarding(prefix: bytes, lease: int) -> Txn:
 
 
 async def items_of(
-    client: KeyStore, prefix: bytes, ending: Ending, first: int = 0
+    client: KeyStore, prefix: bytes, ending: JobOutcome, first: int = 0
 ) -> AsyncIterator[object]:
     """Yield the items of a paged result from position `first`; earlier pages are not read.
 

@@ -13,8 +13,8 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_page
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
-from coord.workers.jobs.job import Ending, JobId, decode_ending, decode_job, encode_ending
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import JobId, JobOutcome, decode_ending, decode_job, encode_ending
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
 from coord.workers.pipelines.keys import group_of
@@ -55,12 +55,12 @@ class Failure(msgspec.Struct, frozen=True):
 
 async def endings(
     client: KeyStore,
-    places: Places,
+    places: KeyLayout,
     pipeline: str,
     stage: str,
     after: str = "",
     state: State | None = None,
-) -> AsyncIterator[tuple[str, Ending]]:
+) -> AsyncIterator[tuple[str, JobOutcome]]:
     """Yield the id and ending of each ended job of a stage, by queue, priority and arrival.
 
     Args:
@@ -76,7 +76,7 @@ async def endings(
     start = prefix + after.encode() + (b"\0" if after else b"")
     limit, wanted = PAGE_ENDINGS, b""
     if state is not None:
-        limit, wanted = PAGE_FAILURES, encode_ending(Ending(state, "")).partition(b",")[0]
+        limit, wanted = PAGE_FAILURES, encode_ending(JobOutcome(state, "")).partition(b",")[0]
     while True:
         reply, limit = await read_page(client, start, end, limit, value_prefix=wanted)
         for kv in reply.kvs:
@@ -89,7 +89,7 @@ async def endings(
 
 
 async def results(
-    client: KeyStore, places: Places, pipeline: str, stage: str, codecs: Codecs | None = None
+    client: KeyStore, places: KeyLayout, pipeline: str, stage: str, codecs: Codecs | None = None
 ) -> AsyncIterator[object]:
     """Yield the result of each successful job of a stage, including None."""
     async for job, ending in endings(client, places, pipeline, stage):
@@ -101,7 +101,7 @@ async def results(
 
 
 async def failures(
-    client: KeyStore, places: Places, pipeline: str, stage: str, cause: str = ""
+    client: KeyStore, places: KeyLayout, pipeline: str, stage: str, cause: str = ""
 ) -> AsyncIterator[Failure]:
     """Yield the dead, expired and cancelled jobs of a stage, except those its pipeline stopped.
 
@@ -118,7 +118,7 @@ async def failures(
 
 
 async def failure_of(
-    client: KeyStore, places: Places, pipeline: str, stage: str, name: str, ending: Ending
+    client: KeyStore, places: KeyLayout, pipeline: str, stage: str, name: str, ending: JobOutcome
 ) -> Failure:
     """Return the failure of the job with the id `name`, including its arguments."""
     job_id = JobId.parse(name)
@@ -131,7 +131,7 @@ async def failure_of(
 
 
 async def whole_result(
-    client: KeyStore, places: Places, group: str, job: str, ending: Ending
+    client: KeyStore, places: KeyLayout, group: str, job: str, ending: JobOutcome
 ) -> object:
     """Return the result of a job of a stage, also if it is stored in pages."""
     if not ending.pages:
@@ -140,7 +140,7 @@ async def whole_result(
     return [item async for item in items_of(client, prefix, ending)]
 
 
-def result_of(ending: Ending) -> object:
+def result_of(ending: JobOutcome) -> object:
     """Return the result in an ending without pages, decoded from JSON or msgpack."""
     if ending.result_msgpack:
         return msgspec.msgpack.decode(ending.result_msgpack)

@@ -12,7 +12,7 @@ from coord.errors import ErrorCode, error_from
 from coord.protocol.requests import TxnOp
 from coord.workers.jobs.headers import SCHEDULE_RULE
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.run_info import inherit_run
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of, stage_of
@@ -57,7 +57,7 @@ def group_ends_in(group: str, stage: str) -> bool:
 
 
 def adding(
-    places: Places, queue: str, priority: int, job: Job, when_taken: WhenTaken = WhenTaken.REJECT
+    places: KeyLayout, queue: str, priority: int, job: Job, when_taken: WhenTaken = WhenTaken.REJECT
 ) -> TxnOp:
     """Return the operation that adds a job from `joined` to a later stage, to be enqueued by it.
 

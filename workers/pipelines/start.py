@@ -21,7 +21,7 @@ from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.gates.conditions import refuse_seconds, with_fixed_times
 from coord.workers.interfaces import user_of
 from coord.workers.jobs.features import Feature, Features
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.relative_time import resolve_relative
 from coord.workers.jobs.run_info import RunInfo, plain_params
@@ -68,7 +68,7 @@ async def start(
         return await _start_large(site, places, pipeline, run, session)
 
 
-async def check_gates(client: KeyStore, places: Places, pipeline: Pipeline) -> None:
+async def check_gates(client: KeyStore, places: KeyLayout, pipeline: Pipeline) -> None:
     """Refuse a valid pipeline whose gates or order keys would not work in this space.
 
     Raises:

@@ -20,8 +20,8 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.gates.condition_reads import Observation
 from coord.workers.jobs.cancellation import cancelled
 from coord.workers.jobs.events import EventType, LifecycleEvent, emit
-from coord.workers.jobs.job import Ending, JobId, decode_job, encode_ending
-from coord.workers.jobs.lookup import Found, find
+from coord.workers.jobs.job import JobId, JobOutcome, decode_job, encode_ending
+from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import ENDED, State
@@ -344,7 +344,7 @@ class StageJobs:
         if gone:
             raise JobsGone(f"{len(gone)} jobs are no longer stored, {gone[0]} among them")
 
-    async def _ending(self, name: str, found: Found | None, cause: str) -> Move:
+    async def _ending(self, name: str, found: JobStatus | None, cause: str) -> Move:
         if found is None or found.state in ENDED:
             return self._close(name)
         if found.state is State.HELD:
@@ -354,7 +354,7 @@ class StageJobs:
     def _close(self, name: str) -> Move:
         """Return the step for a job that is open in its group but was deleted from its queue."""
         places, group, key = self.site.places, group_of(self.pipeline, self.stage), name.encode()
-        ending = Ending(State.CANCELLED, "", cause="it was removed by hand")
+        ending = JobOutcome(State.CANCELLED, "", cause="it was removed by hand")
         at, item = places.queue(JobId.parse(name).queue), JobId.parse(name).item.encode()
         return Move(
             (

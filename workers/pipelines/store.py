@@ -28,7 +28,7 @@ from coord.workers.errors import (
 from coord.workers.gates.conditions import SignalRecord, encode_given
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.activity import ActivityLog, recorded
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.run_info import record_outcome
 from coord.workers.jobs.site import TRIES_MAX, Site
@@ -61,7 +61,7 @@ class PipelineStore:
     def __init__(
         self,
         client: JobClient,
-        places: Places | None = None,
+        places: KeyLayout | None = None,
         timer: Timer | None = None,
         before_start: Callable[[Pipeline], Pipeline] | None = None,
         codecs: Codecs | None = None,
@@ -70,7 +70,7 @@ class PipelineStore:
         self._codecs = codecs
         self._before_start = before_start
         timer = timer or WallTimer()
-        self.site: Site = Site(client, places or Places(), timer, ExpiryLeases(client, timer))
+        self.site: Site = Site(client, places or KeyLayout(), timer, ExpiryLeases(client, timer))
         self.places: PipelinePlaces = PipelinePlaces(self.site.places)
         self.activity: ActivityLog = ActivityLog(client, self.site.places, self.site.timer)
 

@@ -22,7 +22,7 @@ from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.activity import ActivityLog, is_person
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
@@ -79,7 +79,7 @@ class Reconciler:
     """Applies declarations in one space."""
 
     client: KeyStore
-    places: Places
+    places: KeyLayout
     activity: ActivityLog
 
     async def declare(self, definition: Definition[T]) -> None:

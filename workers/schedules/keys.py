@@ -16,7 +16,7 @@ when a schedule is removed.
 
 from attrs import frozen
 
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.keys import unique_of as unique_of
 
 FIRINGS_KEPT = 10  # at least; so many are shown with a schedule
@@ -26,7 +26,7 @@ FIRINGS_KEPT = 10  # at least; so many are shown with a schedule
 class ScheduleKeys:
     """The keys of all schedules of a space."""
 
-    space: Places
+    space: KeyLayout
 
     @property
     def specs(self) -> bytes:

@@ -14,7 +14,7 @@ from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.lookup import Found, find
+from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.run_info import RunOutcome, RunStatus, local_time
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
@@ -173,7 +173,7 @@ async def _pipeline(site: Site, pipeline: str) -> Run | None:
     return decode_run(kv.value) if (kv := live or ended) else None
 
 
-def _job_has_begun(found: Found) -> bool:
+def _job_has_begun(found: JobStatus) -> bool:
     was_started = found.job is not None and found.job.was_started
     return found.state is State.HELD or found.attempt > 0 or was_started
 

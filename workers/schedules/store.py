@@ -26,7 +26,7 @@ from coord.workers.app.catalog import Application, Catalog, read_catalog
 from coord.workers.errors import ScheduleChanged, UnknownSchedule
 from coord.workers.jobs.activity import ActivityLog, recorded
 from coord.workers.jobs.checks import check_whole
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.run_info import local_time
 from coord.workers.jobs.site import TRIES_MAX
@@ -79,14 +79,14 @@ class ScheduleStore:
     def __init__(
         self,
         client: KeyStore,
-        places: Places | None = None,
+        places: KeyLayout | None = None,
         timer: Timer | None = None,
         app: Application | None = None,
     ) -> None:
         """Prepare; `app` checks and encodes edited arguments, instead of what workers publish."""
         self._app = app
-        self._desk = EditContext(client, ScheduleKeys(places or Places()), timer or WallTimer())
-        self.activity: ActivityLog = ActivityLog(client, places or Places(), self._desk.timer)
+        self._desk = EditContext(client, ScheduleKeys(places or KeyLayout()), timer or WallTimer())
+        self.activity: ActivityLog = ActivityLog(client, places or KeyLayout(), self._desk.timer)
         self._reconciler = Reconciler(client, self.places.space, self.activity)
 
     @property

@@ -20,7 +20,7 @@ from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.index_fallback import send
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import Move
 
 MOVES_MAX = 32  # per transaction, whose cost grows faster than their number
@@ -51,7 +51,7 @@ class Tenure:
     """
 
     client: JobClient
-    places: Places
+    places: KeyLayout
     office: Office
     lost: asyncio.Event = field(factory=asyncio.Event)
 

@@ -19,8 +19,8 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
 from coord.workers.jobs.debounce import is_debounced
-from coord.workers.jobs.job import Ending, Job, JobId, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     Due,
@@ -105,7 +105,7 @@ class DueSteps:
             return drop_due(places, due, stale=True)
 
     async def _expire(self, due: Due, kv: KeyValue, job: Job) -> Move:
-        ending = Ending(
+        ending = JobOutcome(
             State.EXPIRED,
             job.name,
             attempt=job.tries,
@@ -217,7 +217,7 @@ def _drop(kv: KeyValue) -> Move:
     return Move((ops.modified(kv.key, "==", kv.mod_revision),), (ops.delete(kv.key),))
 
 
-def _when(places: Places, kv: KeyValue, now_unix_ms: int) -> int:
+def _when(places: KeyLayout, kv: KeyValue, now_unix_ms: int) -> int:
     """Return the time of an entry; an invalid entry counts as due now, so that it is deleted."""
     try:
         return due_unix_ms(places, kv.key)

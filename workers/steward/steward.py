@@ -21,7 +21,7 @@ from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import RECHECK_S, Timer
 from coord.recipes.parts.waiting import while_kept
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.steward.chore import Chore, Tenure
 
 PAUSE_MS_MIN = 100  # before a failed chore is run again
@@ -40,7 +40,7 @@ class Steward:
         self,
         client: JobClient,
         session: KeptLease,
-        places: Places,
+        places: KeyLayout,
         timer: Timer,
         chores: Sequence[Chore],
         name: str = "",

@@ -20,7 +20,7 @@ from coord.workers.child.concurrent import ConcurrentRunner
 from coord.workers.child_protocol import Configure, FromChild, Outcome, ToChild, pack
 from coord.workers.worker.child_pool import IN_CHILD, ChildPool, RunTimes
 from coord.workers.worker.child_process import ChildOwner, ChildProcess
-from coord.workers.worker.settings import CrewSettings
+from coord.workers.worker.settings import PoolSettings
 
 _LENGTH_BYTES = 4
 Place = Callable[[Execution], Awaitable[object]]
@@ -38,7 +38,7 @@ class InlineChildPool(ChildPool):
     """Runs all functions in this process: coroutines in this loop, others in `place` or threads."""
 
     def __init__(
-        self, settings: CrewSettings, timer: Timer, functions: Functions, place: Place | None
+        self, settings: PoolSettings, timer: Timer, functions: Functions, place: Place | None
     ) -> None:
         super().__init__(settings, timer, _NoPace())
         self._inline_functions = functions

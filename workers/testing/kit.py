@@ -20,14 +20,14 @@ from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contex
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from coord.aliases import Duration, milliseconds, to_seconds
-from coord.recipes.face import Face, wrap
+from coord.recipes.face import BlockingProxy, wrap
 from coord.recipes.parts.timer import Timer
 from coord.testing.local import LocalClient
 from coord.workers.app.hooks import enter_process
 from coord.workers.facade.app import App
 from coord.workers.gates.store import GateStore
-from coord.workers.jobs.keys import Places
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
@@ -59,10 +59,10 @@ class _Common:
         """The current time in the kit."""
         return self._world.timer.now_unix_ms()
 
-    def _schedules(self, client: LocalClient, places: Places, timer: Timer) -> ScheduleStore:
+    def _schedules(self, client: LocalClient, places: KeyLayout, timer: Timer) -> ScheduleStore:
         return ScheduleStore(client, places, timer, self._world.app)
 
-    def _pipelines(self, client: LocalClient, places: Places, timer: Timer) -> PipelineStore:
+    def _pipelines(self, client: LocalClient, places: KeyLayout, timer: Timer) -> PipelineStore:
         app = self._world.app
         return PipelineStore(client, places, timer, app.before_start, app.codecs)
 
@@ -174,7 +174,7 @@ class Kit(_Common):
         by_ms = _all_ms(by, days, hours, minutes, seconds, ms)
         self._driver.drive(self._world.advance(by_ms))
 
-    def jobs(self, queue: str | None = None, state: State | None = None) -> list[Found]:
+    def jobs(self, queue: str | None = None, state: State | None = None) -> list[JobStatus]:
         """Return all known jobs, or those of one queue or state."""
         return self._driver.drive(self._world.found(queue, state))
 
@@ -183,7 +183,7 @@ class Kit(_Common):
         return self._driver.drive(self._world.counts(queue))
 
     @property
-    def client(self) -> Face:
+    def client(self) -> BlockingProxy:
         """A blocking client of the store."""
         return wrap(self._portal, self._world.client)
 
@@ -210,7 +210,7 @@ class Kit(_Common):
         """A blocking GateStore."""
         return cast("blocking.GateStore", self._face(GateStore))
 
-    def _face(self, kind: Callable[[LocalClient, Places, Timer], object]) -> Face:
+    def _face(self, kind: Callable[[LocalClient, KeyLayout, Timer], object]) -> BlockingProxy:
         return wrap(self._portal, _made(kind, self._world))
 
     def _wait_for(self, work: Coroutine[Any, Any, R]) -> R:
@@ -279,7 +279,7 @@ class AsyncKit(_Common):
         """See `Kit.advance`."""
         await self._world.advance(_all_ms(by, days, hours, minutes, seconds, ms))
 
-    async def jobs(self, queue: str | None = None, state: State | None = None) -> list[Found]:
+    async def jobs(self, queue: str | None = None, state: State | None = None) -> list[JobStatus]:
         """See `Kit.jobs`."""
         return await self._world.found(queue, state)
 
@@ -323,7 +323,7 @@ def _entered(app: App, world: KitWorld, portal: KitPortal) -> Iterator[None]:
             portal.stop()
 
 
-def _made(kind: Callable[[LocalClient, Places, Timer], S], world: KitWorld) -> S:
+def _made(kind: Callable[[LocalClient, KeyLayout, Timer], S], world: KitWorld) -> S:
     return kind(world.client, world.app.places, world.timer)
 
 

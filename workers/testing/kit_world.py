@@ -16,7 +16,7 @@ from coord.testing.local import LocalClient, LocalCluster
 from coord.workers.codecs.sealing import seal
 from coord.workers.events.subscription import subscribe_ops
 from coord.workers.facade.app import App
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.schedules.times import parse_time
@@ -25,7 +25,7 @@ from coord.workers.testing.inline_children import InlineChildPool, Place
 from coord.workers.testing.kit_flows import FlowInspector
 from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.testing.kit_reach import CLOSED
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 
@@ -125,9 +125,9 @@ class KitWorld:
             waiting.cancel()
             await asyncio.wait((waiting,))
 
-    async def found(self, queue: str | None, state: State | None) -> list[Found]:
+    async def found(self, queue: str | None, state: State | None) -> list[JobStatus]:
         """Return jobs; see `Kit.jobs`."""
-        jobs: list[Found] = []
+        jobs: list[JobStatus] = []
         for name in await self.store.queues() if queue is None else [queue]:
             for each in State if state is None else (state,):
                 jobs += [found async for found in self.store.every(name, each)]
@@ -163,7 +163,7 @@ class KitWorld:
     async def _start(self) -> None:
         queues = {job.default_options.queue for job in map(self.app.job_type, self.app.names)}
         self._queues = tuple(sorted({"default", *queues, *await self.store.queues()}))
-        crew = CrewSettings(app="inline:app", slots=SLOTS)
+        crew = PoolSettings(app="inline:app", slots=SLOTS)
         settings = WorkerSettings(
             NAME, crew, self._queues, fair=True, ttl_ms=TTL_MS, places=self.app.places
         )

@@ -9,9 +9,9 @@ import msgspec
 
 from coord.recipes.progress import Board
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.job import Ending, Job
+from coord.workers.jobs.job import Job, JobOutcome
 from coord.workers.jobs.store import JobStore
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 
@@ -33,7 +33,7 @@ async def working(
 
     Exceptions of the worker are raised.
     """
-    crew_settings = CrewSettings(app, slots, **(crew or {}))
+    crew_settings = PoolSettings(app, slots, **(crew or {}))
     worker = Worker(client, WorkerSettings(name, crew_settings, **settings))
     task = asyncio.create_task(worker.run(), name=f"worker {name}")
     try:
@@ -43,7 +43,7 @@ async def working(
         await task
 
 
-async def ended(store: JobStore, job: Job, queue: str = "default") -> Ending:
+async def ended(store: JobStore, job: Job, queue: str = "default") -> JobOutcome:
     """Enqueue a job and wait for its ending."""
     job_id = await store.enqueue(queue, job)
     async with asyncio.timeout(DEADLINE_S):
@@ -60,7 +60,7 @@ async def shows(store: JobStore, message: str, times: int = 1) -> None:
             await board.change()
 
 
-def result(ending: Ending) -> object:
+def result(ending: JobOutcome) -> object:
     """Return the result of a job, in plain form."""
     if ending.result_msgpack:
         found: object = msgspec.msgpack.decode(ending.result_msgpack)

@@ -7,8 +7,8 @@ from typing import Any
 from coord.workers.gates.conditions import time_text
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.encoded import described, described_args
-from coord.workers.jobs.job import Attempt, Ending, Job, own_args, plain_result, plain_value
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.job import Attempt, Job, JobOutcome, own_args, plain_result, plain_value
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
 
@@ -20,7 +20,7 @@ def when(unix_ms: int) -> str:
     return time_text(unix_ms) if unix_ms else ""
 
 
-def result_line(ending: Ending) -> str:
+def result_line(ending: JobOutcome) -> str:
     """Return the outcome of a job in one line: its result or the cause of failure."""
     if ending.state is State.DONE:
         return described(json.dumps(plain_result(ending), ensure_ascii=False))
@@ -28,12 +28,12 @@ def result_line(ending: Ending) -> str:
     return f"{ending.state.value}: {line}" if line else ending.state.value
 
 
-def job_json(found: Found) -> dict[str, Any]:
+def job_json(found: JobStatus) -> dict[str, Any]:
     """Return all details of a job for JSON."""
     return dict(found)
 
 
-def job_row(found: Found) -> tuple[object, ...]:
+def job_row(found: JobStatus) -> tuple[object, ...]:
     """Return a job's row of a listing: id, state, name, attempt, created, further details."""
     created = when(found.created_unix_ms)
     state = found.state.label
@@ -43,7 +43,7 @@ def job_row(found: Found) -> tuple[object, ...]:
 JOB_COLUMNS = ("id", "state", "name", "attempt", "created", "")
 
 
-def job_lines(found: Found) -> Iterator[str]:
+def job_lines(found: JobStatus) -> Iterator[str]:
     """Yield the details of a job, line by line."""
     yield f"job       {found.id}"
     yield f"state     {found.state.label}"
@@ -70,7 +70,7 @@ def job_lines(found: Found) -> Iterator[str]:
         yield f"attempt {attempt.number} on {attempt.worker or '?'}: {cause}"
 
 
-def attempts_of(found: Found) -> tuple[Attempt, ...]:
+def attempts_of(found: JobStatus) -> tuple[Attempt, ...]:
     """Return the ended attempts with their logs, including the last one."""
     ending = found.ending
     if ending is None:
@@ -91,7 +91,7 @@ def attempts_of(found: Found) -> tuple[Attempt, ...]:
     return (*ending.history, last)
 
 
-def _call_lines(known: Job | Ending) -> Iterator[str]:
+def _call_lines(known: Job | JobOutcome) -> Iterator[str]:
     if known.args is not None:
         args = plain_value(described_args(own_args(known.args)))
         yield f"args      {json.dumps(args, ensure_ascii=False)}"
@@ -116,7 +116,7 @@ def _detail_lines(job: Job) -> Iterator[str]:
         yield f"expires   {when(job.expires_unix_ms)}"
 
 
-def _ending_lines(ending: Ending) -> Iterator[str]:
+def _ending_lines(ending: JobOutcome) -> Iterator[str]:
     if ending.started_unix_ms:
         yield f"started   {when(ending.started_unix_ms)}"
     yield f"ended     {when(ending.ended_unix_ms)}"
@@ -128,7 +128,7 @@ def _ending_lines(ending: Ending) -> Iterator[str]:
         yield f"cause     {described(ending.cause)}"
 
 
-def _remark(found: Found) -> str:
+def _remark(found: JobStatus) -> str:
     if found.ending is not None:
         return _short(result_line(found.ending))
     if found.state is State.HELD:

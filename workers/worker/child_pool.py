@@ -39,7 +39,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.worker.child_process import ChildProcess, last_output
 from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
 from coord.workers.worker.held_job import HeldJob
-from coord.workers.worker.settings import CrewSettings
+from coord.workers.worker.settings import PoolSettings
 
 AHEAD_IN_CHILD_US = 2_000  # of work that waits in a child behind its running job
 AHEAD_IN_CHILD_MAX = 32
@@ -127,7 +127,7 @@ class PoolOwner(Protocol):
 class ChildPool:
     """The child processes of one worker; `owner` is the current session."""
 
-    def __init__(self, settings: CrewSettings, timer: Timer, pace: RunTimes) -> None:
+    def __init__(self, settings: PoolSettings, timer: Timer, pace: RunTimes) -> None:
         self.owner: PoolOwner | None = None
         self.functions: dict[str, str] = {}
         """Where each job function runs, by name: in a child of its own, or beside others."""

@@ -28,7 +28,7 @@ from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.functions import Wanted
 from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import RESULT_BYTES_MAX
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     announce_left,
@@ -117,7 +117,7 @@ class Committer:
         self,
         client: JobClient,
         session: KeptLease,
-        places: Places,
+        places: KeyLayout,
         worker: str,
         timer: Timer,
         owner: CommitterOwner,

@@ -27,7 +27,7 @@ from coord.recipes.parts.idle import IdleLine
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
 from coord.workers.jobs.functions import KnownFunctions, Wanted
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import is_pattern
 from coord.workers.jobs.transitions import put_back
 from coord.workers.worker.held_job import Claim, claim_of
@@ -75,7 +75,7 @@ class QueueFetcher:
         self,
         client: KeyStore,
         session: KeptLease,
-        places: Places,
+        places: KeyLayout,
         queue: str,
         worker: str,
         room: Callable[[], int],

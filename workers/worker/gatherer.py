@@ -16,7 +16,7 @@ from coord.client.tasks import first_of
 from coord.errors import MaybeDone, Unavailable
 from coord.recipes.parts.timer import Timer
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.queues import PAUSE
 from coord.workers.limits.rule import Limit, queue_of
@@ -60,7 +60,7 @@ class Gatherer:
     def __init__(
         self,
         client: JobClient,
-        places: Places,
+        places: KeyLayout,
         worker: str,
         pool: ChildPool,
         timer: Timer,

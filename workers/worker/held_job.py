@@ -17,7 +17,7 @@ from coord.workers.child_protocol import Failed, Finished, Outcome, Snoozed, Spa
 from coord.workers.flows.recorder import Conduct
 from coord.workers.jobs.checks import UNIX_MS_MAX
 from coord.workers.jobs.functions import Wanted
-from coord.workers.jobs.job import Attempt, Ending, Job, JobId
+from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
 from coord.workers.jobs.job import wait_ms as wait_ms
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.run import StageRun
@@ -145,7 +145,7 @@ class HeldJob:
 class End:
     """The job has ended."""
 
-    ending: Ending
+    ending: JobOutcome
     attempt: Attempt | None = None
     spawned: tuple[Spawned, ...] = ()
     contested: frozenset[str] = frozenset()
@@ -295,7 +295,7 @@ def _dead(held: HeldJob, attempt: Attempt) -> End:
     return End(ending, attempt)
 
 
-def _done(held: HeldJob, outcome: Finished, worker: str, now_unix_ms: int) -> Ending:
+def _done(held: HeldJob, outcome: Finished, worker: str, now_unix_ms: int) -> JobOutcome:
     result, log = msgspec.Raw(outcome.result), outcome.log
     if held.cancel_reason is not None:
         reason = held.cancel_reason or "no reason was given"
@@ -315,9 +315,9 @@ def _ending(
     log: str = "",
     result: msgspec.Raw = _NOTHING,
     result_msgpack: bytes = b"",
-) -> Ending:
+) -> JobOutcome:
     job = held.job
-    return Ending(
+    return JobOutcome(
         state=state,
         name=job.name,
         token=held.token,

@@ -13,7 +13,7 @@ from coord.recipes.mirror import Mirror
 from coord.workers.child_protocol import LogChunk
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.logs import LogPiece, encode_piece
 from coord.workers.worker.held_job import HeldJob
 
@@ -55,7 +55,7 @@ class Requests:
 class CancelRequests(Requests):
     """Requests to cancel jobs, as written by any program, for the worker that holds the jobs."""
 
-    def __init__(self, client: JobClient, places: Places) -> None:
+    def __init__(self, client: JobClient, places: KeyLayout) -> None:
         super().__init__(client, places.cancels)
         self._places = places
 
@@ -83,7 +83,7 @@ class LogFeeds(Requests):
     """The followed logs of one worker."""
 
     def __init__(
-        self, client: JobClient, places: Places, worker: str, ask: Callable[[str, int], None]
+        self, client: JobClient, places: KeyLayout, worker: str, ask: Callable[[str, int], None]
     ) -> None:
         """Prepare; nothing is sent.
 

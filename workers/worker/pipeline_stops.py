@@ -14,7 +14,7 @@ from coord.client.tasks import first_of
 from coord.errors import MaybeDone, Unavailable
 from coord.protocol.model import EventKind
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
@@ -38,7 +38,7 @@ class PipelineStops(Requests):
     def __init__(
         self,
         client: JobClient,
-        places: Places,
+        places: KeyLayout,
         held: Collection[HeldJob],
         checked: Callable[[list[HeldJob]], None],
         cancel: Callable[[HeldJob, str], None],

@@ -16,7 +16,7 @@ from coord.recipes.parts.interfaces import KeptLease, KeyStore, next_batch
 from coord.recipes.parts.waiting import until_gone, while_kept
 from coord.workers.jobs.features import announcing
 from coord.workers.jobs.functions import KnownFunctions, encode_functions, last_functions_key
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.worker_registry import WorkerCommand, WorkerEntry, read_command, read_entry
 
 UPDATE_S = 1.0  # interval of checks whether the entry has changed
@@ -32,7 +32,7 @@ class Registration:
         self,
         client: KeyStore,
         session: KeptLease,
-        places: Places,
+        places: KeyLayout,
         look: Callable[[], WorkerEntry],
         obey: Callable[[WorkerCommand], None],
         known: Callable[[], KnownFunctions] = KnownFunctions,

@@ -12,7 +12,7 @@ from attrs import field, frozen
 from attrs.validators import and_, ge, le, matches_re
 
 from coord.aliases import ALIAS, Duration, aliased
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.queue_patterns import check_queue_or_pattern
 
@@ -69,7 +69,7 @@ SLOTS_MAX = 1024
 GRACE_S = 5.0  # service managers and container engines kill after 10 s
 CLEANUP_S = 2.0
 QUEUES_MAX = 64
-PLACES_OF_APP = Places()
+PLACES_OF_APP = KeyLayout()
 """A placeholder for the places of the application, which a child reports after importing it."""
 _TAG = re.compile(r"[^\s,]+")
 
@@ -77,15 +77,15 @@ _TAG = re.compile(r"[^\s,]+")
 if TYPE_CHECKING:
 
     @frozen(kw_only=True)
-    class _CrewSettingsAliases:
+    class _PoolSettingsAliases:
         cancel_grace: Duration = ALIAS
 else:
-    _CrewSettingsAliases = object
+    _PoolSettingsAliases = object
 
 
 @aliased
 @frozen
-class CrewSettings(_CrewSettingsAliases):
+class PoolSettings(_PoolSettingsAliases):
     """Settings of a worker's child processes.
 
     Attributes:
@@ -108,6 +108,9 @@ class CrewSettings(_CrewSettingsAliases):
     cancel_grace_ms: int = field(default=5_000, validator=ge(0))
     include: tuple[str, ...] = ()
     logs_json: bool = False
+
+
+CrewSettings = PoolSettings  # its former name
 
 
 def _names(instance: object, attribute: object, value: tuple[str, ...]) -> None:
@@ -161,13 +164,13 @@ class WorkerSettings(_WorkerSettingsAliases):
     """
 
     name: str = field(validator=_name)
-    crew: CrewSettings
+    crew: PoolSettings
     queues: tuple[str, ...] = field(default=("default",), validator=_names)
     fair: bool = False
     ttl_ms: int = field(default=10_000, validator=ge(100))
     grace_s: float = field(default=GRACE_S, validator=ge(0))
     tags: tuple[str, ...] = ()
-    places: Places = PLACES_OF_APP
+    places: KeyLayout = PLACES_OF_APP
     steward: bool = True
     hand_back_s: float = field(default=2.0, validator=and_(ge(0), le(60)))
     cleanup_s: float = field(default=CLEANUP_S, validator=ge(0))

@@ -12,7 +12,7 @@ from coord.protocol.requests import Compare, Put, RangeReply, Reply, Txn, TxnOp,
 from coord.workers.flows.messages import Sleep
 from coord.workers.jobs.durable import FlowKeys, signal_name
 from coord.workers.jobs.job import Job, decode_ending, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     Move,
@@ -51,7 +51,7 @@ _KEYS_BYTES = 2_000
 # Each is nested in a larger transaction. If its conditions fail, the others are still carried out,
 # and its reply tells whether an earlier attempt to send it had succeeded.
 def settlement_txn(
-    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
+    places: KeyLayout, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
 ) -> Txn:
     """Return the transaction that carries out a verdict.
 
@@ -71,7 +71,7 @@ def settlement_txn(
 
 
 def storable(
-    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
+    places: KeyLayout, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
 ) -> tuple[Verdict, Txn]:
     """Return the verdict that is stored, which logs and counters tell, and its transaction."""
     try:
@@ -121,7 +121,7 @@ def is_woken(reply: Reply, held: HeldJob) -> bool:
     return any(claim_of(kv) == claim_of(held.kv) for kv in kvs)
 
 
-def with_signals(places: Places, reply: Reply, held: HeldJob, verdict: Verdict) -> End | None:
+def with_signals(places: KeyLayout, reply: Reply, held: HeldJob, verdict: Verdict) -> End | None:
     """Return an ending with the signals for whose omission it has failed; None if it has not."""
     assert isinstance(reply, TxnReply)
     if not isinstance(verdict, End):
@@ -147,7 +147,7 @@ def size_bytes(settlement: Txn) -> int:
 
 
 def _fitting(
-    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
+    places: KeyLayout, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
 ) -> tuple[Verdict, Txn]:
     found = _transaction(places, worker, held, verdict, lease, now_unix_ms)
     if (
@@ -159,7 +159,7 @@ def _fitting(
     return verdict, found
 
 
-def split_oversized(places: Places, held: HeldJob, settlement: Txn) -> tuple[list[TxnOp], Txn]:
+def split_oversized(places: KeyLayout, held: HeldJob, settlement: Txn) -> tuple[list[TxnOp], Txn]:
     """Return what must be written ahead of a verdict, under the same conditions, and the rest.
 
     A group has a copy of each ending, and a request has no room for a large result twice. The copy
@@ -180,7 +180,7 @@ def split_oversized(places: Places, held: HeldJob, settlement: Txn) -> tuple[lis
 
 
 def _transaction(
-    places: Places, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
+    places: KeyLayout, worker: str, held: HeldJob, verdict: Verdict, lease: int, now_unix_ms: int
 ) -> Txn:
     at, item = places.queue(held.id.queue), held.id.item.encode()
     otherwise: tuple[TxnOp, ...] = ()
@@ -206,7 +206,7 @@ def _transaction(
     return Txn(move.compare, move.ops, otherwise)
 
 
-def _ending_durable(places: Places, held: HeldJob, verdict: End, plain: Txn) -> Txn:
+def _ending_durable(places: KeyLayout, held: HeldJob, verdict: End, plain: Txn) -> Txn:
     """Add the last records of a function to its ending, which fails if it omits a signal."""
     keys, names = FlowKeys(places, held.id), verdict.ending.unconsumed_signals
     steps = (*plain.success, *(held.flow.last_records if held.flow else ()))
@@ -217,7 +217,7 @@ def _ending_durable(places: Places, held: HeldJob, verdict: End, plain: Txn) -> 
 
 
 def _waiting(
-    places: Places,
+    places: KeyLayout,
     worker: str,
     held: HeldJob,
     verdict: RetryLater | SnoozeUntil | Leave,
@@ -236,7 +236,7 @@ def _waiting(
     return _snoozing(places, worker, held, verdict.due_unix_ms)
 
 
-def _snoozing(places: Places, worker: str, held: HeldJob, due_unix_ms: int) -> Move:
+def _snoozing(places: KeyLayout, worker: str, held: HeldJob, due_unix_ms: int) -> Move:
     """Return the step of a snooze; it fails if anything has come that would wake the job."""
     job, flow, version = held.job, held.flow, max(held.kv.version, 1)
     unwoken: list[Compare] = []
@@ -252,7 +252,7 @@ def _snoozing(places: Places, worker: str, held: HeldJob, due_unix_ms: int) -> M
     return Move((*move.compare, *unwoken), (*move.ops, *more))
 
 
-def _ending(places: Places, worker: str, held: HeldJob, verdict: End, lease: int) -> Move:
+def _ending(places: KeyLayout, worker: str, held: HeldJob, verdict: End, lease: int) -> Move:
     job = held.job if verdict.attempt is None else held.job.with_attempt(verdict.attempt)
     move = end_held(places, held.id, job, worker, verdict.ending, lease)
     if held.stage is not None and (stop := stop_by(held, verdict)) is not None:
@@ -269,7 +269,7 @@ def _ending(places: Places, worker: str, held: HeldJob, verdict: End, lease: int
     return Move(move.compare, (*move.ops, *spawned))
 
 
-def result_pages_prefix(places: Places, held: HeldJob) -> bytes:
+def result_pages_prefix(places: KeyLayout, held: HeldJob) -> bytes:
     """Return the prefix for the pages of a result that are written under this claim."""
     return pages_prefix(places, held.job.group, str(held.id), held.token)
 

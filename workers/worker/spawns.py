@@ -6,14 +6,14 @@ from coord.protocol.requests import TxnOp
 from coord.workers.child_protocol import Spawned
 from coord.workers.jobs.enqueue import limited, placing
 from coord.workers.jobs.job import Job, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.spawns import merged, spawning
 from coord.workers.pipelines.spawns import adding
 
 
 def spawn_steps(
-    places: Places,
+    places: KeyLayout,
     parent: Job,
     spawned: Sequence[Spawned],
     contested: Container[str],

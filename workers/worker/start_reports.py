@@ -11,7 +11,7 @@ import structlog
 
 from coord.errors import MaybeDone, Unavailable
 from coord.recipes.parts.interfaces import KeyStore
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import report_start
 from coord.workers.worker.held_job import HeldJob
 
@@ -24,7 +24,7 @@ log = structlog.get_logger("workers")
 class StartReports:
     """The reports of one worker in one session; there is at most one for each held job."""
 
-    def __init__(self, client: KeyStore, places: Places) -> None:
+    def __init__(self, client: KeyStore, places: KeyLayout) -> None:
         self._client = client
         self._places = places
         self._unsent: dict[bytes, HeldJob] = {}

@@ -11,7 +11,7 @@ from coord.errors import MaybeDone, Unavailable
 from coord.workers.events.subscription import Subscription, decode_subscription, subscribe_ops
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.events import EventType
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.worker.job_requests import Requests
 
 # During a deploy, two releases may overwrite each other's subscription; the one that stays wins.
@@ -24,7 +24,7 @@ class Subscriptions(Requests):
     """Entering it stores the application's subscriptions, before the worker claims any job."""
 
     def __init__(
-        self, client: JobClient, places: Places, declared: Callable[[], Sequence[Subscription]]
+        self, client: JobClient, places: KeyLayout, declared: Callable[[], Sequence[Subscription]]
     ) -> None:
         super().__init__(client, places.subscriptions)
         self._client = client

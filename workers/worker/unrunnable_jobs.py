@@ -32,7 +32,7 @@ from coord.recipes.parts.timer import Timer
 from coord.workers.gates.released import EVERY_REVISION, Access, read_access
 from coord.workers.jobs.functions import RELEASED, KnownFunctions, Wanted, decode_wanted, wanted_by
 from coord.workers.jobs.job import Job, JobId, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import (
     LIMITED,
     Move,
@@ -64,7 +64,7 @@ log = structlog.get_logger("workers")
 class UnrunnableJobs:
     """Decides about the unrunnable jobs of one worker."""
 
-    def __init__(self, client: KeyStore, places: Places, worker: str, timer: Timer) -> None:
+    def __init__(self, client: KeyStore, places: KeyLayout, worker: str, timer: Timer) -> None:
         self._client = client
         self._places = places
         self._worker = worker
@@ -116,7 +116,7 @@ class LeftJobs:
         self,
         client: KeyStore,
         session: KeptLease,
-        places: Places,
+        places: KeyLayout,
         queue: str,
         worker: str,
         *,

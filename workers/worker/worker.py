@@ -23,7 +23,7 @@ from coord.recipes.parts.liveness import liveness_session
 from coord.recipes.parts.timer import SteadyTimer, Timer, WallTimer
 from coord.version import VERSION
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import best_match, is_pattern
 from coord.workers.statistics.writer import StatisticsWriter
 from coord.workers.worker.child_pool import ChildPool, RunTimes
@@ -94,7 +94,7 @@ class Worker:
         self._statistics = StatisticsWriter(client, self._timer, self.entry)
 
     @property
-    def places(self) -> Places:
+    def places(self) -> KeyLayout:
         """The keys of its space; if the application names the space, only known once loaded."""
         return self._settings.places
 
@@ -185,7 +185,7 @@ class Worker:
         """Use the space of the application, and log which job functions it has."""
         application = self._pool.application
         if self._settings.places is PLACES_OF_APP:
-            places = Places(application.space) if application.space else Places()
+            places = KeyLayout(application.space) if application.space else KeyLayout()
             self._settings = evolve(self._settings, places=places)
         own = self._settings.queues
         self._to_tell = {

@@ -19,7 +19,7 @@ from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
 from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
-from coord.workers.jobs.keys import SPACE_DEFAULT, Places
+from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
 from coord.workers.reconcile.reconciler import Collected, collecting
 
 _LOADED = "coord.application"
@@ -59,7 +59,7 @@ def named_codecs() -> Codecs | None:
 
 @asynccontextmanager
 async def using_catalog(
-    client: KeyStore, places: Places, *, checks: bool = True
+    client: KeyStore, places: KeyLayout, *, checks: bool = True
 ) -> AsyncIterator[Catalog]:
     """Yield the declarations for the running command; afterwards, warn of those it has missed."""
     loaded = named_app()
@@ -143,16 +143,16 @@ def space_option(command: Callable[..., Any]) -> Callable[..., Any]:
     )(command)
 
 
-def places_for(space: str | None, app: object) -> Places:
+def places_for(space: str | None, app: object) -> KeyLayout:
     """Return the keys of the given space, else of the application's, else of COORD_SPACE.
 
     Raises:
         AppNotFound: there is no such application.
     """
     if space is not None:
-        return Places(key_bytes(space))
+        return KeyLayout(key_bytes(space))
     named = key_bytes(os.environ.get("COORD_SPACE", "").strip() or SPACE_DEFAULT)
-    places = load_app(app).places if isinstance(app, str) else Places(named)
+    places = load_app(app).places if isinstance(app, str) else KeyLayout(named)
     if named not in (SPACE_DEFAULT, places.space):
         own = places.space.decode(errors="replace")
         raise click.UsageError(f"COORD_SPACE is not {own}, the space of {app}; choose with --space")

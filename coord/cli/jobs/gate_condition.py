@@ -13,7 +13,7 @@ from coord.workers.gates.conditions import (
     AnyOf,
     Condition,
     Drained,
-    JobThere,
+    JobExists,
     PipelineDone,
     QueuePlace,
     QueueSize,
@@ -106,8 +106,8 @@ def condition_of(
     parts: list[Condition] = [*map(_size, sizes), *map(_waited, waited), *map(Drained, drained)]
     parts += [_pipeline(text, well=True) for text in pipeline_done]
     parts += [_pipeline(text, well=False) for text in pipeline_ended]
-    parts += [JobThere(job) for job in there]
-    parts += [JobThere(job, ended=True) for job in ended]
+    parts += [JobExists(job) for job in there]
+    parts += [JobExists(job, ended=True) for job in ended]
     parts += [Signal(name) for name in signals]
     if at is not None:
         parts.append(Time(round(moment(at, "--at").timestamp() * 1000)))

@@ -21,7 +21,7 @@ from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.durable import mark_of
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import first_jobs
-from coord.workers.jobs.lookup import Found, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_surely
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import LIST_JOBS, JobStore
 from coord.workers.views.flow_text import journal_json, journal_lines
@@ -149,7 +149,7 @@ async def list_(
     """
     wanted = [state for state in _ORDER if not states or state in map(State, states)]
 
-    def is_wanted(found: Found) -> bool:
+    def is_wanted(found: JobStatus) -> bool:
         job = found.job
         if version and not (job and job.is_durable and mark_of(job).version == version):
             return False
@@ -157,7 +157,7 @@ async def list_(
 
     async def show_all() -> None:
         queues = [queue] if queue else await store.queues()
-        jobs: list[Found] = []
+        jobs: list[JobStatus] = []
         for each in queues:
             jobs += await first_jobs(store.site, each, wanted, limit - len(jobs), is_wanted)
             if len(jobs) == limit:
@@ -261,7 +261,7 @@ async def delete(store: JobStore, form: Format, job_ids: Sequence[JobId], yes: b
             click.echo(f"{job_id} deleted")
 
 
-def _print_jobs(jobs: Sequence[Found], form: Format, *, ids: bool) -> None:
+def _print_jobs(jobs: Sequence[JobStatus], form: Format, *, ids: bool) -> None:
     if ids:
         for found in jobs:
             click.echo(str(found.id))

@@ -14,8 +14,8 @@ from coord.recipes.parts.paging import read_page
 from coord.workers.codecs.chain import RESULT
 from coord.workers.facade.load import load_app
 from coord.workers.jobs.encoded import ENCODED, START, codecs_text, is_encoded
-from coord.workers.jobs.job import Ending, Job, plain_result
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.job import Job, JobOutcome, plain_result
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.store import JobStore
 
 PAGE_KEYS = 5_000
@@ -52,7 +52,7 @@ async def codecs(store: JobStore, form: Format) -> None:
         print_table(columns, rows)
 
 
-def decoded(found: Found, app: str | None) -> Found:
+def decoded(found: JobStatus, app: str | None) -> JobStatus:
     """Return a job as the codecs of an application decode it.
 
     Raises:
@@ -64,7 +64,7 @@ def decoded(found: Found, app: str | None) -> Found:
     if chain is None:
         return found
 
-    def opened(known: Job | Ending | None) -> Job | Ending | None:
+    def opened(known: Job | JobOutcome | None) -> Job | JobOutcome | None:
         if known is None:
             return None
         history = tuple(replace(each, **texts(each.cause, each.log)) for each in known.history)

@@ -10,7 +10,7 @@ from coord.cli.output import Format, print_json, write_out
 from coord.workers.errors import UnknownJob
 from coord.workers.jobs.job import Attempt, JobId
 from coord.workers.jobs.logs import LogPiece, follow_log, log_so_far
-from coord.workers.jobs.lookup import Found, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_surely
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import attempts_of, when
@@ -56,7 +56,7 @@ async def logs(
         _print_piece(running, None)
 
 
-async def _follow(store: JobStore, found: Found, ended: list[Attempt], form: Format) -> None:
+async def _follow(store: JobStore, found: JobStatus, ended: list[Attempt], form: Format) -> None:
     """Print the existing log, then new output as it arrives, then how the last attempt ended."""
     for each in ended:
         if form is Format.JSON:

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from coord.workers.app.handle import AsyncJobHandle
 from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.lookup import Found
+from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.order import split_order
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -14,7 +14,7 @@ from coord.workers.views.job_text import when
 from coord.workers.worker_registry import left_as, why_unrun
 
 
-async def reasons(store: JobStore, found: Found) -> AsyncIterator[str]:
+async def reasons(store: JobStore, found: JobStatus) -> AsyncIterator[str]:
     """Yield a line for each reason why a job waits, or its progress."""
     if found.state is State.HELD or (found.job and found.job.progress):
         progress = await AsyncJobHandle[object](store, found.id).progress()
@@ -35,7 +35,7 @@ async def reasons(store: JobStore, found: Found) -> AsyncIterator[str]:
         yield f"waits for a worker, like {others} other jobs of its queue"
 
 
-async def _of_job(store: JobStore, found: Found, job: Job) -> AsyncIterator[str]:
+async def _of_job(store: JobStore, found: JobStatus, job: Job) -> AsyncIterator[str]:
     left = None
     if found.state is State.PARKED:
         left = await left_as(store.client, store.places, found.id, job)

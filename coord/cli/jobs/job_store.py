@@ -12,7 +12,7 @@ from coord.recipes.parts.interfaces import SessionStore
 from coord.workers.codecs.sealing import sealer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
@@ -24,7 +24,7 @@ def with_job_store(command: Command) -> Callable[..., int]:
     @job_space
     @with_aio_client
     @functools.wraps(command)
-    async def run(client: SessionStore, *args: Any, places: Places, **kwargs: Any) -> None:
+    async def run(client: SessionStore, *args: Any, places: KeyLayout, **kwargs: Any) -> None:
         # Clients of commands can also create leases, which the recipes' port does not declare.
         store = JobStore(cast("JobClient", client), places, seal=sealer(named_codecs()))
         async with store.activity.acting("command"):

@@ -15,7 +15,7 @@ from coord.errors import ErrorCode, Unavailable
 from coord.process.text_files import read_text_input
 from coord.recipes.progress import Board
 from coord.workers.errors import JobFailed
-from coord.workers.jobs.job import Ending, JobId, plain_result
+from coord.workers.jobs.job import JobId, JobOutcome, plain_result
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import result_line
@@ -63,8 +63,8 @@ class _Waiting:
         self._store = store
         self._form = form
         self._ids = ids
-        self._failed: list[tuple[JobId, Ending]] = []
-        self._held_back: list[tuple[JobId, Ending]] | None = None
+        self._failed: list[tuple[JobId, JobOutcome]] = []
+        self._held_back: list[tuple[JobId, JobOutcome]] | None = None
         self.open = set(ids)
 
     async def until_all_ended(self, bars: Bars | None = None) -> None:
@@ -114,7 +114,7 @@ class _Waiting:
             bars.end(str(job_id), ending.state)
         self._print(job_id, ending)
 
-    def _print(self, job_id: JobId, ending: Ending) -> None:
+    def _print(self, job_id: JobId, ending: JobOutcome) -> None:
         if self._held_back is not None:
             self._held_back.append((job_id, ending))
         elif self._form is Format.JSON:
@@ -131,7 +131,7 @@ async def _draw(board: Board, bars: Bars) -> None:
         await board.change()
 
 
-def _ended_json(job_id: JobId, ending: Ending) -> dict[str, Any]:
+def _ended_json(job_id: JobId, ending: JobOutcome) -> dict[str, Any]:
     return {
         "id": str(job_id),
         "state": ending.state.value,

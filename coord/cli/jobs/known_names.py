@@ -16,7 +16,7 @@ from coord.errors import NotDone
 from coord.recipes.parts.interfaces import KeyStore
 from coord.workers.jobs.functions import wanted_by
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import best_match
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import queue_of
@@ -83,7 +83,7 @@ def _fits(name: str, pattern: str) -> bool:
 
 
 async def warn_if_unrunnable(
-    client: KeyStore, places: Places, queue: str, job: Job, *, only_known: bool = False
+    client: KeyStore, places: KeyLayout, queue: str, job: Job, *, only_known: bool = False
 ) -> None:
     """Warn about a job that no living worker can run, and suggest similar functions.
 

@@ -10,7 +10,7 @@ from coord.cli.jobs.application import job_space
 from coord.cli.recipes.connection import with_aio_client
 from coord.process.user import this_person as this_person
 from coord.recipes.parts.interfaces import SessionStore
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.schedules.store import ScheduleStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
@@ -22,7 +22,7 @@ def with_schedules(command: Command) -> Callable[..., int]:
     @job_space
     @with_aio_client
     @functools.wraps(command)
-    async def run(client: SessionStore, *args: Any, places: Places, **kwargs: Any) -> None:
+    async def run(client: SessionStore, *args: Any, places: KeyLayout, **kwargs: Any) -> None:
         store = ScheduleStore(client, places)
         async with store.activity.acting("command"):
             await command(store, *args, **kwargs)

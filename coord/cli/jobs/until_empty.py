@@ -9,7 +9,7 @@ from coord import aio
 from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.requests import RangeReply
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import UNDER_WAY, is_pattern, queues_with_jobs
 from coord.workers.worker.settings import QUEUES_MAX
 from coord.workers.worker.shutdown import Shutdown, Urgency
@@ -18,7 +18,7 @@ RETRY_S = 1.0
 
 
 async def end_when_empty(
-    client: aio.Client, places: Places, queues: Sequence[str], shutdown: Shutdown
+    client: aio.Client, places: KeyLayout, queues: Sequence[str], shutdown: Shutdown
 ) -> None:
     """Let a worker drain as soon as no job of some queues is ready, running or behind a limit."""
     named = [queue for queue in queues if not is_pattern(queue)]

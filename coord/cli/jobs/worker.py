@@ -14,7 +14,7 @@ from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import CoordError, ErrorCode, NotDone, Unavailable
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.recipes.parts.waiting import until_gone
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import when
 from coord.workers.worker_registry import (
@@ -161,7 +161,7 @@ async def _wait_for_end(store: JobStore, names: Sequence[str], wait_ms: int) -> 
         raise Unavailable(detail, ErrorCode.TIMED_OUT) from None
 
 
-async def _find(client: KeyStore, places: Places, name: str) -> list[WorkerFunctions]:
+async def _find(client: KeyStore, places: KeyLayout, name: str) -> list[WorkerFunctions]:
     found = only(await client.get(places.workers + name.encode()))
     entry = read_entry(found.value) if found is not None else None
     if entry is None:
@@ -169,7 +169,7 @@ async def _find(client: KeyStore, places: Places, name: str) -> list[WorkerFunct
     return await knowing_workers(client, places, [entry])
 
 
-async def _stacks(client: KeyStore, places: Places, name: str) -> str:
+async def _stacks(client: KeyStore, places: KeyLayout, name: str) -> str:
     """Ask a worker for its children's stack traces, and wait for the answer."""
     revision = await send_command(client, places, name, WorkerCommand.STACKS)
     if not revision:

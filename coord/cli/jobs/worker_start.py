@@ -34,7 +34,7 @@ from coord.process.echo import end_if_unread
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.recipes.parts.timer import SteadyTimer
 from coord.workers.errors import AppNotLoaded
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker.child_pool import ChildPool, RunTimes
 from coord.workers.worker.settings import (
@@ -43,7 +43,7 @@ from coord.workers.worker.settings import (
     GRACE_S,
     PLACES_OF_APP,
     SLOTS_MAX,
-    CrewSettings,
+    PoolSettings,
     WorkerSettings,
     usable_processors,
 )
@@ -300,7 +300,7 @@ def _settings(
     include: Sequence[str],
     **options: Any,
 ) -> WorkerSettings:
-    pool = CrewSettings(
+    pool = PoolSettings(
         app=app or "coord.workers.facade.empty:app",
         slots=1 if only_steward else slots,
         jobs_per_child_max=options["jobs_per_child_max"],
@@ -322,7 +322,7 @@ def _settings(
         grace_s=options["grace_s"],
         cleanup_s=options["cleanup_s"],
         tags=tuple(tags),
-        places=PLACES_OF_APP if space is None else Places(key_bytes(space)),
+        places=PLACES_OF_APP if space is None else KeyLayout(key_bytes(space)),
         steward=not no_steward,
         only_steward=only_steward,
     )
@@ -363,7 +363,7 @@ async def _work(
             if until_empty:
                 places = settings.places
                 if places is PLACES_OF_APP:
-                    places = Places(pool.application.space or places.space)
+                    places = KeyLayout(pool.application.space or places.space)
                 ending = asyncio.create_task(
                     end_when_empty(client, places, settings.queues, shutdown)
                 )

@@ -12,7 +12,7 @@ from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.recipes.actor import Actor
 from coord.workers.child.attempt import Functions
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.keys import PipelinePlaces
@@ -58,9 +58,9 @@ class Play:
         return self.name.replace(" ", "-").encode() + b"/"
 
     @property
-    def places(self) -> Places:
+    def places(self) -> KeyLayout:
         """The keys of the space."""
-        return Places(self.space)
+        return KeyLayout(self.space)
 
     @property
     def busy(self) -> str:

@@ -12,7 +12,7 @@ from attrs import Factory, define
 from coord.protocol.model import Event, EventKind
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes.key_history import Events
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.schedule import Cause, Firing, Schedule, ScheduleState, decode
@@ -39,7 +39,7 @@ def check_books(events: Events, space: bytes) -> Counter[str]:
     Raises:
         Violation: a due time was decided twice or never, or a job was enqueued without one.
     """
-    places = ScheduleKeys(Places(space))
+    places = ScheduleKeys(KeyLayout(space))
     books: dict[str, _Book] = {}
     for revision in sorted(events):
         _enter(places, books, events[revision])

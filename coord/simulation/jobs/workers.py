@@ -17,7 +17,7 @@ from coord.simulation.recipes.actor import Actor
 from coord.workers.interfaces import JobClient
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker.child_pool import ChildPool, RunTimes
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.telemetry import WorkerCounters
 from coord.workers.worker.worker import Worker
@@ -61,7 +61,7 @@ class SimWorker(FixedPaceWorker):
         self, actor: Actor, play: Play, name: str, functions: tuple[str, ...] = NAMES
     ) -> None:
         luck = actor.luck
-        crew = CrewSettings(
+        crew = PoolSettings(
             "inline:app",
             slots=luck.choice((1, 3)),
             jobs_per_child_max=luck.choice((0, 0, 5)),

@@ -9,7 +9,7 @@ import attrs
 
 from coord.recipes.balancer import Policy
 from coord.recipes.config import Change
-from coord.recipes.monitor import Sighting
+from coord.recipes.monitor import KeyChange
 from coord.recipes.progress import Progress
 from coord.recipes.registry import Instance
 
@@ -151,7 +151,7 @@ class Watched:
 
     began: int
     present: tuple[str, ...]
-    sightings: list[Sighting] = attrs.field(factory=list)
+    sightings: list[KeyChange] = attrs.field(factory=list)
     overtaken: bool = False
     ended: bool = False
 

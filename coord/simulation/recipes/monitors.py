@@ -8,7 +8,7 @@ import asyncio
 
 from coord.errors import CoordError
 from coord.protocol.model import Cause, Event, EventKind
-from coord.recipes.monitor import Monitor, Sighting, What
+from coord.recipes.monitor import ChangeKind, KeyChange, Monitor
 from coord.recipes.presence import Presence
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes.actor import Actor
@@ -91,25 +91,28 @@ def check_sightings(told: Told) -> dict[str, int]:
             raise Violation(f"monitor: got {watched.sightings}, expected {due}")
     noticed = [each for watched in told.journal.watched for each in watched.sightings]
     return {
-        **{f"monitor: {what.value}": sum(each.what is what for each in noticed) for what in What},
+        **{
+            f"monitor: {what.value}": sum(each.what is what for each in noticed)
+            for what in ChangeKind
+        },
         "monitors that read anew": sum(each.overtaken for each in told.journal.watched),
     }
 
 
-def _happened(told: Told) -> list[Sighting]:
+def _happened(told: Told) -> list[KeyChange]:
     values: dict[bytes, bytes] = {}
     events = [event for event in in_order(told.events) if event.kv.key.startswith(PREFIX)]
     return [_sighting(event, values) for event in events]
 
 
-def _sighting(event: Event, values: dict[bytes, bytes]) -> Sighting:
+def _sighting(event: Event, values: dict[bytes, bytes]) -> KeyChange:
     kv = event.kv
     if event.kind is EventKind.DELETE:
-        what = What.VANISHED if event.cause is Cause.EXPIRED else What.LEFT
-        return Sighting(_name(kv.key), what, values.pop(kv.key), kv.mod_revision)
-    what = What.CHANGED if kv.key in values else What.CAME
+        what = ChangeKind.VANISHED if event.cause is Cause.EXPIRED else ChangeKind.LEFT
+        return KeyChange(_name(kv.key), what, values.pop(kv.key), kv.mod_revision)
+    what = ChangeKind.CHANGED if kv.key in values else ChangeKind.CAME
     values[kv.key] = kv.value
-    return Sighting(_name(kv.key), what, kv.value, kv.mod_revision)
+    return KeyChange(_name(kv.key), what, kv.value, kv.mod_revision)
 
 
 def _name(key: bytes) -> str:
@@ -120,11 +123,11 @@ def _check_overtaken(watched: Watched) -> None:
     """Check that nobody appears twice or leaves twice, and that all are gone at the end."""
     present = set(watched.present)
     for sighting in watched.sightings:
-        if (sighting.what is What.CAME) is (sighting.name in present):
+        if (sighting.what is ChangeKind.CAME) is (sighting.name in present):
             raise Violation(f"monitor: {sighting}, but there were {present}")
-        if sighting.what is What.CAME:
+        if sighting.what is ChangeKind.CAME:
             present.add(sighting.name)
-        elif sighting.what is not What.CHANGED:
+        elif sighting.what is not ChangeKind.CHANGED:
             present.remove(sighting.name)
     if watched.ended and present:
         raise Violation(f"monitor: {present} were never reported as gone")

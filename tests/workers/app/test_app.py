@@ -37,7 +37,7 @@ from coord.workers.errors import (
 )
 from coord.workers.facade.app import App
 from coord.workers.facade.load import load_app
-from coord.workers.jobs.job import Backoff, Ending, Job, JobId, decode_job
+from coord.workers.jobs.job import Backoff, Job, JobId, JobOutcome, decode_job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import end_held
@@ -63,7 +63,7 @@ async def run_next(store: JobStore, queue: str, result: object, state: State = S
         assert job is not None
         found = await store.list(queue, State.HELD)
         encoded = msgspec.Raw(msgspec.json.encode(result))
-        ending = Ending(state, job.name, kv.create_revision, 1, result=encoded, cause="broke")
+        ending = JobOutcome(state, job.name, kv.create_revision, 1, result=encoded, cause="broke")
         move = end_held(store.places, found.jobs[0].id, job, "w", ending)
         assert (await store.client.txn(move.compare, move.ops)).succeeded
 
@@ -164,10 +164,10 @@ async def test_who_waits_for_a_job_that_fails_is_told_how_it_ended() -> None:
 
 def test_what_a_job_raised_is_told_in_one_line_with_its_traceback_as_a_note() -> None:
     job_id = JobId("mail", "5" + "0" * 20)
-    error = JobFailed(job_id, Ending(State.DEAD, "send", cause="Traceback\nValueError: bad"))
+    error = JobFailed(job_id, JobOutcome(State.DEAD, "send", cause="Traceback\nValueError: bad"))
     assert str(error) == f"job {job_id} ended dead: ValueError: bad"
     assert error.__notes__ == ["Traceback\nValueError: bad"]
-    assert "no cause" in str(JobFailed(job_id, Ending(State.EXPIRED, "send")))
+    assert "no cause" in str(JobFailed(job_id, JobOutcome(State.EXPIRED, "send")))
 
 
 @in_loop

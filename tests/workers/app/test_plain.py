@@ -29,7 +29,7 @@ from pydantic import (
 )
 
 from coord.recipes.progress import Progress
-from coord.workers import App, Context, Ending, Kit, State, as_json
+from coord.workers import App, Context, JobOutcome, Kit, State, as_json
 from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.app.runnable import published_parameters
 from coord.workers.errors import BadArguments
@@ -100,7 +100,7 @@ def test_an_argument_may_be_a_model_or_what_it_is_made_of() -> None:
 
 def test_what_a_handle_returns_becomes_json() -> None:
     job_id = JobId.parse("mail:5000000000000012a0000")
-    ending = Ending(State.DONE, "send", result=msgspec.Raw(b'{"to": [1, 2]}'))
+    ending = JobOutcome(State.DONE, "send", result=msgspec.Raw(b'{"to": [1, 2]}'))
     found = jsonable_encoder({"id": job_id, "ending": ending})
     assert found["id"] == "mail:5000000000000012a0000"
     assert (found["ending"]["state"], found["ending"]["result"]) == ("done", {"to": [1, 2]})

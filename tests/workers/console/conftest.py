@@ -11,7 +11,7 @@ import pytest
 
 from coord import aio
 from coord.testing.local_cluster import started_cluster
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 from tests.workers.console.chromium import Page, chromium
 from tests.workers.console.served import Served, serving
@@ -106,7 +106,7 @@ def reaching(
     async def opened(user: str, password: str) -> AsyncIterator[JobStore]:
         at = aio.connect(endpoints, timeout_ms=20_000, user=user, password=password)
         async with at as client:
-            yield JobStore(client, Places(space.encode()))
+            yield JobStore(client, KeyLayout(space.encode()))
 
     return opened
 

@@ -17,7 +17,7 @@ import pytest
 from coord import aio
 from coord.client.credentials import Access
 from coord.simulation.jobs.harness.hand_worker import HandWorker
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 
 IN_BROWSER = [
@@ -41,7 +41,7 @@ class Served:
         self.address = address
         self._access = access
         self._endpoints = endpoints
-        self._places = Places(space.encode())
+        self._places = KeyLayout(space.encode())
 
     def do(self, work: Callable[[JobStore], Awaitable[Any]]) -> Any:
         """Run a coroutine function with the job store, without the console."""

@@ -10,7 +10,7 @@ from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.workers.flows.records import Kind, Record, Status, encode_record
 from coord.workers.flows.steps import encode_value
 from coord.workers.jobs.durable import Mark, marked
-from coord.workers.jobs.job import Ending, Job
+from coord.workers.jobs.job import Job, JobOutcome
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import end_held
@@ -223,7 +223,7 @@ def test_the_overview_has_waiting_and_running_times(browser: Browser) -> None:
         async with jobs.client.session() as session:
             worker = HandWorker(jobs.client, session.lease, jobs.places)
             (held,) = await worker.take("mail")
-            ending = Ending(
+            ending = JobOutcome(
                 State.DONE,
                 "send",
                 held.kv.create_revision,

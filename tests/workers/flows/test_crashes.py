@@ -15,11 +15,11 @@ from coord.recipes.mirror import Mirror
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers import AsyncFlow, Job, JobStore, NoRetry, State
 from coord.workers.jobs import enqueue
-from coord.workers.jobs.job import Ending, JobId
+from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 from tests.workers.flows.both import Shop, do
@@ -77,7 +77,7 @@ class World(LocalClient):
 
     @asynccontextmanager
     async def working(self, name: str = "w") -> AsyncIterator[None]:
-        crew = CrewSettings("inline:app", slots=8)
+        crew = PoolSettings("inline:app", slots=8)
         pool = InlineChildPool(crew, self.timer, KitFunctions(self.shop.app, self.timer), None)
         worker = Worker(self, WorkerSettings(name, crew), self.timer, crew=pool, draw=lambda: 0.0)
         running = asyncio.create_task(worker.run())
@@ -93,7 +93,7 @@ class World(LocalClient):
         new = self.shop.durable(body, **options).call().new_job(self.timer.now_unix_ms())
         return await self.store.enqueue(new.queue, new.job)
 
-    async def run(self, body: Any) -> Ending:
+    async def run(self, body: Any) -> JobOutcome:
         job_id = await self.start(body)
         async with self.working():
             ending = await self.store.wait(job_id)

@@ -19,7 +19,7 @@ from coord.workers.gates.conditions import (
     AllOf,
     AnyOf,
     Condition,
-    JobThere,
+    JobExists,
     QueueSize,
     Signal,
     Time,
@@ -27,7 +27,7 @@ from coord.workers.gates.conditions import (
 from coord.workers.gates.gate import Gate
 from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import START_UNIX_MS, HandTimer
 
@@ -36,8 +36,8 @@ class _World:
     def __init__(self) -> None:
         self.cluster = LocalCluster()
         self.timer = HandTimer()
-        self.gates = GateStore(self.cluster.client(), Places(), self.timer)
-        self.jobs = JobStore(self.cluster.client(), Places(), self.timer)
+        self.gates = GateStore(self.cluster.client(), KeyLayout(), self.timer)
+        self.jobs = JobStore(self.cluster.client(), KeyLayout(), self.timer)
 
     async def worker(self) -> HandWorker:
         session = await self.cluster.client().session(ttl_ms=1_000_000)
@@ -60,7 +60,7 @@ class _World:
     @asynccontextmanager
     async def steward(self) -> AsyncIterator[asyncio.Task[None]]:
         client = self.cluster.client()
-        term = await new_term(client, Places())
+        term = await new_term(client, KeyLayout())
         running = asyncio.create_task(GateChore(self.timer).run(term))
         await settle()
         try:
@@ -134,7 +134,7 @@ async def test_a_gate_for_a_job_shuts_also_when_no_ending_of_it_is_stored() -> N
     world = _World()
     async with world.steward():
         made = await world.jobs.enqueue("q", Job("f", result_ttl_ms=0))
-        await world.gates.set(Gate("g", JobThere(str(made)), rearm="unmet"))
+        await world.gates.set(Gate("g", JobExists(str(made)), rearm="unmet"))
         worker = await world.worker()
         (held,) = await worker.take("q")
         assert await world.is_open("g")
@@ -148,9 +148,9 @@ async def test_it_opens_by_the_end_of_a_job_and_by_time() -> None:
     async with world.steward():
         made = await world.put("other")
         soon = START_UNIX_MS + 1_000
-        both: Condition = AllOf((JobThere(str(made), ended=True), Time(soon)))
+        both: Condition = AllOf((JobExists(str(made), ended=True), Time(soon)))
         await world.gates.set(Gate("both", both))
-        await world.gates.set(Gate("there", JobThere(str(made))))
+        await world.gates.set(Gate("there", JobExists(str(made))))
         await world.gates.set(Gate("late", AnyOf((Time(soon), Time(soon + 1)))))
         assert await world.is_open("there")
         worker = await world.worker()
@@ -232,7 +232,7 @@ async def test_a_steward_replaced_without_knowing_opens_nothing() -> None:
     world = _World()
     await world.gates.set(Gate("g", Signal("go")))
     async with world.steward():
-        await new_term(world.cluster.client(), Places())
+        await new_term(world.cluster.client(), KeyLayout())
         await world.gates.signal("g", "go")
         assert not await world.is_open("g")
 
@@ -293,7 +293,7 @@ async def test_explained_when_open_it_tells_what_would_shut_it(
         (Gate("g", QueueSize("q", 0)), "asks for nothing"),
         (Gate("g", AllOf(())), "of nothing"),
         (Gate("g", Signal("")), "signal ''"),
-        (Gate("g", JobThere("nothing")), "job id 'nothing'"),
+        (Gate("g", JobExists("nothing")), "job id 'nothing'"),
         (Gate("g", Time(0)), "time 0"),
         (Gate("g", Time(1_800_000_000)), "milliseconds, not seconds"),
         (Gate("g", Signal("go"), rearm="empty"), "needs the queue"),
@@ -323,7 +323,7 @@ async def test_a_wait_at_a_gate_that_was_shut_before_a_compaction_needs_one_watc
     await world.gates.set(Gate("g", Signal("go")))
     await world.put("q", 3)
     world.cluster.write(Compact(world.cluster.store.revision))
-    gates = GateStore(_WatchesOnce(world.cluster), Places(), world.timer)
+    gates = GateStore(_WatchesOnce(world.cluster), KeyLayout(), world.timer)
     waiting = asyncio.create_task(gates.wait("g"))
     await settle()
     await world.gates.open("g")

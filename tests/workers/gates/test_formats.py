@@ -13,7 +13,7 @@ from coord.workers.gates.conditions import (
     Condition,
     Drained,
     Ended,
-    JobThere,
+    JobExists,
     Leaf,
     LeafState,
     PipelineDone,
@@ -27,7 +27,7 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.gates.gate import Gate, GateEvent, GateState
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.pipelines.keys import PipelinePlaces
 from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
 from coord.workers.pipelines.stops import cancel_steps
@@ -38,7 +38,7 @@ EVERY_KIND: Condition = AllOf(
     (
         QueueSize("q", 3),
         QueueSize("q", 1, "dead"),
-        AnyOf((JobThere("q:5-1"), JobThere("q:5-2", ended=True))),
+        AnyOf((JobExists("q:5-1"), JobExists("q:5-2", ended=True))),
         Signal("go"),
         Time(5000),
     )
@@ -122,7 +122,7 @@ def test_the_members_of_batches_are_stored_as_before() -> None:
 
 
 def test_cancels_are_stored_as_before() -> None:
-    places = PipelinePlaces(Places())
+    places = PipelinePlaces(KeyLayout())
     puts = [put for hard in (True, False) for put in cancel_steps(places, "ID", "why", hard=hard)]
     stored = (GOLDEN / "cancels-1.txt").read_bytes().splitlines()
     assert [put.key + b" " + put.value for put in puts] == stored

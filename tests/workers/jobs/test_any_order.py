@@ -23,8 +23,8 @@ from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop
 from coord.workers.errors import DuplicateJob, NotReplayable, UnknownJob
 from coord.workers.jobs import transitions as cancel
 from coord.workers.jobs import transitions as held
-from coord.workers.jobs.job import Attempt, Ending, Job, JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import Move, end_held, put_back, retry, snooze
@@ -37,7 +37,7 @@ from coord.workers.steward.steward import Steward
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.worker.offers import handed, slot_key
 
-PLACES = Places()
+PLACES = KeyLayout()
 QUEUES = ("q", "r")
 LIMITS = ("disk", "api", "queue.q")
 TTL_MS = 900
@@ -186,7 +186,7 @@ class _World:
         now, due = self.timer.now_unix_ms(), self.timer.now_unix_ms() + self.luck.randint(0, 300)
         tried = Attempt(attempt, "failed", name)
         state = State.DONE if action == "end" else State.DEAD
-        ending = Ending(state, job.name, token, attempt, name, ended_unix_ms=now)
+        ending = JobOutcome(state, job.name, token, attempt, name, ended_unix_ms=now)
         move: Move
         match action:
             case "end" | "bury":

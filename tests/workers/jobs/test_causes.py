@@ -5,7 +5,7 @@ import traceback
 import pytest
 
 from coord.workers.errors import JobFailed
-from coord.workers.jobs.job import Ending, JobId
+from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
 
@@ -55,7 +55,7 @@ def test_the_line_that_names_what_was_raised_is_shown(cause: str, line: str) -> 
 
 def test_a_program_that_waits_for_a_failed_job_is_told_the_same_line() -> None:
     job, cause = JobId("mail", "5000000000000012a0000"), told(GROUP)
-    failed = JobFailed(job, Ending(State.DEAD, "send", attempt=2, cause=cause))
+    failed = JobFailed(job, JobOutcome(State.DEAD, "send", attempt=2, cause=cause))
     line = "ExceptionGroup: both (2 sub-exceptions)"
     assert str(failed) == f"job {job} ended dead at attempt 2: {line}"
     assert failed.__notes__ == [cause.strip("\n")]

@@ -6,7 +6,7 @@ from coord.protocol.requests import Compact
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.errors import NotKept, UnknownJob
-from coord.workers.jobs.job import Ending, Job, JobId
+from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -65,7 +65,7 @@ async def test_a_thousand_ends_are_a_few_reads_and_one_watch() -> None:
     client.watches = client.reads = 0
     told = [each async for some in store.endings(ids) for each in some]
     assert sorted(number for number, _ in told) == list(range(len(ids)))
-    assert all(isinstance(end, Ending) for _, end in told)
+    assert all(isinstance(end, JobOutcome) for _, end in told)
     assert (client.watches, client.reads) == (1, 4)
 
 
@@ -102,4 +102,4 @@ async def test_one_that_nobody_can_tell_of_hides_no_other() -> None:
     wanted = [ids[0], NOBODY, unkept, ids[1], ids[0]]
     told = dict([each async for some in store.endings(wanted) for each in some])
     kinds = [type(told[number]) for number in range(len(wanted))]
-    assert kinds == [Ending, UnknownJob, NotKept, Ending, Ending]
+    assert kinds == [JobOutcome, UnknownJob, NotKept, JobOutcome, JobOutcome]

@@ -13,7 +13,7 @@ from coord.simulation.jobs.harness.slow_client import SlowClient
 from coord.testing.local import in_loop, settle
 from coord.workers import Job, JobId, JobStore, Limit, LimitStore, NewJob, State, WhenTaken
 from coord.workers.errors import DuplicateJob
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.steward.due import DueChore
 
@@ -94,7 +94,7 @@ class _WithoutIndex(FaultyClient):
     """Has a role that does not cover the index of errors."""
 
     async def txn(self, compare=(), success=(), failure=()):
-        if any(getattr(op, "key", b"").startswith(Places().errors) for op in success):
+        if any(getattr(op, "key", b"").startswith(KeyLayout().errors) for op in success):
             raise error_from(ErrorCode.PERMISSION_DENIED)
         return await super().txn(compare, success, failure)
 

@@ -11,7 +11,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import ClaimReply, LeaseRevoke
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.errors import NotKept, NotReplayable, UnknownJob
-from coord.workers.jobs.job import DAY_MS, Ending, Job, JobId, decode_job
+from coord.workers.jobs.job import DAY_MS, Job, JobId, JobOutcome, decode_job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import end_held
@@ -34,7 +34,7 @@ async def claimed(store: JobStore, session: LocalSession) -> KeyValue:
 async def end(store: JobStore, job_id: JobId, kv: KeyValue, state: State) -> None:
     job = decode_job(kv.value)
     assert job is not None
-    ending = Ending(state, job.name, token=kv.create_revision, attempt=1, cause="it broke")
+    ending = JobOutcome(state, job.name, token=kv.create_revision, attempt=1, cause="it broke")
     move = end_held(store.places, job_id, job, "w", ending)
     assert (await store.client.txn(move.compare, move.ops)).succeeded
 

@@ -8,11 +8,11 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import LeaseRevoke, PutReply
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import Job, encode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.transitions import HANDED_BYTES_MAX, Move, Slot, assign, enqueue, slot_of
 from coord.workers.worker.offers import assignment_key, handed, slot_key
 
-PLACES = Places()
+PLACES = KeyLayout()
 AT = PLACES.queue("q")
 JOB = Job("f", {"n": 1})
 NOW = 1_000

@@ -5,9 +5,9 @@ import pytest
 from coord.errors import Refused
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.features import Feature, Features, all_know, announcing
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 
-PLACES = Places()
+PLACES = KeyLayout()
 
 
 @in_loop

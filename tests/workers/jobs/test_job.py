@@ -12,9 +12,9 @@ from coord.workers.jobs.job import (
     HISTORY_MAX,
     PRIORITY_MAX,
     Attempt,
-    Ending,
     Job,
     JobId,
+    JobOutcome,
     decode_ending,
     decode_job,
     encode_ending,
@@ -81,7 +81,7 @@ def test_only_the_last_attempts_are_told_in_full_and_all_are_counted() -> None:
 
 
 def test_an_ending_is_read_back_as_it_was_kept() -> None:
-    ending = Ending(State.DEAD, "f", 7, 3, "w", result_msgpack=b"\x01", cause="no", tags=("a",))
+    ending = JobOutcome(State.DEAD, "f", 7, 3, "w", result_msgpack=b"\x01", cause="no", tags=("a",))
     assert decode_ending(encode_ending(ending)) == ending
     assert decode_ending(b"{}") is None
 

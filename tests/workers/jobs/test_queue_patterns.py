@@ -7,7 +7,7 @@ import pytest
 from coord.errors import Misuse
 from coord.simulation.cluster.harness.counting_client import CountingClient
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.queue_patterns import best_match, check_queue_or_pattern, queues_with_jobs
 from coord.workers.worker_registry import read_entry
 
@@ -35,7 +35,7 @@ def test_a_stored_entry_tells_what_its_worker_runs() -> None:
 
 @in_loop
 async def test_the_search_passes_over_ended_jobs_and_foreign_keys() -> None:
-    client, places = CountingClient(LocalCluster()), Places()
+    client, places = CountingClient(LocalCluster()), KeyLayout()
     for queue in ("t.a", "t.a-b", "t.b", "t.c"):
         for part in ("dead", "done", "later"):
             for number in range(300):

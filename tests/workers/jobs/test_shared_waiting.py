@@ -11,7 +11,7 @@ from coord.protocol.requests import TxnReply
 from coord.simulation.jobs.harness.hand_worker import HandWorker
 from coord.testing.local import LocalClient, LocalCluster, LocalWatch, in_loop, settle
 from coord.workers.errors import NotKept, UnknownJob
-from coord.workers.jobs.job import Ending, Job, JobId
+from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import ALONE_MAX, JobStore
@@ -49,7 +49,7 @@ class Crowd:
         self.client = CountingClient(self.cluster)
         self.store = JobStore(self.client, timer=HandTimer())
         self.ids: list[JobId] = []
-        self.waits: list[asyncio.Task[Ending]] = []
+        self.waits: list[asyncio.Task[JobOutcome]] = []
 
     async def gather(self, job: Job = Job("send")) -> None:  # noqa: B008
         """Enqueue many jobs and begin to wait for them."""

@@ -10,14 +10,14 @@ from coord.protocol.requests import LeaseRevoke
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.free_slots import QUEUES_MAX, FreeSlots
 from coord.workers.jobs.job import Job, JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import Slot
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.worker.offers import slot_key
 
-PLACES = Places()
+PLACES = KeyLayout()
 AT = PLACES.queue("q")
 
 

@@ -29,7 +29,7 @@ from coord.workers import (
 )
 from coord.workers.child_protocol import Finished, Spawned
 from coord.workers.jobs.job import encode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.pipelines.job_explanation import explain_job
 from coord.workers.pipelines.store import PipelineStore
@@ -322,7 +322,7 @@ async def test_a_pending_spawn_is_explained_and_can_be_cancelled() -> None:
 async def test_a_steward_that_dies_neither_loses_nor_doubles_a_spawn(
     policy: WhenTaken, write: int, fault: Fault
 ) -> None:
-    world, rules = _World(), JobRules(Places())
+    world, rules = _World(), JobRules(KeyLayout())
     for n in range(4):
         await world.spawn(n, policy)
     client = FaultyClient(world.cluster)

@@ -5,7 +5,7 @@ import pytest
 from coord.protocol.model import KeyValue
 from coord.simulation.jobs.harness.job_world import JobWorld, read_held
 from coord.testing.local import in_loop
-from coord.workers.jobs.job import Ending, Job, decode_ending, decode_job
+from coord.workers.jobs.job import Job, JobOutcome, decode_ending, decode_job
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     DueKind,
@@ -140,7 +140,9 @@ async def test_a_job_cancelled_while_it_waits_leaves_nothing_but_its_ending() ->
     )
     job_id = await world.enqueue(given)
     kv = await _only(world, world.q.later)
-    move = end_waiting(world.places, job_id, kv, given, Ending(State.CANCELLED, "f", cause="no"))
+    move = end_waiting(
+        world.places, job_id, kv, given, JobOutcome(State.CANCELLED, "f", cause="no")
+    )
     assert (await world.take(move)).succeeded
     ending = decode_ending((await _only(world, world.q.done)).value)
     assert ending is not None

@@ -14,7 +14,7 @@ from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.simulation.jobs.harness.slow_client import SlowClient
 from coord.simulation.jobs.job_rules import JobRules
 from coord.testing.local import LocalCluster, in_loop, settle
-from coord.workers import App, CrewSettings, Worker, WorkerSettings
+from coord.workers import App, PoolSettings, Worker, WorkerSettings
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import ENDED
@@ -190,7 +190,7 @@ class _Distant(LaggingClient):
 @in_loop
 async def test_a_worker_ends_a_job_and_gets_the_next_in_one_round_trip() -> None:
     world, app = JobWorld(), App()
-    jobs, crew = JobStore(world.client), CrewSettings("app", 2)
+    jobs, crew = JobStore(world.client), PoolSettings("app", 2)
 
     @app.job(name="f")
     async def nothing() -> None: ...

@@ -18,8 +18,8 @@ from coord.simulation.jobs.harness.samples import entry, in_office, on_the_roll,
 from coord.simulation.jobs.harness.skewed_timer import SkewedTimer
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.version import VERSION
-from coord.workers.jobs.job import Ending, Job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import Job, JobOutcome
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import end_waiting
@@ -219,7 +219,7 @@ async def test_jobs_whose_function_nobody_knows_are_told() -> None:
 @in_loop
 async def test_work_without_a_steward_is_told() -> None:
     patient = await _well()
-    await patient.client.delete(Places().steward, prefix=True)
+    await patient.client.delete(KeyLayout().steward, prefix=True)
     (told,) = await patient.told()
     assert told.startswith("error steward: there is none")
 
@@ -249,7 +249,7 @@ async def test_jobs_that_hold_all_slots_and_wait_for_others_are_named() -> None:
     for number, job in enumerate(jobs):
         assert not any("held by jobs that wait" in told for told in await patient.told())
         said = Progress(message=f"waits for job q:{number + 4}")
-        await patient.client.put(Places().progress + job.id.encode(), msgspec.json.encode(said))
+        await patient.client.put(KeyLayout().progress + job.id.encode(), msgspec.json.encode(said))
     (found,) = findings(await patient.facts())
     assert "all slots that serve it are held by jobs that wait" in found.text
     assert found.detail.splitlines()[3] == "q:3 waits for job q:7"
@@ -259,7 +259,7 @@ async def test_jobs_that_hold_all_slots_and_wait_for_others_are_named() -> None:
 async def test_a_schedule_that_is_settled_far_beyond_now_is_told() -> None:
     patient = await _well()
     ahead = SkewedTimer(patient.timer, 8 * 3_600_000)
-    await ScheduleStore(patient.client, Places(), ahead).set(
+    await ScheduleStore(patient.client, KeyLayout(), ahead).set(
         Schedule("tick", Job("f"), Every(60_000))
     )
     (told,) = await patient.told()
@@ -269,7 +269,7 @@ async def test_a_schedule_that_is_settled_far_beyond_now_is_told() -> None:
 @in_loop
 async def test_a_schedule_that_did_not_fire_is_told() -> None:
     patient = await _well()
-    schedules = ScheduleStore(patient.client, Places(), patient.timer)
+    schedules = ScheduleStore(patient.client, KeyLayout(), patient.timer)
     await schedules.set(Schedule("tick", Job("f"), Every(60_000)))
     assert await patient.told() == []
     patient.timer.advance(180_000)
@@ -280,7 +280,7 @@ async def test_a_schedule_that_did_not_fire_is_told() -> None:
 @in_loop
 async def test_a_limit_with_room_that_lets_nobody_pass_is_told() -> None:
     patient = await _well()
-    limits = LimitStore(patient.client, Places(), patient.timer)
+    limits = LimitStore(patient.client, KeyLayout(), patient.timer)
     await limits.set("few", Rule(concurrency=2))
     await patient.store.enqueue("q", Job("f", limits=("few",)))
     assert (await patient.store.counts("q"))[State.PARKED] == 1
@@ -290,10 +290,10 @@ async def test_a_limit_with_room_that_lets_nobody_pass_is_told() -> None:
 @in_loop
 async def test_a_limit_that_is_full_is_in_order() -> None:
     patient = await _well()
-    limits = LimitStore(patient.client, Places(), patient.timer)
+    limits = LimitStore(patient.client, KeyLayout(), patient.timer)
     await limits.set("few", Rule(concurrency=1))
     await patient.store.enqueue("q", Job("f", limits=("few",)))
-    admitted = Places().admitted("few") + b"q:500000000000000010000"
+    admitted = KeyLayout().admitted("few") + b"q:500000000000000010000"
     await patient.client.txn(success=[ops.put(admitted)])
     assert await patient.told() == ["note limit few: is full; 1 jobs wait for it"]
 
@@ -331,7 +331,7 @@ async def test_a_dead_job_that_blocks_its_order_key_is_an_error_and_its_limit_is
     first, *_ = [await store.enqueue("q", job) for _ in range(3)]
     found = await store.find(first)
     assert found is not None
-    move = end_waiting(store.places, first, found.kv, job, Ending(State.DEAD, "f"))
+    move = end_waiting(store.places, first, found.kv, job, JobOutcome(State.DEAD, "f"))
     await patient.client.txn(move.compare, move.ops)
     blocking, *others = await patient.told()
     assert blocking.startswith(f"error job {first}: is dead, and 2 jobs are waiting behind it")

@@ -5,7 +5,7 @@ import pytest
 from coord.errors import Misuse
 from coord.simulation.jobs.harness.pipeline_world import PipelineWorld
 from coord.testing.local import in_loop
-from coord.workers.gates.conditions import AllOf, Ended, JobThere, Signal, Size
+from coord.workers.gates.conditions import AllOf, Ended, JobExists, Signal, Size
 from coord.workers.pipelines.checks import check
 from coord.workers.pipelines.run import decode_pipeline, encode
 from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
@@ -44,7 +44,7 @@ BAD = [
         "needs the argument",
     ),
     (_p(Stage("s", A, gate=Size("s", 0))), "asks for nothing"),
-    (_p(Stage("s", A, gate=JobThere("q:4"))), "job id 'q:4'"),
+    (_p(Stage("s", A, gate=JobExists("q:4"))), "job id 'q:4'"),
     (_p(Stage("s", A, gate=Signal("a b"))), "signal 'a b'"),
     (_p(Stage("s", A, on_failure="retry")), "retries go with"),
     (_p(Stage("s", A, retries=1)), "retries go with"),

@@ -16,7 +16,7 @@ from coord.workers.gates.conditions import (
     AnyOf,
     Condition,
     Drained,
-    JobThere,
+    JobExists,
     PipelineDone,
     QueueSize,
     Signal,
@@ -276,7 +276,7 @@ async def test_a_job_that_arrives_after_the_read_keeps_a_queue_from_counting_as_
 async def test_a_stage_waits_for_the_end_of_a_job() -> None:
     world = PipelineWorld()
     async with world.steward():
-        await world.store.start(_waiting(JobThere(str(await _enqueue(world)), ended=True)))
+        await world.store.start(_waiting(JobExists(str(await _enqueue(world)), ended=True)))
         worker = await world.worker()
         (held,) = await world.take(worker, "q")
         assert await _released(world) == 0

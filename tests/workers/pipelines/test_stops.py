@@ -14,7 +14,7 @@ from coord.workers.pipelines import explanation as counting
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.worker import dispatcher
 from coord.workers.worker.child_pool import RunTimes
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 
@@ -56,7 +56,7 @@ class Campaign:
 
     @asynccontextmanager
     async def worker(self, name: str) -> AsyncIterator[None]:
-        crew, timer = CrewSettings("inline:app", 1), self.world.timer
+        crew, timer = PoolSettings("inline:app", 1), self.world.timer
         pool = InlineChildPool(crew, timer, self.app, None)
         worker = Worker(
             self.world.client, WorkerSettings(name, crew, steward=False), timer=timer, crew=pool

@@ -6,7 +6,7 @@ from coord.client import ops
 from coord.protocol.limits import REQUEST_BYTES_MAX
 from coord.protocol.requests import Txn
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.schedules.checks import JOB_BYTES_MAX, check_schedule
 from coord.workers.schedules.firing import ScheduleSnapshot, take
 from coord.workers.schedules.keys import ScheduleKeys
@@ -21,7 +21,7 @@ from coord.workers.schedules.schedule import (
 )
 from coord.workers.steward.chore import MOVES_BYTES
 
-PLACES = ScheduleKeys(Places())
+PLACES = ScheduleKeys(KeyLayout())
 
 
 @pytest.mark.parametrize("backfill", [None, Backfill(0, 10**9)])

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.testing.local import LocalCluster, in_loop
-from coord.workers.jobs.job import Ending, Job
+from coord.workers.jobs.job import Job, JobOutcome
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, working
@@ -44,7 +44,7 @@ def store() -> JobStore:
 async def test_an_odd_end_has_a_cause_and_leaves_the_slot_to_the_next(
     app: str, store: JobStore, place: str
 ) -> None:
-    endings: dict[str, Ending] = {}
+    endings: dict[str, JobOutcome] = {}
     async with working(store.client, APP):
         for how in CAUSES:
             endings[how] = await ended(store, Job(place, {"how": how}, attempts_max=1))

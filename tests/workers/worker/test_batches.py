@@ -10,7 +10,7 @@ import pytest
 from coord.protocol.model import EventKind
 from coord.recipes.parts.interfaces import next_batch
 from coord.testing.local import in_loop
-from coord.workers import Backoff, Ending, Job, JobId, Limit, LimitStore, NewJob, State
+from coord.workers import Backoff, Job, JobId, JobOutcome, Limit, LimitStore, NewJob, State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import ended, result, shows, working
 from coord.workers.worker.held_job import INTERRUPTED
@@ -29,7 +29,7 @@ async def put(
     return await store.enqueue_many([NewJob(queue, job) for job in jobs])
 
 
-async def endings(store: JobStore, ids: Sequence[JobId]) -> list[Ending]:
+async def endings(store: JobStore, ids: Sequence[JobId]) -> list[JobOutcome]:
     async with asyncio.timeout(60):
         return [await store.wait(each) for each in ids]
 

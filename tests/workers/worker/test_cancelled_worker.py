@@ -12,7 +12,7 @@ from coord.workers.facade.app import App
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.worker import Worker
 
 
@@ -30,7 +30,7 @@ class _Parted(LocalClient):
 
 @in_loop
 async def test_a_worker_cancelled_while_the_cluster_is_away_does_not_start_over() -> None:
-    crew, timer = CrewSettings("inline:app"), HandTimer()
+    crew, timer = PoolSettings("inline:app"), HandTimer()
     hands = InlineChildPool(crew, timer, KitFunctions(App(), timer), None)
     worker = Worker(_Parted(LocalCluster()), WorkerSettings("w", crew), timer, crew=hands)
     running = asyncio.create_task(worker.run())

@@ -15,14 +15,14 @@ from coord.testing.local import LocalCluster, in_loop, settle
 from coord.workers.child_protocol import Failed, Finished, Spawned
 from coord.workers.jobs.job import (
     Attempt,
-    Ending,
     Job,
     JobId,
+    JobOutcome,
     decode_ending,
     decode_job,
     encode_job,
 )
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import ask_to_end
@@ -33,7 +33,7 @@ from coord.workers.worker.held_job import HeldJob, PutBack, Settled, SnoozeUntil
 from coord.workers.worker.settlement import settlement_result, settlement_txn
 
 NOW = 1_700_000_000_000
-PLACES = Places()
+PLACES = KeyLayout()
 AT = PLACES.queue("mail")
 
 
@@ -67,7 +67,7 @@ def store() -> JobStore:
     return JobStore(LocalCluster().client())
 
 
-async def ending_of(store: JobStore, job: JobId) -> Ending:
+async def ending_of(store: JobStore, job: JobId) -> JobOutcome:
     reply = await store.client.get(AT.done + job.item.encode())
     ending = decode_ending(reply.kvs[0].value)
     assert ending is not None

@@ -13,7 +13,7 @@ from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.jobs.job import Job
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.worker.child_pool import ChildPool, RunTimes
-from coord.workers.worker.settings import CrewSettings
+from coord.workers.worker.settings import PoolSettings
 
 
 @in_loop
@@ -41,7 +41,7 @@ async def test_a_prefetched_job_expires_while_it_waits_for_a_slot(monkeypatch):
 async def test_a_job_that_expires_soon_does_not_wait_in_a_child(left_ms, may_wait):
     timer, pace = HandTimer(), RunTimes()
     pace.record("f", 10)
-    pool = ChildPool(CrewSettings("app", slots=1), timer, pace)
+    pool = ChildPool(PoolSettings("app", slots=1), timer, pace)
     running = SimpleNamespace(job=Job("f"))
     fields = {"concurrent": False, "is_ready": True, "assigned": {1: running}, "head": running}
     child: Any = SimpleNamespace(**fields)

@@ -17,7 +17,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.rule import Rule
 from coord.workers.limits.store import LimitStore
 from coord.workers.testing.inline_children import InlineChildPool
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 
@@ -65,7 +65,7 @@ class Releases:
 
     @asynccontextmanager
     async def working(self, name: str, app: App, slots: int = 2) -> AsyncIterator[Worker]:
-        crew = CrewSettings("inline:app", slots=slots)
+        crew = PoolSettings("inline:app", slots=slots)
         settings = WorkerSettings(name, crew)
         hands = InlineChildPool(crew, WallTimer(), app, None)
         worker = Worker(self.cluster.client(), settings, crew=hands)

@@ -11,13 +11,13 @@ from coord.protocol.requests import TxnOp
 from coord.recipes.parts.claims import Claimer
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, in_loop, settle
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 from coord.workers.worker.fetcher import QueueFetcher
 from coord.workers.worker.held_job import Claim, claim_of
 from coord.workers.worker.offers import OFFERS_MAX, Offers
 
-PLACES = Places()
+PLACES = KeyLayout()
 AT = PLACES.queue("q")
 
 

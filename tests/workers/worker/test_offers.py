@@ -8,7 +8,7 @@ import pytest
 from coord.protocol.requests import Claim, Range, Txn, TxnOp
 from coord.testing.local import LocalCluster, in_loop
 from coord.workers.jobs.job import Job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.testing.running_worker import DEADLINE_S, shows, working
@@ -16,7 +16,7 @@ from coord.workers.worker.shutdown import Urgency
 
 pytestmark = pytest.mark.integration
 
-AT = Places().queue("default")
+AT = KeyLayout().queue("default")
 
 
 async def until(store: JobStore, prefix: bytes, count: int) -> None:

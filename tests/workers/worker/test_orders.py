@@ -9,12 +9,12 @@ from coord.client.ops import Text
 from coord.errors import ErrorCode, Unavailable
 from coord.protocol.requests import RangeReply
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.worker import registration as module
 from coord.workers.worker.registration import Registration
 from coord.workers.worker_registry import WorkerCommand, WorkerEntry, send_command
 
-PLACES = Places()
+PLACES = KeyLayout()
 ENTRY = WorkerEntry("w", "host", 1, "1.0", ("default",), 2)
 
 

@@ -22,7 +22,7 @@ from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.running_worker import ended
 from coord.workers.worker import queue_finder
 from coord.workers.worker.queue_finder import MATCHES_MAX, QueueFinder
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 from coord.workers.worker_registry import why_unrun
@@ -57,7 +57,7 @@ class Shop:
             if waits:
                 await self.go_on.wait()
 
-        crew = CrewSettings("inline:app", slots)
+        crew = PoolSettings("inline:app", slots)
         settings = WorkerSettings(name, crew, queues, places=self.store.places, **more)
         pool = InlineChildPool(crew, SteadyTimer(), app, None)
         worker = Worker(self.store.client, settings, crew=pool)
@@ -192,7 +192,7 @@ async def test_a_job_that_another_worker_has_left_is_found(shop: Shop, store: Jo
 @in_loop
 async def test_the_finder_neither_polls_nor_hears_of_known_queues(cluster: LocalCluster) -> None:
     client, store = CountingClient(cluster), JobStore(cluster.client())
-    settings = WorkerSettings("w", CrewSettings("a"), ("t.*", "t.named"))
+    settings = WorkerSettings("w", PoolSettings("a"), ("t.*", "t.named"))
     found: list[str] = []
     finder = QueueFinder(client, settings, "t.*", lambda added, _: found.extend(added))
     finding = asyncio.create_task(finder.run())

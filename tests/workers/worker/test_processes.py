@@ -19,7 +19,7 @@ from coord.cli.exits import ExitCode
 from coord.cli.main import main
 from coord.testing.local_cluster import started_cluster, wait_for
 from coord.workers import App
-from coord.workers.jobs.job import Ending, Job, decode_ending, encode_job
+from coord.workers.jobs.job import Job, JobOutcome, decode_ending, encode_job
 from coord.workers.jobs.states import State
 from coord.workers.testing.running_worker import result
 from tests.processes import runs
@@ -93,7 +93,7 @@ class Shop:
                         return event.kv
         raise AssertionError("the watch ended")
 
-    def ending(self, item: str) -> Ending:
+    def ending(self, item: str) -> JobOutcome:
         ending = decode_ending(self.wait(f"queue/default/done/{item}").value)
         assert ending is not None
         return ending

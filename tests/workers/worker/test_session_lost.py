@@ -14,7 +14,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 from coord.workers.testing.inline_children import InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 
@@ -44,7 +44,7 @@ async def test_its_jobs_and_its_name_do_not_wait_for_the_old_lease() -> None:
         started.put_nowait(context.attempt)
         await may_end.wait()
 
-    cluster, timer, crew = LocalCluster(), HandTimer(), CrewSettings("inline:app", slots=1)
+    cluster, timer, crew = LocalCluster(), HandTimer(), PoolSettings("inline:app", slots=1)
     pool = InlineChildPool(crew, timer, KitFunctions(app, timer), None)
     worker = Worker(_Client(cluster), WorkerSettings("w", crew), timer, crew=pool)
     store = JobStore(cluster.client(), timer=timer)

@@ -17,7 +17,7 @@ from coord.workers.testing.inline_children import InlineChild, InlineChildPool
 from coord.workers.testing.kit_functions import KitFunctions
 from coord.workers.worker import fetcher
 from coord.workers.worker import fetcher as offers
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.worker import Worker
 
@@ -33,7 +33,7 @@ async def test_a_job_handed_back_while_the_worker_drains_returns_to_the_queue() 
         await may_end.wait()
         return name
 
-    cluster, timer, crew = LocalCluster(), HandTimer(), CrewSettings("inline:app", slots=2)
+    cluster, timer, crew = LocalCluster(), HandTimer(), PoolSettings("inline:app", slots=2)
     pool = InlineChildPool(crew, timer, KitFunctions(app, timer), None)
     worker = Worker(cluster.client(), WorkerSettings("w", crew), timer, crew=pool)
     running = asyncio.create_task(worker.run())
@@ -82,7 +82,7 @@ async def test_a_worker_that_stops_without_a_cluster_says_so_once_and_why(
 ) -> None:
     monkeypatch.setattr(fetcher, "WITHDRAW_S", 0.01)
     monkeypatch.setattr(offers, "TAKE_BACK_S", 0.01)
-    app, timer, crew = App(), HandTimer(), CrewSettings("inline:app", slots=4)
+    app, timer, crew = App(), HandTimer(), PoolSettings("inline:app", slots=4)
 
     @app.job(queue="a")
     def rest() -> None:

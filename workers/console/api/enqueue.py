@@ -15,7 +15,7 @@ from coord.workers.facade.app import App
 from coord.workers.jobs.bad_arguments import BadArguments
 from coord.workers.jobs.encoded import split_encoded
 from coord.workers.jobs.job import NOT_KEPT, JobId, plain_value
-from coord.workers.jobs.lookup import Found, find_surely
+from coord.workers.jobs.lookup import JobStatus, find_surely
 from coord.workers.jobs.options import options_from_data
 from coord.workers.jobs.order import split_order
 from coord.workers.views.redaction import redacted, restored
@@ -69,7 +69,7 @@ async def start(request: Request) -> dict[str, str]:
     return {"id": str(job_id)}
 
 
-def _arguments(edited: dict[str, Any], like: Found) -> dict[str, Any]:
+def _arguments(edited: dict[str, Any], like: JobStatus) -> dict[str, Any]:
     """Return edited arguments; those that are as they were shown keep their stored values."""
     stored = like.args or {}
     shown = redacted(stored, full=True)
@@ -82,7 +82,7 @@ def _arguments(edited: dict[str, Any], like: Found) -> dict[str, Any]:
     return found
 
 
-def _options(like: Found) -> dict[str, Any]:
+def _options(like: JobStatus) -> dict[str, Any]:
     known = like.job or like.ending
     # The others are added by the framework.
     limits = [

@@ -31,7 +31,7 @@ from coord.workers.jobs.headers import RUN
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import Page
 from coord.workers.jobs.logs import follow_log
-from coord.workers.jobs.lookup import Found, find, find_all, find_surely
+from coord.workers.jobs.lookup import JobStatus, find, find_all, find_surely
 from coord.workers.jobs.newest import SearchPage, search_newest
 from coord.workers.jobs.purge import CHUNK_JOBS
 from coord.workers.jobs.run_info import run_of
@@ -233,7 +233,7 @@ async def _newest(console: Console, match: Match, limit: int, after: str) -> Sea
     )
 
 
-async def _running_since(console: Console, found: Found) -> int:
+async def _running_since(console: Console, found: JobStatus) -> int:
     """Return the start of a running job; 0 unless its worker's entry lists it."""
     reply = await console.jobs.client.get(console.jobs.places.workers + found.worker.encode())
     entries = filter(None, (read_entry(kv.value) for kv in reply.kvs))
@@ -250,13 +250,13 @@ async def _search(
     return await search(console.jobs.site, queues, states, match, limit, after or "")
 
 
-async def _with_causes(console: Console, page: Page) -> list[Found]:
+async def _with_causes(console: Console, page: Page) -> list[JobStatus]:
     """Return the jobs of a page; for dead ones, the cause is read from its own key."""
     dead: dict[str, list[JobId]] = {}
     for found in page.jobs:
         if found.state is State.DEAD:
             dead.setdefault(found.id.queue, []).append(found.id)
-    complete: dict[JobId, Found] = {}
+    complete: dict[JobId, JobStatus] = {}
     for ids in dead.values():
         for start in range(0, len(ids), CHUNK_JOBS):
             read = await find_all(console.jobs.site, ids[start : start + CHUNK_JOBS])
@@ -264,7 +264,7 @@ async def _with_causes(console: Console, page: Page) -> list[Found]:
     return [complete.get(found.id, found) for found in page.jobs]
 
 
-def _row(found: Found) -> dict[str, Any]:
+def _row(found: JobStatus) -> dict[str, Any]:
     job, ending = found.job, found.ending
     return {
         "id": str(found.id),

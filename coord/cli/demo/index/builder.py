@@ -13,7 +13,7 @@ from coord.cli.demo.index.app import app
 from coord.recipes.election import Election
 from coord.recipes.parts.interfaces import KeptLease
 from coord.workers.interfaces import JobClient
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 from coord.workers.worker.telemetry import WorkerCounters
 from coord.workers.worker.worker import Worker
@@ -25,7 +25,7 @@ async def build_when_elected(
     client: JobClient,
     session: KeptLease,
     name: str,
-    crew: CrewSettings,
+    crew: PoolSettings,
     ttl_ms: int,
     tally: WorkerCounters,
 ) -> None:

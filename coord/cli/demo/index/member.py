@@ -22,7 +22,7 @@ from coord.cli.demo.index.receipts import report_copy
 from coord.errors import MaybeDone, Unavailable
 from coord.process.parent_death import die_with_parent
 from coord.recipes.errors import SessionLost, session_ends
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency, shut_down_on_signals
 from coord.workers.worker.telemetry import WorkerCounters
 from coord.workers.worker.worker import Worker
@@ -45,7 +45,7 @@ async def _serve(endpoints: str, name: str, directory: Path) -> None:
     async with aio.connect(endpoints) as client:
         settings = WorkerSettings(
             name=name,
-            crew=CrewSettings(APP),
+            crew=PoolSettings(APP),
             queues=(keys.QUEUE, keys.BUILD_QUEUE),
             ttl_ms=TTL_MS,
             places=app.places,

@@ -13,15 +13,15 @@ from coord.cli.demo.index.pipeline import STAGES
 from coord.client import ops
 from coord.protocol.model import KeyValue
 from coord.recipes.progress import Progress
-from coord.workers.jobs.job import Ending, decode_ending
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import JobOutcome, decode_ending
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
 from coord.workers.pipelines.results import result_of
 from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, decode_run
 
 T = TypeVar("T")
-_PLACES = Places(keys.ROOT)
+_PLACES = KeyLayout(keys.ROOT)
 _PIPELINES = PipelinePlaces(_PLACES)
 
 
@@ -37,7 +37,7 @@ class Build:
 
     id: str
     run: Run
-    endings: dict[str, tuple[Ending, ...]]
+    endings: dict[str, tuple[JobOutcome, ...]]
 
     @property
     def batches(self) -> int:
@@ -51,7 +51,7 @@ class Build:
         return len(self.endings["parse"])
 
     @property
-    def jobs(self) -> tuple[Ending, ...]:
+    def jobs(self) -> tuple[JobOutcome, ...]:
         """The endings of all its ended jobs."""
         return tuple(ending for stage in STAGES for ending in self.endings[stage])
 
@@ -91,7 +91,7 @@ class View:
     received: dict[str, keys.Received]
 
     @property
-    def jobs(self) -> tuple[Ending, ...]:
+    def jobs(self) -> tuple[JobOutcome, ...]:
         """The endings of all ended jobs of all builds."""
         return tuple(ending for build in self.builds for ending in build.jobs)
 
@@ -138,7 +138,7 @@ def view_of(found: Mapping[bytes, KeyValue]) -> View:
         if "/" not in name and (run := decode_run(kv.value)) is not None
     }
 
-    def endings(build: str, stage: str) -> tuple[Ending, ...]:
+    def endings(build: str, stage: str) -> tuple[JobOutcome, ...]:
         kvs = below(_PLACES.group_ended(group_of(build, stage))).values()
         return tuple(ending for kv in kvs if (ending := decode_ending(kv.value)) is not None)
 

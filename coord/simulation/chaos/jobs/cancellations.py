@@ -21,7 +21,7 @@ from coord.simulation.jobs.job_rules import Entry
 from coord.workers.app.call import Call
 from coord.workers.app.stages import listed
 from coord.workers.jobs.job import JobId, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
 from coord.workers.pipelines.spec import Pipeline, Stage
@@ -45,7 +45,7 @@ class _Claim:
 class StopLog:
     """All claims, and the stops of jobs and pipelines by their ids."""
 
-    def __init__(self, places: Places) -> None:
+    def __init__(self, places: KeyLayout) -> None:
         self.live: set[str] = set()
         """Pipelines that have not ended."""
         self._places = PipelinePlaces(places)

@@ -16,7 +16,7 @@ from coord.recipes.election import Election
 from coord.simulation.chaos.cluster.campaign import Cluster
 from coord.simulation.chaos.jobs.fleet import Fleet, Member
 from coord.simulation.chaos.jobs.plan import Plan
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 
 LEADER_PAUSE_S = 2.0
 
@@ -120,7 +120,7 @@ class Nemesis:
     async def _steward(self) -> Member | None:
         leader = None
         with contextlib.suppress(CoordError):
-            leader = await Election(self._client, Places().steward).leader()
+            leader = await Election(self._client, KeyLayout().steward).leader()
         if leader is None:
             return None
         name = leader.value.decode()

@@ -12,7 +12,7 @@ from coord.simulation.jobs.flow_rules import FlowRules
 from coord.simulation.jobs.job_keys import Kind, Spot, spot_of
 from coord.simulation.jobs.job_rules import JobRules
 from coord.workers.jobs.job import JobId
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.limits.bucket import decode_bucket
 from coord.workers.limits.rule import Rule
 
@@ -20,7 +20,7 @@ from coord.workers.limits.rule import Rule
 class Witness:
     """Follows the whole job space from the first revision."""
 
-    def __init__(self, places: Places, paced_limit: str) -> None:
+    def __init__(self, places: KeyLayout, paced_limit: str) -> None:
         self.rules = JobRules(places)
         self.flows = FlowRules(places)
         self.stops = StopLog(places)

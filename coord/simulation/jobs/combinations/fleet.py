@@ -11,9 +11,9 @@ from coord.simulation.jobs.combinations.plan import Blow, Fault
 from coord.simulation.jobs.combinations.record import Life, Record
 from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.jobs.workers import FixedPaceWorker
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.testing.inline_children import InlineChildPool
-from coord.workers.worker.settings import CrewSettings, WorkerSettings
+from coord.workers.worker.settings import PoolSettings, WorkerSettings
 from coord.workers.worker.shutdown import Urgency
 
 _URGENCIES = (Urgency.DRAIN, Urgency.STOP, Urgency.STOP, Urgency.NOW)
@@ -32,10 +32,10 @@ class _Machine:
         self._urgency = Urgency.NONE
         app = self.application.app
         record.lives[name] = Life(number, frozenset(app.names), is_old)
-        crew = CrewSettings("inline:app", slots=seat.slots, cancel_grace_ms=150)
+        crew = PoolSettings("inline:app", slots=seat.slots, cancel_grace_ms=150)
         settings = WorkerSettings(
             name, crew, seat.queues, seat.fair, seat.ttl_ms,
-            grace_s=0.1, places=Places(), hand_back_s=0.5, cleanup_s=0.1,
+            grace_s=0.1, places=KeyLayout(), hand_back_s=0.5, cleanup_s=0.1,
         )  # fmt: skip
 
         async def work() -> None:

@@ -13,12 +13,12 @@ from attrs import Factory, define, evolve, frozen
 from coord.protocol.model import Event, EventKind
 from coord.simulation.jobs.schedule_programs import START_UNIX_MS
 from coord.workers.gates.gate import Gate, GateKeys, GateState, decode
-from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.limits.rule import Limit, decode_rule
 
-PLACES = Places()
+PLACES = KeyLayout()
 GATES = GateKeys(PLACES)
 IN_LINE = (State.READY, State.PARKED)
 _KEPT = (b"gate/now/", b"pipeline/", b"signal/")  # besides queues and rules
@@ -47,7 +47,7 @@ class Stay:
     state: State | None
     job: Job
     worker: str = ""
-    ending: Ending | None = None
+    ending: JobOutcome | None = None
     was_claimed: bool = False
     is_pending: bool = False
     in_line_since: int = 0

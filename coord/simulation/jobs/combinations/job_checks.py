@@ -8,7 +8,7 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.combinations.history import PLACES, Stay, Trail, run_ms
 from coord.simulation.jobs.combinations.plan import TENANT
 from coord.simulation.jobs.combinations.record import Fate, Record, Request, Start, Way
-from coord.workers.jobs.job import Ending
+from coord.workers.jobs.job import JobOutcome
 from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, stage_of
@@ -247,7 +247,7 @@ def _check_causes(trail: Trail, stay: Stay) -> None:
             raise Violation(f"{trail.id} has failed by accident: {cause}")
 
 
-def _check_ending(record: Record, trail: Trail, stay: Stay, ending: Ending) -> None:
+def _check_ending(record: Record, trail: Trail, stay: Stay, ending: JobOutcome) -> None:
     """Check that a job has a reason to end as it does."""
     job = stay.job
     starts = [each for each in record.starts if each.job == trail.id and each.at_ms <= stay.at_ms]

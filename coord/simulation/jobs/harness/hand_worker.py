@@ -13,8 +13,8 @@ from coord.protocol.requests import ClaimReply, TxnOp
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.released import read_access
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.job import Attempt, Ending, Job, JobId, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome, decode_job
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import Move, end_held, unchanged_since
 from coord.workers.limits.handover import Freed, Handover
@@ -40,14 +40,14 @@ class HandWorker:
         self,
         client: JobClient,
         lease: int,
-        places: Places | None = None,
+        places: KeyLayout | None = None,
         name: str = "w",
         handover: Handover | None = None,
     ) -> None:
         self._handover = handover
         self._client = client
         self._lease = lease
-        self._places = places or Places()
+        self._places = places or KeyLayout()
         self._name = name
 
     async def take(self, queue: str = "default", limit: int = 1000) -> list[Held]:
@@ -109,7 +109,7 @@ class HandWorker:
         job = held.job
         if state is State.DEAD:
             job = job.with_attempt(Attempt(attempt, cause, self._name))
-        ending = Ending(
+        ending = JobOutcome(
             state, job.name, held.kv.create_revision, attempt, self._name, result,
             cause=cause, history=held.job.history,
         )  # fmt: skip
@@ -125,7 +125,7 @@ async def passing_slots(
     client: JobClient, timer: Timer, name: str = "w"
 ) -> AsyncIterator[HandWorker]:
     """Yield a worker that follows the steward's permits, as `complete_all` requires."""
-    places = Places()
+    places = KeyLayout()
     lease = (await client.grant(LEASE_MS)).lease
     async with Requests(client, places.permits) as permits:
         following = asyncio.create_task(permits.run())

@@ -15,8 +15,8 @@ from coord.protocol.requests import PutReply, TxnReply
 from coord.recipes.parts.timer import Timer
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, LocalSession, settle
-from coord.workers.jobs.job import Attempt, Ending, Job, JobId, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import Attempt, Job, JobId, JobOutcome, decode_job
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import Move, end_held, enqueue, queue_limit, report_start, retry
 from coord.workers.steward.chore import Chore
@@ -32,7 +32,7 @@ class JobWorld:
         self.cluster = LocalCluster()
         self.client = self.cluster.client()
         self.timer = HandTimer()
-        self.places = Places()
+        self.places = KeyLayout()
         self.q = self.places.queue("q")
         self.sessions: dict[str, LocalSession] = {}
 
@@ -84,7 +84,7 @@ class JobWorld:
     async def end(self, held: KeyValue, state: State = State.DONE) -> bool:
         """End a claimed job with the key `held`, as its worker; return whether that succeeded."""
         job_id, worker, job = read_held(self.places, held)
-        ending = Ending(state, job.name, held.create_revision)
+        ending = JobOutcome(state, job.name, held.create_revision)
         move = end_held(self.places, job_id, job, worker, ending)
         return (await self.take(move)).succeeded
 
@@ -103,7 +103,7 @@ class JobWorld:
         return [kv.key.rpartition(b"/")[2].decode() for kv in reply.kvs]
 
 
-def read_held(places: Places, held: KeyValue) -> tuple[JobId, str, Job]:
+def read_held(places: KeyLayout, held: KeyValue) -> tuple[JobId, str, Job]:
     """Return the job id, worker and job of a key under held/."""
     queue, _, worker, item = held.key.removeprefix(places.queues).decode().split("/")
     job = decode_job(held.value)

@@ -9,7 +9,7 @@ from attrs import define, evolve, field
 from coord.simulation.jobs.harness.hand_worker import HandWorker, Held
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, settle
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.chore import PipelineChore
 from coord.workers.pipelines.run import Run
@@ -25,7 +25,7 @@ class PipelineWorld:
 
     cluster: LocalCluster = field(factory=LocalCluster)
     timer: HandTimer = field(factory=HandTimer)
-    places: Places = field(factory=Places)
+    places: KeyLayout = field(factory=KeyLayout)
     ran: list[str] = field(factory=list)
     """Names of the successful jobs, in order."""
 

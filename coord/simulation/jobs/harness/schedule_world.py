@@ -14,8 +14,8 @@ from coord.recipes.parts.timer import Timer
 from coord.simulation.jobs.harness.faulty_client import FaultyClient
 from coord.simulation.jobs.harness.steward_term import new_term
 from coord.testing.local import LocalClient, LocalCluster, settle
-from coord.workers.jobs.job import Ending, Job, JobId, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_job
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import end_held
@@ -27,7 +27,7 @@ from coord.workers.schedules.times import parse_time
 from coord.workers.steward.chore import Tenure
 from coord.workers.testing.hand_timer import HandTimer
 
-PLACES = Places()
+PLACES = KeyLayout()
 START_UNIX_MS = parse_time("2026-11-22T10:00:30")
 MINUTE_MS = 60_000
 MINUTELY = Schedule("s", Job("f", {"n": 1}), Cron("* * * * *"), overlap=Overlap.ALLOW)
@@ -146,7 +146,7 @@ class ScheduleWorld:
         (kv,) = (await self.client.get(key)).kvs
         job = decode_job(kv.value)
         assert job is not None
-        ending = Ending(State.DONE, job.name, kv.create_revision, tags=job.tags)
+        ending = JobOutcome(State.DONE, job.name, kv.create_revision, tags=job.tags)
         move = end_held(PLACES, job_id, job, worker, ending)
         assert (await self.client.txn(move.compare, move.ops)).succeeded
         await settle()

@@ -11,7 +11,7 @@ from coord.simulation.jobs.combinations.run import run_seed
 from coord.workers.gates import chore, condition_reads, released
 from coord.workers.gates.conditions import QueueSize
 from coord.workers.jobs import order
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import KeyLayout
 from coord.workers.limits import queue_access
 from coord.workers.limits.chore import _Metering
 from coord.workers.limits.revoker import Revoker
@@ -38,7 +38,7 @@ def _parked_jobs_do_not_count(patch: pytest.MonkeyPatch) -> None:
     """A gate waits for a size that a limit never lets the ready jobs reach."""
     honest = condition_reads.counted_prefixes
 
-    def counted(places: Places, leaf: Any) -> tuple[bytes, ...]:
+    def counted(places: KeyLayout, leaf: Any) -> tuple[bytes, ...]:
         is_size = isinstance(leaf, QueueSize) and leaf.place == "ready"
         return honest(places, leaf)[: 1 if is_size else None]
 
@@ -81,7 +81,7 @@ def _restart_needs_no_token(patch: pytest.MonkeyPatch) -> None:
 def _closed_queue_keeps_its_slots(patch: pytest.MonkeyPatch) -> None:
     """Jobs that cannot start are admitted, and keep others from a limit."""
 
-    async def always_open(client: Any, places: Places, queue: str) -> released.Access:
+    async def always_open(client: Any, places: KeyLayout, queue: str) -> released.Access:
         found = await released.read_access(client, places, queue)
         return released.Access(found.revision, released.EVERY_REVISION)
 

@@ -8,7 +8,7 @@ import pytest
 from coord.protocol.model import Cause, Event, EventKind, KeyValue
 from coord.recipes.balancer import Policy
 from coord.recipes.gates.gate import Opening
-from coord.recipes.monitor import Sighting, What
+from coord.recipes.monitor import ChangeKind, KeyChange
 from coord.recipes.progress import Progress
 from coord.recipes.registry import Instance
 from coord.simulation.cluster.lease_checks import SessionRecord
@@ -298,11 +298,14 @@ def test_a_sighting_that_is_missing_or_was_otherwise_is_noticed() -> None:
     log = _Log()
     came = log.put("machines/ann", b"1", lease=1)
     left = log.delete("machines/ann")
-    seen = [Sighting("ann", What.CAME, b"1", came), Sighting("ann", What.LEFT, b"1", left)]
+    seen = [
+        KeyChange("ann", ChangeKind.CAME, b"1", came),
+        KeyChange("ann", ChangeKind.LEFT, b"1", left),
+    ]
     watched = Watched(1, (), seen, ended=True)
     log.told.journal.watched.append(watched)
     assert monitors.check_sightings(log.told)["monitor: left"] == 1
-    wrong = Sighting("ann", What.VANISHED, b"1", left)
+    wrong = KeyChange("ann", ChangeKind.VANISHED, b"1", left)
     for sightings in ([seen[0]], [seen[1]], [seen[0], wrong]):
         watched.sightings = sightings
         with pytest.raises(Violation, match="monitor: got"):

@@ -25,7 +25,7 @@ from coord.client import ops
 from coord.errors import MaybeDone
 from coord.protocol.requests import Compare
 from coord.recipes.balancer import Balancer
-from coord.recipes.monitor import Monitor, What
+from coord.recipes.monitor import ChangeKind, Monitor
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.line import Place
@@ -274,8 +274,8 @@ def test_a_monitor_that_takes_a_death_for_a_leave_is_noticed(
 ) -> None:
     tell = Monitor._dispatch
 
-    def told(self: Monitor, key: bytes, what: What, value: bytes, revision: int) -> None:
-        tell(self, key, What.LEFT if what is What.VANISHED else what, value, revision)
+    def told(self: Monitor, key: bytes, what: ChangeKind, value: bytes, revision: int) -> None:
+        tell(self, key, ChangeKind.LEFT if what is ChangeKind.VANISHED else what, value, revision)
 
     monkeypatch.setattr(Monitor, "_dispatch", told)
     assert "monitor: got" in _first_failure("monitor", 10)

@@ -9,18 +9,18 @@ from coord.simulation.chaos.jobs.checks import Effects, Enqueued, judge, read_ef
 from coord.simulation.chaos.jobs.observer import check_pace
 from coord.simulation.chaos.jobs.plan import FEW, PACED, Kind, draw_kind, make_call
 from coord.simulation.jobs.job_rules import Entry
-from coord.workers.jobs.job import Ending, Job, JobId
+from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.states import State
 
 ID = JobId("chaos", "5" + "0" * 20)
 
 
-def _entry(*endings: Ending, state: State = State.DONE) -> Entry:
+def _entry(*endings: JobOutcome, state: State = State.DONE) -> Entry:
     return Entry(state, Job("work"), list(endings))
 
 
-def _done(attempt: int = 1) -> Ending:
-    return Ending(State.DONE, "work", 7, attempt)
+def _done(attempt: int = 1) -> JobOutcome:
+    return JobOutcome(State.DONE, "work", 7, attempt)
 
 
 def _wrong(entry: Entry | None, effects: Effects, kind: Kind = Kind.PLAIN) -> list[str]:
