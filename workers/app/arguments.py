@@ -289,7 +289,7 @@ class Signature:
             if wanted is Any:
                 return text
             raise BadArguments(
-                f"{self._name}: argument {each!r}: {text!r} is no {_words(wanted)}"
+                f"{self._name}: argument {each!r}: {text!r} is no {_type_name(wanted)}"
             ) from None
 
     def _plain(self, each: str, value: object) -> object:
@@ -350,7 +350,7 @@ def _usual(parameters: Sequence[inspect.Parameter]) -> tuple[str, ...]:
     return tuple(parameter.name for parameter in parameters)
 
 
-def _words(hint: Any) -> str:
+def _type_name(hint: Any) -> str:
     if hint is bytes:
         return "base64 text"
     return hint.__name__ if isinstance(hint, type) else str(hint)
