@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Coroutine, Mapping
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager
 from functools import cached_property
 from typing import Protocol
 
@@ -145,9 +145,11 @@ class FlowLink:
 
     def send(self, body: bytes) -> None:
         """See Link."""
-        pipe = self._context.pipe
-        with nullcontext() if pipe is None else pipe.guarded():
+        if (pipe := self._context.pipe) is None:
             self._send(FromFlow(self._run, body))
+        else:
+            with pipe.guarded():
+                self._send(FromFlow(self._run, body))
 
     def wait(self, answered: threading.Event) -> None:
         """See Link."""

@@ -47,6 +47,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 D = TypeVar("D")
 Awaited = Coroutine[Any, Any, R]
+_AMONG_TASKS = (Turn, Begin, Race)  # effects that a single task passes at once
 
 
 class AsyncFlow(FlowBase):
@@ -161,6 +162,7 @@ class AsyncFlow(FlowBase):
         self._asked: dict[int, asyncio.Future[Answer]] = {}
         self._writing = 0
         """The number of the write that is under way; 0 if there is none."""
+        self._is_post_due = False
         self._flushing: list[asyncio.Future[None]] = []
         self._flushed: list[asyncio.Future[None]] = []
         """Those who wait for the write that is under way, and for no later one."""
@@ -240,6 +242,10 @@ class AsyncFlow(FlowBase):
                 self.scheduler.is_timing_out = False
             effect = next(effects)
             while True:
+                self._post_soon()
+                if type(effect) in _AMONG_TASKS and self.scheduler.is_alone:
+                    effect = effects.send(None)
+                    continue
                 try:
                     if task is not None:
                         task.activity = _activity(effect)
@@ -263,24 +269,20 @@ class AsyncFlow(FlowBase):
 
     async def _do(self, effect: Effect, *, is_scheduled: bool) -> object:
         scheduler, replay = self.scheduler, self._replay
-        if replay.run.journal.is_urgent and not self._writing:
-            asyncio.get_running_loop().call_soon(self._post_urgent)
-        if isinstance(effect, Turn | Begin):
-            if not scheduler.is_alone:
-                await (scheduler.turn(effect.order) if type(effect) is Turn else scheduler.begin())
-            return None
+        if isinstance(effect, Turn):
+            return await scheduler.turn(effect.order)
+        if isinstance(effect, Begin):
+            return await scheduler.begin()
+        if isinstance(effect, Race):
+            return await scheduler.race(effect.unix_ms, effect.sequence)
         if isinstance(effect, Settled):
             return scheduler.is_settled
-        if isinstance(effect, Race):
-            if not scheduler.is_alone:
-                await scheduler.race(effect.unix_ms, effect.sequence)
-            return None
         if isinstance(effect, Wait):
             if is_scheduled:
                 return await scheduler.wait(effect)
             replay.run.suspend([effect])  # an undo, after the end of all tasks
             raise Suspended
-        is_read = not isinstance(effect, Flush | Invoke | Linger)
+        is_read = not isinstance(effect, (Flush, Invoke, Linger))
         scheduler.working += 1
         scheduler.reading += is_read
         try:
@@ -352,7 +354,13 @@ class AsyncFlow(FlowBase):
         if self._link.hear is not None:  # a step in a thread can outlive its run
             self._event_loop.call_soon_threadsafe(self._send_items)
 
+    def _post_soon(self) -> None:
+        if self._replay.run.journal.is_urgent and not (self._writing or self._is_post_due):
+            self._is_post_due = True
+            self._event_loop.call_soon(self._post_urgent)
+
     def _post_urgent(self) -> None:
+        self._is_post_due = False
         if self._replay.run.journal.is_urgent or self._flushing:
             self._post()
 
@@ -380,15 +388,11 @@ class AsyncFlow(FlowBase):
 
 
 def _activity(effect: Effect) -> Activity:
-    match effect:
-        case Turn(is_shielded=True) | Enqueue():
-            return Activity.RESULT
-        case Invoke():
-            return Activity.STEP if effect.step.is_async else Activity.THREAD
-        case Wait() | Linger():
-            return Activity.WAIT
-        case _:
-            return Activity.CALL
+    if type(effect) is Invoke:
+        return Activity.STEP if effect.step.is_async else Activity.THREAD
+    if type(effect) is Enqueue or (type(effect) is Turn and effect.is_shielded):
+        return Activity.RESULT
+    return Activity.WAIT if type(effect) in (Wait, Linger) else Activity.CALL
 
 
 @frozen

@@ -99,6 +99,7 @@ class Conduct:
         refusal: why one of its writes has failed; no later one is made.
         is_mark_unstored: whether the job has a mark that only its verdict would store.
         rewrites: how often this worker has changed the claimed key.
+        mark: the mark of its last write.
         last_records: what is written in the transaction of its ending.
     """
 
@@ -108,6 +109,7 @@ class Conduct:
     refusal: str = ""
     is_mark_unstored: bool = False
     rewrites: int = 0
+    mark: Mark | None = None
     last_records: Sequence[TxnOp] = ()
     steps: RunningSteps | None = None
     writes: deque[_Writing] = Factory(deque)
@@ -180,10 +182,10 @@ class Recorder:
         if question.number == 1:
             conduct.left = Leave()
             self.end_steps(held)
-        answer = partial(self._answer, held, held.run, Answer(question.number))
         if isinstance(request, Write):
             if conduct.steps is not None:
                 conduct.steps.on_write(request)
+            answer = partial(self._answer, held, held.run, Answer(question.number))
             self._write(held, question.mark, request, answer)
         elif isinstance(request, StepStarted):
             if conduct.steps is None:
@@ -255,13 +257,15 @@ class Recorder:
     # --- writes ---
 
     def _write(self, held: Held, mark: Mark, write: Write, then: Callable[[], None]) -> None:
-        keys = self.conduct(held).keys
+        conduct = self.conduct(held)
+        keys = conduct.keys
         writing = _Writing(_last_puts([_operation(keys, each) for each in write.changes]), then)
-        job = marked(held.job, mark)
+        job = held.job if mark == conduct.mark else marked(held.job, mark)
+        conduct.mark = mark
         if write.is_progress and held.attempt > 1:
             # The store counts claims, and goes on counting if this worker is lost.
             held.attempt, job = 1, replace(job, tries=1 - held.kv.claims)
-        if job is not held.job or self.conduct(held).is_mark_unstored:
+        if job is not held.job or conduct.is_mark_unstored:
             rewriting = self._rewriting(held, job)
             if rewriting.size_bytes > BATCH_BYTES_MAX:
                 self._queue(held, rewriting)

@@ -80,7 +80,8 @@ class Scheduler:
     def ended(self, task: FlowTask[Any], error: BaseException) -> None:
         """Note that a task has ended; after a bug, before others can react and clean up."""
         self._tasks.pop(task, None)
-        self.stir(is_body=True)
+        self._stirs += 1
+        self._stirred.set()
         if task.creator is None or isinstance(error, StopIteration) or self._run.is_frozen:
             return
         bug = bug_in(error, self._run.declared)
@@ -106,14 +107,19 @@ class Scheduler:
     def stir(self, *, is_body: bool = False) -> None:
         """Note that something has happened; `is_body` if other tasks may react to it."""
         self._stirs += is_body
-        self._stirred.set()
+        if self.working and self._run.halt is None and self.is_alone and not self._is_unwinding:
+            self._idle_since_s = None  # nothing is to be decided until the only task stirs again
+        else:
+            self._stirred.set()
 
     # --- calls ---
 
     @property
     def is_alone(self) -> bool:
         """Whether there is no other task that a call would have to wait for."""
-        return len(self._tasks) <= 1 and not any(each.owes_cancel for each in self._tasks)
+        for task in self._tasks:
+            return len(self._tasks) == 1 and not task.owes_cancel
+        return True
 
     @property
     def is_settled(self) -> bool:

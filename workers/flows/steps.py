@@ -5,6 +5,7 @@ import inspect
 import traceback
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from types import FunctionType
 from typing import Any, TypedDict
 
 import attrs
@@ -137,6 +138,8 @@ class Step:
 
     def bound(self) -> tuple[list[object], list[object]]:
         """Return what its function is bound to: values that are arguments, and other objects."""
+        if _is_bare(self.function):
+            return [], []
         function, values, objects = self.function, list[object](), list[object]()
         while isinstance(function, functools.partial):
             values += (function.args, function.keywords)
@@ -158,8 +161,9 @@ class Step:
         function = self.function
         code = getattr(function, "__code__", None)
         names = code.co_varnames[inspect.ismethod(function) : code.co_argcount] if code else ()
-        numbers = map(str, range(len(names) + 1, len(self.args) + 1))
-        return dict(zip((*names, *numbers), self.args, strict=False)) | self.kwargs
+        if len(names) < len(self.args):
+            names = (*names, *map(str, range(len(names) + 1, len(self.args) + 1)))
+        return dict(zip(names, self.args, strict=False)) | self.kwargs
 
     @property
     def fits_signature(self) -> bool:
@@ -175,16 +179,25 @@ class Step:
     @property
     def is_async(self) -> bool:
         """Whether its function is a coroutine function."""
+        if _is_bare(self.function):
+            return bool(self.function.__code__.co_flags & inspect.CO_COROUTINE)
         return inspect.iscoroutinefunction(inspect.unwrap(_inner(self.function)))
 
     @property
     def returns(self) -> Any:
         """The annotated type of its result; Any if there is none."""
+        if _is_bare(self.function):
+            return _hints(self.function).declared("return")
         function = _inner(self.function)
         function = getattr(function, "__func__", function)
         if not inspect.isfunction(inspect.unwrap(function)):
             return Any
         return _hints(function).declared("return")
+
+
+def _is_bare(function: object) -> bool:
+    """Tell whether something is a `def` without decorators, which needs no slow inspection."""
+    return type(function) is FunctionType and not vars(function) and function.__name__ != "<lambda>"
 
 
 def _is_immutable(value: object) -> bool:

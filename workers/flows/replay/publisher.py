@@ -77,13 +77,15 @@ class Publisher:
 
     def next_append(self) -> Append | None:
         """Return the oldest unsent items, which then count as sent; None if there are none."""
+        if not self._unsent:
+            return None
         changes: list[Change] = []
         size_bytes = 0
         while self._unsent and len(changes) < APPEND_CHANGES_MAX and size_bytes < APPEND_BYTES_MAX:
             item, end = self._unsent.popleft()
             changes += (item, end)
             size_bytes += len(item.value)
-        return Append(tuple(changes)) if changes else None
+        return Append(tuple(changes))
 
 
 def _packed(what: str, value: object) -> bytes:
