@@ -11,6 +11,7 @@
     messages           what the child process asks of its worker
     recorder           the worker's side: reads and writes under the claim of the job
     waker              wakes functions whose signals or jobs have come
+    retention          forwards the signals of finished functions, and deletes expired histories
     store              reading and mending a journal from outside
 
 What the rest of the job framework must know about them is in `coord.workers.jobs.durable`.

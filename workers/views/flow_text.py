@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from coord.workers.flows.history import entry_of, plain
-from coord.workers.flows.records import UNDOING, Kind, Record, Status, line_of, short_name
+from coord.workers.flows.records import ENDINGS, UNDOING, Kind, Record, Status, line_of, short_name
 from coord.workers.flows.store import FlowView
 from coord.workers.jobs.job import JournalLine
 from coord.workers.jobs.states import State
@@ -86,7 +86,6 @@ def _signal_of(name: str) -> str:
 
 def waits(view: FlowView) -> Iterator[str]:
     """Yield what a job waits for, or why it has stopped, each with the command that helps."""
-    job = view.found.id
     if view.found.job is None:
         yield from _unconsumed(view)
         return
@@ -95,21 +94,30 @@ def waits(view: FlowView) -> Iterator[str]:
     if (undoing := view.records.get(UNDOING)) and view.found.state is not State.DEAD:
         yield f"is being undone: {headline(undoing.error) or 'cancelled'}"
     for name, record in view.records.items():
-        step = shlex.quote(short_name(name))
-        if record.is_fatal and record.kind is not Kind.ENDING:
-            advice = f"after a fix, go on without repeating finished steps: coord job retry {job}"
-            yield f"stopped at {short_name(name)}, {record.line}; {advice}"
-            if record.kind in (Kind.STEP, Kind.SIGNAL):
-                yield f"or give its result: coord job answer {job} {step} VALUE"
-        elif record.is_unreadable:
-            yield f"waits at {short_name(name)}: {record.note}"
-        elif record.status is Status.RUNNING and view.found.state is State.HELD:
-            yield f"runs {short_name(name)} at {record.line} since {when(record.started_unix_ms)}"
+        yield from _trouble(view, name, record)
     if view.found.state is State.LATER and not suspension:
         for name, record in list(view.waiting())[:ROWS_MAX]:
             yield _wait(view, name, record)
     for name, count in sorted(view.signals.items()):
         yield f"has not yet taken {count} of the signal {name!r}"
+
+
+def _trouble(view: FlowView, name: str, record: Record) -> Iterator[str]:
+    """Yield whether a job has stopped or is busy at a record."""
+    job = view.found.id
+    step = shlex.quote(short_name(name))
+    if record.is_fatal and record.kind is Kind.ENDING:
+        child = name.rpartition(ENDINGS)[2]
+        yield f"job {child} has not succeeded; if it is dead, first: coord job retry {child}"
+    elif record.is_fatal:
+        advice = f"after a fix, go on without repeating finished steps: coord job retry {job}"
+        yield f"stopped at {short_name(name)}, {record.line}; {advice}"
+        if record.kind in (Kind.STEP, Kind.SIGNAL):
+            yield f"or give its result: coord job answer {job} {step} VALUE"
+    elif record.is_unreadable:
+        yield f"waits at {short_name(name)}: {record.note}"
+    elif record.status is Status.RUNNING and view.found.state is State.HELD:
+        yield f"runs {short_name(name)} at {record.line} since {when(record.started_unix_ms)}"
 
 
 def _unconsumed(view: FlowView) -> Iterator[str]:

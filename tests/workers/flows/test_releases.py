@@ -134,5 +134,5 @@ def test_what_cannot_be_mended_is_refused(release: Release) -> None:
         flows.redo(handle.id, "b")
     flows.answer(handle.id, "sleep", None)
     assert handle.result() == ["a"]
-    with pytest.raises(NotMendable, match="is done, and has no records left"):
+    with pytest.raises(NotMendable, match="is done; use redo"):
         flows.answer(handle.id, "a", 1)

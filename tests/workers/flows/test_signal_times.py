@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from coord.workers import App, AsyncFlow, JobFailed, Kit, NoRetry
+from coord.workers.views.flow_text import waits
 from tests.workers.flows.both import Shop, do
 
 HOUR = timedelta(hours=1)
@@ -145,6 +146,7 @@ def test_first_raises_for_a_failed_child_and_continues_after_retries(shop: Shop,
     handle = shop.durable(order).enqueue()
     with pytest.raises(JobFailed, match="no carrier"):
         handle.result()
+    assert "if it is dead, first: coord job retry" in next(waits(shop.app.flows.view(handle.id)))
     shop.note("fixed")
     for found in sorted(kit.jobs(), key=lambda found: found.name):
         shop.app.jobs.replay(found.id)
