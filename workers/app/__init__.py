@@ -7,6 +7,6 @@ catalog              declarations for those who know only a name, with `publishe
 pipeline_data        a pipeline from a file, completed from the catalog
 handle               the result of an enqueued job
 context, log_fields  what a running job can use
-hooks, running       code around jobs, and a function ready to run within it
+hooks, runnable      code around jobs, and a function ready to run within it
 plumbing             hides internal methods from `dir` and `help`
 """
