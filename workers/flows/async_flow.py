@@ -269,12 +269,12 @@ class AsyncFlow(FlowBase):
 
     async def _do(self, effect: Effect, *, is_scheduled: bool) -> object:
         scheduler, replay = self.scheduler, self._replay
-        if isinstance(effect, Turn):
-            return await scheduler.turn(effect.order)
-        if isinstance(effect, Begin):
-            return await scheduler.begin()
+        if isinstance(effect, (Turn, Begin)):
+            await (scheduler.turn(effect.order) if type(effect) is Turn else scheduler.begin())
+            return None
         if isinstance(effect, Race):
-            return await scheduler.race(effect.unix_ms, effect.sequence)
+            await scheduler.race(effect.unix_ms, effect.sequence)
+            return None
         if isinstance(effect, Settled):
             return scheduler.is_settled
         if isinstance(effect, Wait):
