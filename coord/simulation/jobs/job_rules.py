@@ -20,7 +20,8 @@ from coord.simulation.jobs.job_keys import Kind, Spot, spot_of
 from coord.workers.jobs.debounce import is_debounced
 from coord.workers.jobs.error_kinds import error_entry, is_retrying
 from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job
-from coord.workers.jobs.keys import Places
+from coord.workers.jobs.keys import Places, unique_of
+from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import ENDED, TRANSITIONS, State
 from coord.workers.limits.rule import rule_for, rule_names, stored_rule
 
@@ -238,9 +239,14 @@ class JobRules:
         if keys != expected and not (entry.replays or entry.is_keyless or is_passed_on):
             self._fail(job_id, f"is {entry.state.value}; unique: {keys}")
 
+    def _shares(self, spot: Spot) -> bool:
+        """Tell whether a unique key is that of a schedule, which the runs of a backfill share."""
+        run = run_of(self.jobs[spot.job].job)
+        return run is not None and run.cause == "backfill" and spot.of == unique_of(run.schedule)
+
     def _check_shared(self, spots: list[Spot]) -> None:
         for spot in spots:
-            if spot.kind is Kind.UNIQUE and self._unique[spot.of] > 1:
+            if spot.kind is Kind.UNIQUE and self._unique[spot.of] > 1 and not self._shares(spot):
                 self._fail(spot.job, f"is not the only one with the unique key {spot.of}")
             if spot.kind is not Kind.ADMITTED:
                 continue

@@ -279,6 +279,8 @@ class PipelineLog:
 
     def _check_start(self, made: str, run: Run | None) -> None:
         """Check that a schedule starts one pipeline for a due time, after the previous one."""
+        if run is not None and run.info is not None and run.info.cause == "backfill":
+            return  # it repeats due times on purpose; `schedule_checks` has its rules
         if run is not None and run.schedule and not run.retries:
             overlaps = not set(self.dues.values()) <= set(self.ends)
             if run.tags in self.dues or (overlaps and not self._may_overlap):

@@ -13,6 +13,8 @@ from coord.simulation.jobs.combinations.gate_checks import GATE
 from coord.simulation.jobs.combinations.history import IN_LINE, Trail, run_ms
 from coord.simulation.jobs.combinations.limit_checks import ahead_of, starts_under_rates
 from coord.simulation.jobs.combinations.record import Record, Way
+from coord.simulation.jobs.combinations.run_requests import SCHEDULE
+from coord.simulation.jobs.combinations.schedule_checks import ScheduleLog
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import stage_of
@@ -70,6 +72,7 @@ def _acting(record: Record) -> Iterator[tuple[JobId, JobFeature]]:
         if record.history.trails[cancel.job].last.state is State.CANCELLED:
             yield cancel.job, JobFeature.CANCELS
     yield from _from_starts(record)
+    yield from ScheduleLog(record, SCHEDULE).read().acting()
 
 
 def _from_starts(record: Record) -> Iterator[tuple[JobId, JobFeature]]:

@@ -37,6 +37,8 @@ class JobFeature(StrEnum):
     DEPLOYS = "deploys"
     SPAWN = "spawn"
     PATTERNS = "queue patterns"
+    BACKFILLS = "backfills"
+    DEADLINES = "deadlines"
 
 
 Pair = tuple[JobFeature, JobFeature]
@@ -81,6 +83,8 @@ REFUSED: dict[Pair, Callable[[], None]] = {
     (JobFeature.BATCH, JobFeature.DURABLE): _durable_batch,
     (JobFeature.DELAY, JobFeature.PIPELINES): _delay_in_a_pipeline,
     (JobFeature.DELAY, JobFeature.SCHEDULES): _delay_in_a_schedule,
+    (JobFeature.DELAY, JobFeature.BACKFILLS): _delay_in_a_schedule,
+    (JobFeature.DELAY, JobFeature.DEADLINES): _delay_in_a_schedule,
 }
 """The pairs that make no sense, each with a declaration of it."""
 

@@ -1,6 +1,6 @@
 """The user of a run: sets up limits and gates, enqueues, starts pipelines, and meddles.
 
-When faults stop, it only removes its schedules. Gates, limits and pauses stay as they are.
+When faults stop, it only stops its schedule. Gates, limits and pauses stay as they are.
 """
 
 import asyncio
@@ -27,11 +27,13 @@ from coord.simulation.jobs.combinations.plan import (
     draw_limit,
 )
 from coord.simulation.jobs.combinations.record import Cancel, Record, Way
+from coord.simulation.jobs.combinations.run_requests import SCHEDULE, RunRequests
 from coord.simulation.jobs.schedule_programs import LoopTimer
 from coord.simulation.recipes.journal import Receipt
 from coord.workers.app.stages import listed
 from coord.workers.errors import (
     DuplicateJob,
+    NotEnded,
     NothingToRetry,
     PipelineEnded,
     PipelineRuns,
@@ -51,11 +53,18 @@ from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline
 from coord.workers.pipelines.store import PipelineStore
 from coord.workers.schedules.store import ScheduleStore
 
-_SCHEDULE = "regular"
 _ENQUEUE_MS = 280  # the mean time between two calls, each of one or several jobs
 _MEDDLE_MS = 900  # likewise, for each kind of meddling
 _NO_ANSWER = (MaybeDone, Unavailable, Contended)
-_TOO_LATE = (NothingToRetry, PipelineEnded, PipelineRuns, UnknownGate, UnknownJob, UnknownSchedule)
+_TOO_LATE = (
+    NotEnded,
+    NothingToRetry,
+    PipelineEnded,
+    PipelineRuns,
+    UnknownGate,
+    UnknownJob,
+    UnknownSchedule,
+)
 Act = Callable[[], Awaitable[object]]
 
 
@@ -93,7 +102,11 @@ class User:
                 for act in (*self._meddling(), *self._sharing):
                     group.create_task(self._repeat(act, _MEDDLE_MS))
             with contextlib.suppress(UnknownSchedule):
-                await self._schedules.remove(_SCHEDULE)
+                # A backfill and the deadlines of a paused one must still come to their end.
+                stop = (
+                    self._schedules.pause if self._luck.random() < 0.7 else self._schedules.remove
+                )
+                await stop(SCHEDULE)
             self.is_done = True
 
     async def _set_up(self) -> None:
@@ -105,14 +118,19 @@ class User:
         if JobFeature.SCHEDULES in plan.features:
             what = self._application.call(self._application.request("regular", Way.SCHEDULE))
             is_pipeline = JobFeature.PIPELINES in plan.features and luck.random() < 0.5
+            times = (
+                ("", "30ms", "200ms", "900ms") if JobFeature.DEADLINES in plan.features else ("",)
+            )
             await self._application.app.schedule_async(
-                _SCHEDULE,
+                SCHEDULE,
                 timedelta(milliseconds=1_000 if is_pipeline else 400),
-                self._pipeline(_SCHEDULE) if is_pipeline else what,
+                self._pipeline(SCHEDULE) if is_pipeline else what,
                 overlap=plan.overlap,
+                start_by=luck.choice(times),
+                finish_by=luck.choice(times),
                 by="user",
             )
-            declared = (await self._schedules.find(_SCHEDULE)).schedule
+            declared = (await self._schedules.find(SCHEDULE)).schedule
             deployments = Deployments(self._record, self._jobs, declared)
             self._sharing = luck.choice(([], [deployments.edit, deployments.deploy] * 2))
         if plan.faults:
@@ -120,11 +138,13 @@ class User:
 
     def _meddling(self) -> list[Act]:
         features = self._plan.features
+        runs = RunRequests(self._schedules, self._pipelines, self._luck)
         acts: dict[JobFeature, list[Act]] = {
             JobFeature.CANCELS: [self._cancel, self._cancel, self._cancel],
             JobFeature.PAUSE: [self._pause, self._pause],
             JobFeature.GATES: [self._move_gate],
             JobFeature.PIPELINES: [self._start_pipeline, self._steer_pipeline],
+            JobFeature.BACKFILLS: [runs.backfill, runs.steer],
             JobFeature.DURABLE: [self._signal],
         }
         changes = [self._change_limit] if self._plan.limits and not self._plan.is_steady else []

@@ -29,6 +29,8 @@ from coord.simulation.jobs.combinations.liveness import Rest
 from coord.simulation.jobs.combinations.plan import FAULT_MS_MAX, FAULTS_END_MS, draw_plan
 from coord.simulation.jobs.combinations.programs import User
 from coord.simulation.jobs.combinations.record import Record
+from coord.simulation.jobs.combinations.run_requests import SCHEDULE
+from coord.simulation.jobs.combinations.schedule_checks import ScheduleLog
 from coord.simulation.jobs.flow_rules import FlowRules
 from coord.simulation.jobs.pipelines import read_pipelines
 from coord.simulation.jobs.schedule_rules import check_books
@@ -131,6 +133,7 @@ class _Run:
     def _check_rest(self, user: User, fleet: Fleet) -> None:
         if not user.is_done or fleet.lingering:
             raise Violation(f"the user, or workers that were stopped, go on: {fleet.lingering}")
+        ScheduleLog(self.record, SCHEDULE).read().check_rest()
 
         async def check() -> None:
             self.record.counts.update(await Rest(self.record, fleet.living).check())
@@ -153,5 +156,6 @@ class _Run:
         for events in log.values():
             flows.feed(events)
         read_pipelines(told, PLACES, may_overlap=record.plan.overlap is Overlap.ALLOW)
+        ScheduleLog(record, SCHEDULE).read()
         check_books(log, PLACES.space)
         record.counts.update(+jobs.counts)  # without the counters of other simulations

@@ -60,7 +60,7 @@ def test_a_campaign_fails_if_a_pair_has_not_met(monkeypatch: pytest.MonkeyPatch)
     told = CliRunner().invoke(command.main, ["--seeds", "1", "--jobs", "1"])
     assert told.exit_code == 1
     assert f"never happened: {pair_name(uncovered(run_seed(0).counts)[0])}" in told.output
-    assert "of 171 pairs" in told.output
+    assert "of 210 pairs" in told.output
 
 
 def test_a_failing_seed_is_printed_with_its_replay(monkeypatch: pytest.MonkeyPatch) -> None:

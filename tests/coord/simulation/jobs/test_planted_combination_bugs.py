@@ -16,6 +16,8 @@ from coord.workers.limits import queue_access
 from coord.workers.limits.chore import _Metering
 from coord.workers.limits.revoker import Revoker
 from coord.workers.pipelines import job_explanation
+from coord.workers.schedules import deadlines
+from coord.workers.schedules import plan as schedule_plan
 from coord.workers.schedules.edits import EditContext
 from coord.workers.worker.held_job import HeldJob
 
@@ -114,6 +116,20 @@ def _edit_overwrites_a_deployment(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(EditContext, "put", lambda at, name, by, new, _: honest(at, name, by, new, None))
 
 
+def _backfill_starts_all_at_once(patch: pytest.MonkeyPatch) -> None:
+    """A backfill does not count the runs that have not ended."""
+    patch.setattr(schedule_plan, "_room", lambda *_: schedule_plan.DUES_MAX)
+
+
+def _any_run_meets_its_deadline(patch: pytest.MonkeyPatch) -> None:
+    """A deadline asks only whether its due time has fired."""
+
+    async def always(*_: object) -> bool:
+        return True
+
+    patch.setattr(deadlines, "has_reached", always)
+
+
 @pytest.mark.parametrize(
     ("plant", "needs", "said"),
     [
@@ -130,6 +146,8 @@ def _edit_overwrites_a_deployment(patch: pytest.MonkeyPatch) -> None:
         (_edit_overwrites_a_deployment, {"schedules"}, "the schedule was changed to"),
         (_order_is_only_a_limit, {"order"}, "is out of order"),
         (_pause_is_not_explained, {"pause"}, "but is explained as"),
+        (_backfill_starts_all_at_once, {"schedules", "backfills"}, "overlaps"),
+        (_any_run_meets_its_deadline, {"schedules", "deadlines"}, "is not reported"),
     ],
 )
 def test_a_planted_mistake_is_found(

@@ -1,0 +1,52 @@
+"""What the user asks of a schedule besides its due times: backfills, and retries of its runs."""
+
+import asyncio
+from contextlib import suppress
+from random import Random
+
+from attrs import frozen
+
+from coord.workers.errors import NoBackfill, StillFilling, UnknownSchedule
+from coord.workers.pipelines.keys import is_pipeline_id
+from coord.workers.pipelines.store import PipelineStore
+from coord.workers.schedules.store import ScheduleStore
+from coord.workers.schedules.times import iso
+
+SCHEDULE = "regular"
+
+
+@frozen
+class RunRequests:
+    """Random requests for the schedule of a simulation."""
+
+    schedules: ScheduleStore
+    pipelines: PipelineStore
+    luck: Random
+
+    async def backfill(self) -> None:
+        """Start a backfill of the last seconds."""
+        luck = self.luck
+        with suppress(StillFilling, UnknownSchedule):
+            await self.schedules.start_backfill(
+                SCHEDULE,
+                iso(self.schedules.timer.now_unix_ms() - luck.randrange(500, 3_000)),
+                failed=luck.random() < 0.2,
+                missing=luck.random() < 0.2,
+                max_running=luck.choice((None, None, 1, 2, 0)),
+                by="user",
+            )
+
+    async def steer(self) -> None:
+        """Pause or cancel the backfill, or retry a pipeline that did not succeed."""
+        way = self.luck.random()
+        with suppress(NoBackfill, UnknownSchedule):
+            if way < 0.2:
+                await self.schedules.cancel_backfill(SCHEDULE)
+            elif way < 0.5:
+                await self.schedules.pause_backfill(SCHEDULE)
+                await asyncio.sleep(self.luck.choice((0.05, 0.5)))
+                await self.schedules.resume_backfill(SCHEDULE)
+            else:
+                for run in await self.schedules.runs(SCHEDULE):
+                    if is_pipeline_id(run.id) and run.state in ("failed", "cancelled"):
+                        await self.pipelines.retry(run.id)

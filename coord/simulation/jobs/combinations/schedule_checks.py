@@ -1,0 +1,212 @@
+"""Checks the runs of schedules: overlap, backfills, deadlines, and the outcomes in the history.
+
+What has come of a run is taken from its job or pipeline, not from the keys that the product keeps.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+from attrs import frozen
+
+from coord.protocol.model import Event, EventKind
+from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.conditions import runs as pipelines_at
+from coord.simulation.jobs.combinations.features import JobFeature
+from coord.simulation.jobs.combinations.history import PLACES, Trail, run_ms
+from coord.simulation.jobs.combinations.record import Record
+from coord.workers.jobs.job import JobId
+from coord.workers.jobs.run_info import RunOutcome, run_of
+from coord.workers.jobs.states import State
+from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.schedules.keys import ScheduleKeys
+from coord.workers.schedules.runs import decode_fired
+from coord.workers.schedules.schedule import (
+    Backfill,
+    Cause,
+    Deadline,
+    Overlap,
+    Schedule,
+    ScheduleState,
+    decode,
+)
+from coord.workers.schedules.times import dues
+
+_KEYS = ScheduleKeys(PLACES)
+
+
+@frozen
+class _Run:
+    """A run; `is_exclusive` if it keeps others from starting."""
+
+    number: int
+    id: str
+    due_unix_ms: int
+    is_backfill: bool
+    is_exclusive: bool
+
+
+class ScheduleLog:
+    """The runs of one schedule; its methods raise Violation."""
+
+    def __init__(self, record: Record, name: str) -> None:
+        self._record = record
+        self._name = name
+        self._revision = 0
+        self._schedule: Schedule | None = None
+        self._settled_unix_ms = 0
+        self._runs: list[_Run] = []
+        self._outcomes: dict[bytes, bytes] = {}
+        self._backfill: Backfill | None = None
+        self._to_fill: list[int] = []
+        self._deadlines: dict[bytes, Deadline] = {}
+        self._withdrawn: set[bytes] = set()
+        self._late: list[_Run] = []
+
+    def read(self) -> "ScheduleLog":
+        """Check each revision of the log."""
+        for revision, events in self._record.cluster.log.items():
+            self._revision = revision
+            self._feed(events)
+        for run in self._runs:
+            self._check_history(run)
+        return self
+
+    def check_rest(self) -> None:
+        """Check that no deadline is left, and that a backfill waits for a reason."""
+        if self._deadlines:
+            raise Violation(f"deadlines were not checked: {list(self._deadlines.values())}")
+        if self._backfill is not None and not self._backfill.paused and not self._blocking():
+            raise Violation(f"a backfill stands still: {self._backfill}")
+
+    def acting(self) -> Iterator[tuple[JobId, JobFeature]]:
+        """Yield the jobs of backfills, and those of runs that have caused a missed deadline."""
+        filled = [run for run in self._runs if run.is_backfill]
+        for runs, feature in ((filled, JobFeature.BACKFILLS), (self._late, JobFeature.DEADLINES)):
+            yield from ((trail.id, feature) for run in runs for trail in self._jobs(run))
+
+    def _feed(self, events: Sequence[Event]) -> None:
+        name = self._name
+        changed = {e.kv.key: e.kv.value if e.kind is EventKind.PUT else b"" for e in events}
+        for event in events:
+            key = event.kv.key
+            if key.startswith(_KEYS.firings(name)) and event.is_create:
+                self._add_run(event)
+            elif key.startswith(PLACES.run_outcomes(name)):
+                self._outcomes[key] = changed[key]
+            elif key.startswith(_KEYS.deadlines) and key.endswith(f"/{name}".encode()):
+                self._change_deadline(key, changed[key], _KEYS.missed_deadline(name) in changed)
+            elif key.startswith(PipelinePlaces(PLACES).ended) and not changed[key]:
+                self._check_retry(key.rpartition(b"/")[2].decode())
+        is_edit = _KEYS.spec(name) in changed
+        if is_edit:
+            self._schedule = decode(changed[_KEYS.spec(name)], Schedule)
+            kept = self._schedule.deadlines if self._schedule else {}
+            self._withdrawn |= {key for key, it in self._deadlines.items() if it.kind not in kept}
+        if state := decode(changed.get(_KEYS.state(name), b""), ScheduleState):
+            if not is_edit:
+                self._check_has_deadlines(state.settled_unix_ms)
+            self._settled_unix_ms = state.settled_unix_ms
+        if _KEYS.backfill(name) in changed:
+            self._change_backfill(decode(changed[_KEYS.backfill(name)], Backfill))
+
+    # --- runs -----------------------------------------------------------------------------------
+
+    def _add_run(self, event: Event) -> None:
+        fired = decode_fired(_KEYS.firings(self._name), event.kv)
+        if fired is None or self._schedule is None:
+            raise Violation(f"{event.kv.key!r} is no firing of a schedule")
+        due, is_backfill = fired.firing.due_unix_ms, fired.firing.cause is Cause.BACKFILL
+        max_running = 0 if self._schedule.overlap is Overlap.ALLOW else 1
+        if is_backfill:
+            if self._backfill is None or self._backfill.paused or self._to_fill[:1] != [due]:
+                raise Violation(f"{fired} is not next of {self._to_fill} in {self._backfill}")
+            del self._to_fill[0]
+            max_running = self._backfill.max_running
+        if max_running and len(others := self._blocking()) >= max_running:
+            raise Violation(f"{fired} overlaps {others}")
+        self._runs.append(_Run(fired.number, fired.job_id, due, is_backfill, max_running > 0))
+
+    def _check_retry(self, pipeline: str) -> None:
+        blocking = self._blocking()
+        if len(blocking) > 1 and any(run.id == pipeline for run in blocking):
+            raise Violation(f"the retry of {pipeline} overlaps: {blocking}")
+
+    def _blocking(self) -> list[_Run]:
+        return [run for run in self._runs if self._is_blocking(run)]
+
+    def _is_blocking(self, run: _Run) -> bool:
+        if self._state(run, self._revision) != "running":
+            return False
+        history = self._record.history
+        if isinstance(run.id, JobId):  # a replayed job does not block its schedule
+            return run.is_exclusive and not history.trails[run.id].replayed(self._revision)
+        pipeline = pipelines_at(history, self._revision)[run.id]
+        return not pipeline.may_overlap if pipeline.retries else run.is_exclusive
+
+    def _state(self, run: _Run, revision: int) -> str:
+        """Return "running" or how a run had ended at a revision; "" before its start."""
+        if not isinstance(run.id, JobId):
+            pipeline = pipelines_at(self._record.history, revision).get(run.id)
+            return "" if pipeline is None else pipeline.outcome.state
+        stay = self._record.history.trails[run.id].at(revision)
+        if stay is None or stay.is_open:
+            return "" if stay is None else "running"
+        return "failed" if stay.state is None or stay.state is State.DEAD else stay.state.value
+
+    def _jobs(self, run: _Run) -> list[Trail]:
+        groups, trails = group_of(run.id, ""), self._record.history.accepted
+        return [it for it in trails if it.id == run.id or it.first.job.group.startswith(groups)]
+
+    def _check_history(self, run: _Run) -> None:
+        value = self._outcomes.get(PLACES.run_outcome(self._name, run.number), b"")
+        outcome = decode(value, RunOutcome) or RunOutcome("running")
+        if outcome.state != (state := self._state(run, self._revision)):
+            raise Violation(f"{run} is {state}, and its history says {outcome}")
+        for trail in self._jobs(run):
+            for info in (run_of(stay.job) for stay in trail.stays):
+                if info is None or (info.number, info.due_unix_ms) != (run.number, run.due_unix_ms):
+                    raise Violation(f"{trail.id} belongs to {run}, and is told {info!r}")
+
+    def _change_backfill(self, new: Backfill | None) -> None:
+        old, self._backfill = self._backfill, new
+        if old is None and new is not None:
+            assert new.rule is not None
+            self._to_fill = list(new.only or dues(new.rule, new.after_unix_ms, new.until_unix_ms))
+        # A cancel pauses it first.
+        elif new is None and self._to_fill and self._schedule and old and not old.paused:
+            raise Violation(f"{old} has ended without {self._to_fill}")
+
+    # --- deadlines ------------------------------------------------------------------------------
+
+    def _check_has_deadlines(self, settled_unix_ms: int) -> None:
+        if self._schedule is None:
+            return
+        kinds = defaultdict(set)
+        for each in self._deadlines.values():
+            kinds[each.due_unix_ms].add(each.kind)
+        for due in dues(self._schedule.rule, self._settled_unix_ms, settled_unix_ms):
+            if kinds[due] != set(self._schedule.deadlines):
+                raise Violation(f"the due time {due} has the deadlines {kinds[due]}")
+
+    def _change_deadline(self, key: bytes, value: bytes, is_reported: bool) -> None:
+        if new := decode(value, Deadline):
+            self._deadlines[key] = new
+            return
+        deadline, seen_ms = self._deadlines.pop(key), self._record.cluster.seen_ms
+        at_ms = run_ms(deadline.at_unix_ms)
+        if seen_ms[self._revision] < at_ms - 1:
+            raise Violation(f"{deadline} was checked early")
+        before = max(revision for revision, ms in seen_ms.items() if ms < at_ms - 1)
+        own = [run for run in self._runs if run.due_unix_ms == deadline.due_unix_ms]
+        if is_reported:
+            if any(self._state(run, before) == "done" for run in own):
+                raise Violation(f"{deadline} was met by one of {own}, and is reported")
+            self._late += own or self._blocking()
+        elif key not in self._withdrawn and not any(self._may_meet(run, deadline) for run in own):
+            raise Violation(f"{deadline} was missed by {own}, and is not reported")
+
+    def _may_meet(self, run: _Run, deadline: Deadline) -> bool:
+        if deadline.kind == "finish_by":
+            return self._state(run, self._revision) == "done"
+        claims = (stay for trail in self._jobs(run) for stay in trail.entries(State.HELD))
+        return any(stay.revision <= self._revision for stay in claims)
