@@ -138,7 +138,7 @@ def as_json(overview: Overview, rates: Rates) -> dict[str, Any]:
         "unrun": [attrs.asdict(unrun) for unrun in overview.unrun],
         "errors": msgspec.to_builtins(overview.errors),
         "progress": {job: msgspec.to_builtins(each) for job, each in overview.progress.items()},
-        "pipelines": [{"id": made, **msgspec.to_builtins(run)} for made, run in overview.pipelines],
+        "pipelines": [_pipeline_json(made, run) for made, run in overview.pipelines],
         "pipelines_count": overview.pipelines_count,
         "schedules": [
             {"name": each.schedule.name, "next_unix_ms": each.next_unix_ms}
@@ -198,6 +198,12 @@ def _running_row(
         message = progress.message
     since = span_text(now_unix_ms - job.started_unix_ms)
     return (job.id, job.name, str(job.attempt), worker.name, since, done, message)
+
+
+def _pipeline_json(made: str, run: Run) -> dict[str, Any]:
+    shown = {"id": made, **msgspec.to_builtins(run)}
+    shown.get("info", {}).pop("params", None)  # an overview has no data of users
+    return shown
 
 
 def _pipeline_row(made: str, run: Run, now_unix_ms: int) -> tuple[str, ...]:

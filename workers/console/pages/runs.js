@@ -65,7 +65,7 @@ function runTable(at, runs, refresh) {
       ["started", (run) => relativeTime(run.fired_unix_ms)],
       ["because", (run) => CAUSES[run.cause]],
       ["error", (run) => h("span", { class: "cause" }, run.error)],
-      ["", (run) => (run.ended_unix_ms && !isAdHoc(run) ? again(run) : null), "acts"],
+      ["", (run) => (["waiting", "running"].includes(run.state) || isAdHoc(run) ? null : again(run)), "acts"],
     ],
     [...runs].reverse(),
     (run) => run.id,

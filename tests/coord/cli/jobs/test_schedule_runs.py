@@ -1,0 +1,48 @@
+"""`coord schedule run`, `runs` and `backfill`."""
+
+import pytest
+
+from tests.coord.cli.jobs.test_schedule import Schedules
+
+WEEK = ("backfill", "n", "--from", "2025-12-20", "--to", "2025-12-26")
+
+
+@pytest.fixture
+def schedule() -> Schedules:
+    made = Schedules()
+    made.json(
+        "set",
+        "n",
+        "--cron",
+        "30 0 * * *",
+        "--zone",
+        "Europe/Berlin",
+        "--job",
+        "load",
+        "--param",
+        "zip=none",
+    )
+    return made
+
+
+def test_a_day_is_run_and_listed(schedule: Schedules) -> None:
+    job_id = schedule.json("run", "n", "--due", "2025-12-20", "--param", "zip=10115")["job"]
+    (run,) = schedule.json("runs", "n")["runs"]
+    assert (run["id"], run["due"], run["state"]) == (job_id, "2025-12-20T00:30:00+01:00", "waiting")
+    assert "2025-12-20 00:30 CET" in schedule("runs", "n").stdout
+
+
+def test_a_backfill_is_previewed_paused_and_cancelled(schedule: Schedules) -> None:
+    lines = schedule(*WEEK, "--dry-run").stdout.splitlines()
+    assert (lines[0], lines[-1]) == ("n: 7 runs would start", "  2025-12-26 00:30 CET")
+    assert schedule.json(*WEEK, "--max-running", "2")["jobs"] == 7
+    schedule.json("backfill", "n", "--pause")
+    assert "is paused: 0 of 7 runs started, 2 at a time" in schedule("runs", "n").stdout
+    schedule.json("backfill", "n", "--resume")
+    assert not schedule.json("runs", "n")["backfill"]["paused"]
+    assert [schedule("backfill", "n", "--cancel").exit_code for _ in range(2)] == [0, 1]
+
+
+@pytest.mark.parametrize("options", [(), ("--pause", "--cancel"), ("--cancel", "--dry-run")])
+def test_unclear_requests_are_refused(schedule: Schedules, options: tuple[str, ...]) -> None:
+    assert schedule("backfill", "n", *options).exit_code == 2

@@ -1,0 +1,112 @@
+"""Runs and backfills in the console: its API, and the page of a schedule."""
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from coord.simulation.jobs.harness.steward_term import new_term
+from coord.testing.local_cluster import wait_for
+from coord.workers import Cron, Job, Schedule, ScheduleStore, Signal
+from coord.workers.pipelines.chore import PipelineChore
+from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from coord.workers.schedules.chore import ScheduleChore
+from tests.workers.console.chromium import Page
+from tests.workers.console.conftest import Browser
+from tests.workers.console.served import IN_BROWSER, Served, bury
+
+pytestmark = IN_BROWSER
+AT = "/api/schedules/nightly"
+YEARLY = Cron("30 0 1 7 *", "Europe/Berlin")
+LOAD = (JobTemplate("load", {"file": "a.csv", "password": "hunter2"}, "mail"),)
+
+
+@pytest.fixture
+def steward(browser: Browser) -> Iterator[None]:
+    """Run the chores for schedules and pipelines on the console's loop."""
+    jobs = browser.jobs
+    term = browser.call(lambda: new_term(jobs.client, jobs.places))
+    chores = (ScheduleChore(jobs.site.timer), PipelineChore(jobs.site.timer))
+    tasks = [browser.http.portal.start_task_soon(chore.run, term) for chore in chores]
+    yield
+    for task in tasks:
+        task.cancel()
+
+
+def until(holds: Callable[[], object], what: str) -> None:
+    wait_for(lambda: bool(holds()), 30, lambda: f"waited in vain until {what}")
+
+
+def declare(browser: Browser, stage: Stage, rule: Cron = YEARLY) -> None:
+    schedule = Schedule.of_pipeline(
+        "nightly", Pipeline("etl", (stage,)), rule, params={"token": "hunter2"}
+    )
+    browser.call(lambda: ScheduleStore(browser.jobs.client, browser.jobs.places).set(schedule))
+
+
+def need(browser: Browser, kind: str) -> Any:
+    """Wait until something of a kind needs attention, and return it."""
+
+    def find() -> Any:
+        return next(
+            (it for it in browser.get("/api/overview")["needs"] if it["kind"] == kind), None
+        )
+
+    until(find, f"a {kind} needs attention")
+    return find()
+
+
+@pytest.mark.usefixtures("steward")
+def test_an_approval_names_its_day(browser: Browser) -> None:
+    declare(browser, Stage("load", LOAD, gate=Signal("go")))
+    assert len(browser.post(f"{AT}/backfill", first="2020-01-01", last="2021-07-01")["dues"]) == 2
+    card = need(browser, "pipeline")
+    assert card["title"] == "etl of 2020-07-01 00:30 CEST"
+    assert browser.get(f"/api/pipelines/{card['name']}")["title"] == card["title"]
+    assert browser.post(f"{AT}/backfill/cancel")["cancelled"] == 1
+
+
+@pytest.mark.usefixtures("steward")
+def test_skipped_due_times_need_attention(browser: Browser) -> None:
+    declare(browser, Stage("load", LOAD, gate=Signal("go")), Cron("* * * * * *"))
+    until(lambda: "has skipped" in str(need(browser, "schedule")["texts"]), "a skip is named")
+
+
+@pytest.mark.usefixtures("steward")
+def test_a_failed_pipeline_needs_attention_and_shows_no_secret(browser: Browser) -> None:
+    declare(browser, Stage("load", LOAD))
+    path = "/api/pipelines/" + browser.post(f"{AT}/run", due="2020-07-01")["job"]
+    until(lambda: browser.get(path)["stages"][0]["open"], "its job is enqueued")
+    browser.call(lambda: bury(browser.jobs, "no customer_id"))
+    until(lambda: browser.get(path)["state"] == "failed", "it has failed")
+    (error,) = browser.get(path)["stages"][0]["errors"]
+    assert (error["args"]["file"], error["cause"]) == ("a.csv", "no customer_id")
+    for each in (path, "/api/pipelines?ended", f"/api/jobs/{error['job']}", "/api/jobs", AT):
+        assert "hunter2" not in str(browser.get(each)), each
+    browser.post("/api/jobs/retry", ids=[error["job"]])
+    browser.post(need(browser, "pipeline")["offers"][0]["path"])
+    assert browser.get(path)["state"] == "running"
+    until(lambda: browser.get("/api/overview")["pipelines"], "the overview has it")
+    assert "hunter2" not in str(browser.get("/api/overview"))
+
+
+@pytest.mark.slow
+def test_the_page_runs_a_day_again_and_steers_a_backfill(served: Served, page: Page) -> None:
+    schedule = Schedule("nightly", Job("send"), YEARLY, "mail")
+    served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).set(schedule))
+    served.do(lambda jobs: ScheduleStore(jobs.client, jobs.places).run("nightly", due="2020-07-01"))
+    served.do(lambda jobs: bury(jobs, "no customer_id"))
+    page.open(f"{served.address}/schedules/nightly")
+    page.click("button", "Run again")
+    page.click("dialog button", "Run again")
+    page.wait_for("td .badge", "waiting")
+    page.click("summary", "Backfill past days")
+    page.run("document.querySelector('[data-key=backfill] [name=first]').value = '2021-01-01'")
+    page.click("button", "Show the days")
+    page.wait_for("dialog", "2021-07-01 00:30 CEST, 2022-07-01")
+    page.click("dialog button", "Start the backfill")
+    for action in ("Pause", "Resume", "Cancel"):
+        page.click("button", f"{action} the backfill")
+    page.click("dialog button", "Cancel the backfill")
+    page.wait_for("summary", "Backfill past days")
+    assert page.complaints() == []
