@@ -1,5 +1,7 @@
 """The exceptions of the job framework, each a subclass of an exception of `coord.errors`."""
 
+from typing import cast
+
 from coord.errors import CoordError, Misuse, Refused
 from coord.workers.jobs.bad_arguments import BadArguments as BadArguments
 from coord.workers.jobs.errors import DuplicateJob as DuplicateJob
@@ -111,7 +113,7 @@ class NoBackfill(Refused):
 class NotEnded(DuplicateJob):
     """The previous job or pipeline of a schedule, `job_id`, has not ended; nothing was enqueued."""
 
-    def __init__(self, name: str, job_id: JobId) -> None:
-        super().__init__(job_id)
+    def __init__(self, name: str, job_id: str) -> None:
+        super().__init__(cast(JobId, job_id))  # the id of a pipeline is a plain text
         kind = "job" if ":" in job_id else "pipeline"
         self.args = (f"schedule {name!r}: its previous {kind}, {job_id}, has not ended",)

@@ -291,11 +291,12 @@ def _run_info(schedule: Schedule, fire: Fire, number: int) -> RunInfo:
 
 
 def _interval_start(rule: Rule, due_unix_ms: int) -> int:
+    # Most intervals are as long as the next, which cached due times confirm without a search.
+    guess = max(2 * due_unix_ms - (next_due(rule, due_unix_ms) or due_unix_ms), 0)
+    if next_due(rule, guess) == due_unix_ms and next_due(rule, 2 * guess - due_unix_ms) == guess:
+        return guess
     previous = previous_due(rule, due_unix_ms)
-    if previous is not None:
-        return previous
-    # The first interval is as long as the second.
-    return max(2 * due_unix_ms - (next_due(rule, due_unix_ms) or due_unix_ms), 0)
+    return guess if previous is None else previous
 
 
 def _start(

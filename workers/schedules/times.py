@@ -198,6 +198,7 @@ def check_line(line: str) -> None:
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
+@lru_cache(maxsize=REMEMBERED)
 def debian_line(line: str) -> str:
     """Return a line without what Debian's cron lacks: `?`, and ranges that wrap, such as 22-2."""
     fields = line.split()

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
+from itertools import pairwise
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -63,6 +64,22 @@ def test_spawned_jobs_and_children_of_durable_functions_know_the_run(is_pipeline
         "2026-03-29T00:30:00+01:00",
         "2026-03-30T00:30:00+02:00",
     ]
+
+
+@pytest.mark.parametrize("line", ["0 3 * * MON-FRI", "0 1,2,3,5 * * SUN", "30 2 * * *"])
+def test_intervals_have_no_gap_or_overlap(line: str) -> None:
+    app, runs = App(), list[RunInfo]()
+
+    @app.job
+    def note(ctx: Context) -> None:
+        runs.append(ctx.run)
+
+    with Kit(app, start="2026-04-01T00:00:00") as kit:
+        app.schedule("s", line, note.call(), zone=BERLIN)
+        dues = kit.schedules.start_backfill("s", "2026-03-21")
+        kit.run()
+    assert len(dues) > 5
+    assert [run.interval for run in runs[1:]] == list(pairwise(dues))
 
 
 def test_a_job_outside_a_run_is_told_how_to_get_one(kit: Kit, nightly: Nightly) -> None:

@@ -132,7 +132,8 @@ class User:
             )
             declared = (await self._schedules.find(SCHEDULE)).schedule
             deployments = Deployments(self._record, self._jobs, declared)
-            self._sharing = luck.choice(([], [deployments.edit, deployments.deploy] * 2))
+            sharing: list[Act] = [deployments.edit, deployments.deploy]
+            self._sharing = sharing * luck.choice((0, 2))
         if plan.faults:
             self._client.lossy_until_ms, self._client.loss = FAULTS_END_MS, luck.choice((0, 0.1))
 
