@@ -1,4 +1,4 @@
-"""Functions that were waiting under 0.3.0 end as they would have there, with the same effects."""
+"""Functions that were waiting under a release end as they would have, with the same effects."""
 
 import json
 from pathlib import Path
@@ -9,12 +9,17 @@ from coord.client import ops
 from coord.workers import Kit
 from tests.workers.flows.golden_app import app, finish
 
-CASES = json.loads((Path(__file__).parents[2] / "golden/journals-0.3.json").read_text())
+GOLDEN = Path(__file__).parents[2] / "golden"
+CASES = {
+    (release, name): case
+    for release in ("0.3", "0.4")
+    for name, case in json.loads((GOLDEN / f"journals-{release}.json").read_text()).items()
+}
 
 
-@pytest.mark.parametrize("name", CASES)
-def test_a_journal_of_the_last_release_continues(name: str) -> None:
-    case = CASES[name]
+@pytest.mark.parametrize(("release", "name"), CASES)
+def test_a_journal_of_a_release_continues(release: str, name: str) -> None:
+    case = CASES[release, name]
     with Kit(app, start="2026-01-01T00:01:00") as kit:
         for _ in range(case["revision"]):  # new jobs and signals must get later numbers
             kit.client.put("revision")
