@@ -205,8 +205,8 @@ class Flow(FlowBase):
             kind: the type to convert the state to; by default, it keeps its classes.
 
         Raises:
-            Misuse: the state cannot be kept, or a round plans an undo, spawns a job, or adds to a
-                local variable.
+            Misuse: the state cannot be kept, or a round plans an undo, spawns a job, or leaves
+                something in a local variable.
         """
         return Loop(self._replay.loops, self._strand, self._drive, items, state, kind)
 

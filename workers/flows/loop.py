@@ -1,4 +1,8 @@
-"""The iterators of `flow.loop`."""
+"""The iterators of `flow.loop`.
+
+A round is saved when the next one begins. So the last one is always replayed, and the code after
+the loop finds the variables that it has set.
+"""
 
 import itertools
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
@@ -6,7 +10,7 @@ from typing import Any, Generic, NoReturn, TypeVar
 
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import misuse
-from coord.workers.flows.loop_syntax import accumulators, loops_around
+from coord.workers.flows.loop_syntax import carried_variables, loops_around
 from coord.workers.flows.ordered_sets import in_stable_order
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import Effects
@@ -42,7 +46,7 @@ class _Rounds(Generic[T]):
         if self._is_used:
             raise misuse("a flow.loop serves one `for`; call it again for another")
         self._is_used = True
-        self._refuse_accumulators()
+        self._refuse_carried_variables()
         loop = yield from self._loops.begin(self._strand(), self.state, self._kind, "loop")
         self.state, items = loop.position, self._items
         if isinstance(items, range):
@@ -59,37 +63,39 @@ class _Rounds(Generic[T]):
         self.state = yield from self._loops.save(self._strand(), self.state, loop)
 
     @staticmethod
-    def _refuse_accumulators() -> None:
+    def _refuse_carried_variables() -> None:
         frame = calling_frame()
         code = frame.f_code
         for statement in loops_around(code, frame.f_lineno)[-1:]:
-            for name, number in accumulators(statement).items():
+            for name, number in carried_variables(code, statement).items():
                 if name in code.co_varnames + code.co_cellvars:
                     raise misuse(
                         f"a replay skips the finished rounds of flow.loop, and would lose what "
-                        f"{line_text(code.co_filename, number)} adds to `{name}`. Write "
+                        f"{line_text(code.co_filename, number)} leaves in `{name}`. Write "
                         f"`loop = flow.loop(items, state={name})`, and change `loop.state`"
                     )
 
 
 def _hashed(loop: OpenLoop, items: Iterator[T]) -> Iterator[T]:
     for item in items:
-        loop.progress.items = digest_of((loop.progress.items, item))
+        digest = digest_of((loop.progress.items, item))  # before the round can change the item
         yield item
+        loop.progress.items = digest
 
 
 class Loop(_Rounds[T]):
-    """The rounds of `Flow.loop`; `state` is saved after each of them."""
+    """The rounds of `Flow.loop`; `state` is saved between them."""
 
     def __iter__(self) -> Iterator[T]:
         loop, items = self._drive(self._begin())
-        for item in items:
+        for number, item in enumerate(items):
+            if number:
+                self._drive(self._save(loop))
             yield item
-            self._drive(self._save(loop))
 
 
 class AsyncLoop(_Rounds[T]):
-    """The rounds of `AsyncFlow.loop`; `state` is saved after each of them."""
+    """The rounds of `AsyncFlow.loop`; `state` is saved between them."""
 
     _begun: tuple[OpenLoop, Iterator[T]] | None
 
@@ -101,10 +107,10 @@ class AsyncLoop(_Rounds[T]):
         return self
 
     async def __anext__(self) -> T:  # a generator would be closed by a task, at any time
-        if (begun := self._begun) is None:
-            begun = self._begun = await self._drive(self._begin())
-        else:
-            await self._drive(self._save(begun[0]))
-        for item in begun[1]:
+        begun = self._begun
+        loop, items = self._begun = begun or await self._drive(self._begin())
+        for item in items:
+            if begun:
+                await self._drive(self._save(loop))
             return item
         raise StopAsyncIteration

@@ -4,6 +4,7 @@ import ast
 import dis
 import functools
 import linecache
+from collections.abc import Iterator, Sequence
 from types import CodeType
 
 LoopNode = ast.For | ast.AsyncFor | ast.While
@@ -26,7 +27,68 @@ def lines_of(loop: LoopNode) -> range:
 
 
 @functools.lru_cache(maxsize=256)
-def accumulators(loop: LoopNode) -> dict[str, int]:
+def carried_variables(code: CodeType, loop: LoopNode) -> dict[str, int]:
+    """Return the variables in which a round may leave something for later, each with its line."""
+    found = _accumulators(loop)
+    first_uses: dict[str, ast.Name] = {}
+    for name in sorted(_names(loop), key=lambda name: (name.lineno, name.col_offset)):
+        first_uses.setdefault(name.id, name)
+    header = {name.id for name in _names(getattr(loop, "target", loop))}
+    always, later = _always_assigned(loop.body), _read_after(code, lines_of(loop).stop)
+    for name in _assigned_without_exit(loop.body):
+        is_read_first = isinstance(first_uses.get(name.id, name).ctx, ast.Load)
+        if name.id not in header and (is_read_first or name.id in later - always):
+            found.setdefault(name.id, name.lineno)
+    return found
+
+
+def _names(node: ast.AST) -> list[ast.Name]:
+    """Return the uses of variables, except for those that belong to comprehensions."""
+    nodes = list(ast.walk(node))
+    own = {n.id for e in nodes if isinstance(e, ast.comprehension) for n in _names(e.target)}
+    return [each for each in nodes if isinstance(each, ast.Name) and each.id not in own]
+
+
+def _assigned(statement: ast.AST) -> list[ast.Name]:
+    if not isinstance(statement, ast.Assign | ast.AnnAssign):
+        return []
+    return [name for name in _names(statement) if isinstance(name.ctx, ast.Store)]
+
+
+def _assigned_without_exit(block: Sequence[ast.AST]) -> Iterator[ast.Name]:
+    """Yield the assignments after which another round may follow."""
+    if block and isinstance(block[-1], ast.Break | ast.Return | ast.Raise):
+        return
+    for statement in block:
+        yield from _assigned(statement)
+        if not isinstance(statement, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+            for part in ("body", "orelse", "handlers", "finalbody", "cases"):
+                yield from _assigned_without_exit(getattr(statement, part, ()))
+
+
+def _always_assigned(block: list[ast.stmt]) -> set[str]:
+    """Return the variables that a block assigns whichever way its conditions go."""
+    found: set[str] = set()
+    for statement in block:
+        if isinstance(statement, ast.If):
+            found |= _always_assigned(statement.body) & _always_assigned(statement.orelse)
+        elif isinstance(statement, ast.With | ast.AsyncWith | ast.Try | LoopNode):
+            found |= _always_assigned(statement.body)
+        found.update(name.id for name in _assigned(statement))
+    return found
+
+
+def _read_after(code: CodeType, line: int) -> set[str]:
+    """Return the variables that a function reads from a line on, before it assigns them."""
+    lines = range(line, max(number or 0 for _, _, number in code.co_lines()) + 1)
+    tree = _parse("".join(linecache.getlines(code.co_filename)))
+    names = [each for each in ast.walk(tree) if isinstance(each, ast.Name) and each.lineno in lines]
+    names.sort(key=lambda name: (name.lineno, isinstance(name.ctx, ast.Load)), reverse=True)
+    first_uses = {name.id: name.ctx for name in names}
+    return {name for name, use in first_uses.items() if isinstance(use, ast.Load)}
+
+
+def _accumulators(loop: LoopNode) -> dict[str, int]:
     """Return the variables that a loop adds to and does not assign, each with its line."""
     nodes, found, updated = list(ast.walk(loop)), dict[str, int](), set[ast.AST]()
     for node in nodes:
@@ -55,16 +117,17 @@ def _mentions(expression: ast.AST, name: str) -> bool:
 
 @functools.lru_cache(maxsize=256)
 def _loops(path: str, code: CodeType) -> tuple[LoopNode, ...]:
-    loops = _parse_loops("".join(linecache.getlines(path)))
+    nodes = ast.walk(_parse("".join(linecache.getlines(path))))
+    loops = (node for node in nodes if isinstance(node, LoopNode))
     return tuple(each for each in loops if each.lineno >= code.co_firstlineno)
 
 
 @functools.lru_cache(maxsize=16)
-def _parse_loops(source: str) -> tuple[LoopNode, ...]:
+def _parse(source: str) -> ast.Module:
     try:
-        return tuple(node for node in ast.walk(ast.parse(source)) if isinstance(node, LoopNode))
+        return ast.parse(source)
     except SyntaxError:  # the file has changed since it was imported
-        return ()
+        return ast.parse("")
 
 
 @functools.lru_cache(maxsize=256)

@@ -124,3 +124,31 @@ def test_a_step_can_watch_for_the_cancellation(releases: Releases) -> None:
         await flow.step(generate); await flow.sleep(days=1)
     """)
     assert (releases.state, releases.effects) == (State.CANCELLED, [True])
+
+
+@pytest.mark.parametrize("joining", ["asyncio.gather", "in_group"])
+def test_a_retry_continues_the_tasks_that_a_failure_has_cancelled(
+    releases: Releases, joining: str
+) -> None:
+    body = f"""
+        async def other(): await asyncio.wait_for(flow.wait('go'), 60); await flow.step(did, 'b')
+        await {joining}(other(), flow.step(flaky))
+    """
+    releases.deploy(body, RENT + "def flaky(): refuse()")
+    releases.deploy(body, RENT + "def flaky(): did('a')")
+    releases.app.jobs.replay(releases.handle.id)
+    releases.go()
+    assert (releases.state, sorted(releases.effects)) == (State.DONE, ["a", "b"])
+
+
+def test_a_timeout_does_not_wait_for_a_thread_but_the_undos_do(releases: Releases) -> None:
+    releases.deploy("""
+        import threading
+        loop, late = asyncio.get_running_loop(), threading.Event()
+        def book(): loop.call_soon_threadsafe(begun.set); late.wait(30); did('booked')
+        begun = asyncio.Event(); flow.undo(did, 'cancelled')
+        booking = asyncio.create_task(flow.step(book)); await begun.wait()
+        try: await asyncio.wait_for(booking, 0.05)
+        except TimeoutError: await flow.step(did, 'late'); late.set(); raise NoRetry
+    """)
+    assert (releases.state, releases.effects) == (State.DEAD, ["late", "booked", "cancelled"])

@@ -70,7 +70,7 @@ def test_a_variable_that_a_replay_would_lose_is_refused(releases: Releases, addi
     releases.deploy(
         f"all = []\nfor x in flow.loop('ab'): flow.step(did, x); {adding}", max_attempts=1
     )
-    assert "shop1.py:9 adds to `all`" in releases.handle.wait().cause
+    assert "shop1.py:9 leaves in `all`" in releases.handle.wait().cause
     assert releases.effects == []
 
 
@@ -85,6 +85,35 @@ def test_a_loop_does_not_get_the_position_of_another(
     releases.go()
     releases.deploy(f"for {loop}: flow.wait('go')")
     assert problem in releases.suspension
+
+
+@pytest.mark.parametrize("round_", ["if x == 'a': last = x", "flow.step(did, last); last = x"])
+def test_a_variable_from_an_earlier_round_is_refused(releases: Releases, round_: str) -> None:
+    releases.deploy(
+        f"last = ''\nfor x in flow.loop('ab'):\n  {round_}\nreturn last", max_attempts=1
+    )
+    assert "shop1.py:10 leaves in `last`" in releases.handle.wait().cause
+
+
+def test_the_variables_of_the_last_round_outlive_the_loop(releases: Releases) -> None:
+    releases.deploy("""
+        found = None
+        for x in flow.loop('abc'):
+            last = flow.step(did, x); flow.sleep(seconds=1)
+            if last == 'z': found = x; break
+        flow.sleep(seconds=2)
+        return found, last, x
+    """)
+    releases.kit.advance(seconds=5)
+    assert (releases.handle.result(), releases.effects) == ([None, "c", "c"], list("abc"))
+
+
+def test_a_loop_that_has_grown_does_not_repeat_what_came_after_it(releases: Releases) -> None:
+    for rounds in (2, 3):
+        after = "flow.step(did, 'closed'); flow.wait('go')"
+        releases.deploy(f"for x in flow.loop(range({rounds})): flow.step(did, x)\n{after}")
+    assert "the loop may have ended before did#2" in releases.suspension
+    assert releases.effects == [0, 1, "closed"]
 
 
 def test_save_as_a_status_is_refused_before_it_repeats_a_step(releases: Releases) -> None:

@@ -142,7 +142,7 @@ def test_codecs_cover_the_journal(tmp_path: Path) -> None:
             flow.step(refuse, flow.step(load, secret, 1))
         except ValueError as failed:
             error = failed.args[0]
-        for _ in flow.loop(range(1), state=secret):
+        for _ in flow.loop(range(2), state=secret):
             pass
         flow.sleep(seconds=1)
         return [len(large), error]

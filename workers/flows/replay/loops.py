@@ -141,6 +141,10 @@ class Loops:
         if run.is_frozen:
             run.unrecorded = run.unrecorded or loop.call
             yield Wait()
+        if ahead := run.matcher.work_ahead(strand):  # which would be forgotten, and run again
+            run.resolve(loop.call, Ambiguity.PAST_LOOP, ahead)
+        if missed := [name for name in run.unreached_undos() if name.startswith(strand.prefix)]:
+            run.resolve(loop.call, Ambiguity.PAST_LOOP, missed[0])
         beside = self._forget_round(loop)
         loop.round, loop.is_resumed = loop.round + 1, False
         loop.progress.loops, loop.progress.following = self._count, b""

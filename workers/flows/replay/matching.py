@@ -38,12 +38,13 @@ class Ambiguity(Enum):
     OBJECTS = "has the objects of an earlier call, but the place of"
     NOT_CANCELLED = "was cancelled by an earlier run, but not by this one:"
     OTHER_LOOP = "may begin another loop than that of"
+    PAST_LOOP = "begins another round, although the loop may have ended before"
     OTHER_ITEMS = "begins with other items than the finished rounds of"
 
     @property
     def choices(self) -> tuple[str, ...]:
         """The resolutions that are possible."""
-        if self in (Ambiguity.ONE_MORE, Ambiguity.NOT_CANCELLED):
+        if self in (Ambiguity.ONE_MORE, Ambiguity.NOT_CANCELLED, Ambiguity.PAST_LOOP):
             return ("new",)
         if self in (Ambiguity.ONE_FEWER, Ambiguity.OTHER_LOOP, Ambiguity.OTHER_ITEMS):
             return ("same",)
@@ -155,6 +156,16 @@ class Matcher:
             self._place(strand, history, call)
         number = strand.numbers[call.label] = self._free_number(strand, call.label)
         call.name, call.position = f"{strand.prefix}{call.label}#{number}", strand.position
+
+    def work_ahead(self, strand: Strand) -> str:
+        """Return a finished step or enqueue that a strand has not come to; "" if there is none."""
+        history = self._histories.get(strand.prefix)
+        for entry in history.sequence if history and not history.is_replayed else ():
+            record = entry.record
+            is_work = record.kind in (Kind.STEP, Kind.ENQUEUE) and record.status is Status.DONE
+            if is_work and entry.owner is None and record.position > strand.position:
+                return entry.name
+        return ""
 
     def may_have_record(self, strand: Strand, call: Call) -> bool:
         """Tell whether an earlier run has made a call like this one, which is not matched yet."""
