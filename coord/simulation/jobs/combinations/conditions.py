@@ -27,7 +27,7 @@ from coord.workers.gates.conditions import (
 )
 from coord.workers.jobs.states import State
 from coord.workers.pipelines.keys import PipelinePlaces, group_of
-from coord.workers.pipelines.run import Run, RunState, decode_run
+from coord.workers.pipelines.run import Run, RunState, StageState, decode_run
 
 PIPELINES = PipelinePlaces(PLACES)
 _STATES = {"claimable": (State.READY,)}
@@ -45,8 +45,14 @@ def runs(history: History, revision: int) -> dict[str, Run]:
 
 
 def jobs_of(history: History, pipeline: str, stage: str, revision: int) -> list[Stay]:
-    """Return the jobs of a stage at a revision, without spawns that were dropped or replaced."""
-    stays = (trail.at(revision) for trail in history.trails.values())
+    """Return the jobs of a stage at a revision, without spawns that were dropped or replaced.
+
+    A stage that a retry runs anew has only the jobs since then.
+    """
+    since = _cleared(history, pipeline, stage, revision)
+    stays = (
+        trail.at(revision) for trail in history.trails.values() if trail.first.revision > since
+    )
     return [
         stay
         for stay in stays
@@ -54,6 +60,15 @@ def jobs_of(history: History, pipeline: str, stage: str, revision: int) -> list[
         if stay.state is not None or not stay.job.unique
         if not (stay.ending and stay.ending.cause.startswith("replaced by"))
     ]
+
+
+def _cleared(history: History, pipeline: str, stage: str, revision: int) -> int:
+    """Return the last revision up to this one at which a stage was being cleared; 0 for none."""
+    for changed, value in reversed(history.changes(PIPELINES.run(pipeline))):
+        run = decode_run(value) if value and changed <= revision else None
+        if run is not None and run.stages[stage].state is StageState.CLEARING:
+            return changed
+    return 0
 
 
 @frozen
