@@ -16,7 +16,6 @@ from functools import partial
 
 import structlog
 
-from coord.client import ops
 from coord.client.tasks import join
 from coord.errors import CoordError
 from coord.old_names.renamed import add_old_names
@@ -76,7 +75,7 @@ from coord.workers.worker.shutdown import Shutdown, Urgency
 from coord.workers.worker.start_reports import StartReports
 from coord.workers.worker.subscriptions import Subscriptions
 from coord.workers.worker.telemetry import WorkerCounters, count_attempt, log_verdict
-from coord.workers.worker.unrunnable_jobs import UnrunnableJobs
+from coord.workers.worker.unrunnable_jobs import UnrunnableJobs, release_entry
 
 STACKS_S = 0.3  # time for the children to write their stacks
 
@@ -464,7 +463,7 @@ class WorkerSession:
 
     def release_ops(self, held: HeldJob) -> list[TxnOp]:
         """Return the operations that free a job's slot, for the transaction of its verdict."""
-        entry = [] if held.taken is None else [ops.delete(held.taken[1])]
+        entry = [] if held.taken is None else [release_entry(held.taken[1], held.kv)]
         return [*self._fetcher.freed(held.id.queue, claim_of(held.kv)), *entry]
 
     def on_settled(self, held: HeldJob, verdict: Verdict, how: Settled) -> None:

@@ -370,6 +370,17 @@ class LeftJobs:
         raise SessionLost
 
 
+def release_entry(entry: bytes, held: KeyValue) -> TxnOp:
+    """Return the operation that deletes the entry through which the job `held` was claimed.
+
+    A verdict can be sent twice. If it has returned the job, this worker may have claimed the new
+    entry in between, under the same key; without that, nobody would find the job again.
+    """
+    token, delete = held.create_revision, [ops.delete(entry)]
+    if_older = ops.txn([ops.created(entry, "<", token)], delete)
+    return ops.txn([ops.created(held.key, "==", token)], delete, [if_older])
+
+
 def _item(entry: KeyValue) -> bytes:
     return entry.key.rpartition(b"/")[2]
 
