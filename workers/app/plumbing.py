@@ -1,11 +1,15 @@
 """Keeps released methods that only coord itself needs out of `dir`, `help` and completion."""
 
-from abc import ABCMeta
 from collections.abc import Iterable
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar, Protocol
+
+if TYPE_CHECKING:
+    from abc import ABCMeta as _ProtocolMeta
+else:
+    _ProtocolMeta = type(Protocol)
 
 
-class _HidingMeta(ABCMeta):  # so that a subclass may also derive from an abstract class
+class _HidingMeta(_ProtocolMeta):  # so that a subclass may also derive from an ABC or a Protocol
     def __dir__(cls) -> list[str]:
         return _advertised(cls, super().__dir__())
 
@@ -14,6 +18,7 @@ class HidesPlumbing(metaclass=_HidingMeta):
     """A class that does not list the names in its `_plumbing`, or in that of its bases."""
 
     __slots__ = ()
+    _is_protocol = False  # that metaclass reads it in isinstance
     _plumbing: ClassVar[tuple[str, ...]] = ()
 
     def __dir__(self) -> list[str]:
