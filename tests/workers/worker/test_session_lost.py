@@ -31,6 +31,7 @@ class _Kept(LocalSession):
 
 class _Client(LocalClient):
     def session(self, ttl_ms: int | timedelta = 10_000, **options: object) -> LocalSession:
+        assert isinstance(ttl_ms, int)
         return _Kept(self.cluster, ttl_ms)
 
 
