@@ -1,12 +1,13 @@
 """Parks admitted jobs again that cannot start, so that they give their slots and tokens back.
 
-That is done to a ready job if its queue has closed, if a rule that was set later would not have
-admitted it, or if no worker claims it while jobs of another queue or of a higher priority wait for
-one of its limits.
+That is done to a ready job if its queue is closed to it, if a rule that was set later would not
+have admitted it, or if no worker claims it while jobs of another queue or of a higher priority wait
+for one of its limits.
 """
 
 import itertools
 from collections.abc import Iterable, Sequence
+from enum import IntEnum, auto
 
 import structlog
 from attrs import frozen
@@ -30,6 +31,14 @@ CLAIM_TIMEOUT_MS = 500  # also the interval of the checks, while a limit is cont
 CLAIM_TIMEOUT_MS_MAX = 3_600_000
 
 log = structlog.get_logger("steward")
+
+
+class _Rival(IntEnum):
+    """What waits for a limit of an admitted job; of several, the greatest counts."""
+
+    RELEASED = auto()  #: a job that passes their gate, which this one may not once it has returned
+    HIGHER_PRIORITY = auto()
+    OTHER_QUEUE = auto()
 
 
 @frozen(eq=False)
@@ -81,7 +90,7 @@ class Revoker:
         return await self._revoke([each for each in found if self._must_not_start(each)])
 
     async def check_contended(self) -> tuple[list[str], bool]:
-        """Park the jobs that are not claimed in time while others wait for their limits.
+        """Park the jobs that keep others waiting, and cannot start or are not claimed in time.
 
         Returns:
             The limits that gain room, and whether to check again.
@@ -89,21 +98,22 @@ class Revoker:
         contended = self._contended()
         since_ms, self._unclaimed_since_ms = self._unclaimed_since_ms, {}
         freed: list[str] = []
-        for queue, tickets in contended.items():
-            freed += await self._check_queue(queue, tickets, since_ms)
+        for queue, rivals in contended.items():
+            freed += await self._check_queue(queue, rivals, since_ms)
         return freed, bool(contended)
 
     async def _check_queue(
-        self, queue: str, tickets: dict[Ticket, bool], since_ms: dict[Ticket, int]
+        self, queue: str, rivals: dict[Ticket, _Rival], since_ms: dict[Ticket, int]
     ) -> list[str]:
         at = self._term.places.queue(queue)
         counting = [ops.get(place, prefix=True, count_only=True) for place in (at.ready, at.idle)]
         reply = await self._term.client.txn(success=counting)
         ready, idle = range_replies(reply)
-        found = await self._ready(list(tickets)) if ready.count else []
+        found = await self._ready(list(rivals)) if ready.count else []
         barred = dict.fromkeys(filter(self._must_not_start, found))
+        timed = (each for each in found if rivals[each.ticket] > _Rival.RELEASED)
         # An idle worker is about to claim them, and would not be seen to ask for them again.
-        unclaimed = [] if idle.count else [each for each in found if each not in barred]
+        unclaimed = [] if idle.count else [each for each in timed if each not in barred]
         now_unix_ms = self._timer.now_unix_ms()
         timeout_ms = self._timeouts_ms.pop(queue, CLAIM_TIMEOUT_MS)
         late = []
@@ -111,20 +121,20 @@ class Revoker:
             first_ms = since_ms.get(each.ticket, now_unix_ms)
             self._unclaimed_since_ms[each.ticket] = first_ms
             late += [each] if now_unix_ms - first_ms >= timeout_ms else []
-        if any(tickets[each.ticket] for each in late):
+        if any(rivals[each.ticket] is _Rival.OTHER_QUEUE for each in late):
             self._queues.stall(queue, reply.revision)
             timeout_ms = min(2 * timeout_ms, CLAIM_TIMEOUT_MS_MAX)
         if found and timeout_ms > CLAIM_TIMEOUT_MS:
             self._timeouts_ms[queue] = timeout_ms
         return await self._revoke([*barred, *late])
 
-    def _contended(self) -> dict[str, dict[Ticket, bool]]:
-        """Return, by queue, the admitted jobs that keep others waiting; True for other queues."""
+    def _contended(self) -> dict[str, dict[Ticket, _Rival]]:
+        """Return, by queue, the admitted jobs that may have to give way, and to what."""
         rivals: dict[str, set[tuple[str, int]]] = {}
         for queue, rank, limits in self._lanes.waiting():
             for name in limits:
                 rivals.setdefault(name, set()).add((queue, rank))
-        found: dict[str, dict[Ticket, bool]] = {}
+        found: dict[str, dict[Ticket, _Rival]] = {}
         for name, waiting in rivals.items():
             room = self._usage.room(name, self._timer.now_unix_ms())
             if room is None or room > 1:  # the last slot may be reserved
@@ -132,9 +142,16 @@ class Revoker:
             queues, best = {queue for queue, _ in waiting}, min(rank for _, rank in waiting)
             for ticket in self._usage.in_the_way(name):
                 queue = queue_in(ticket)
-                if (is_foreign := queues != {queue}) or best < ticket[0]:
-                    tickets = found.setdefault(queue, {})
-                    tickets[ticket] = is_foreign or tickets.get(ticket, False)
+                if queues != {queue}:
+                    rival = _Rival.OTHER_QUEUE
+                elif best < ticket[0]:
+                    rival = _Rival.HIGHER_PRIORITY
+                elif self._queues.of(queue).releases:
+                    rival = _Rival.RELEASED
+                else:
+                    continue
+                tickets = found.setdefault(queue, {})
+                tickets[ticket] = max(rival, tickets.get(ticket, rival))
         return found
 
     async def _ready(self, tickets: Sequence[Ticket]) -> list[_Ready]:

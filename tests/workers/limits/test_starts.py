@@ -7,6 +7,8 @@ import pytest
 from coord.simulation.jobs.harness.job_world import JobWorld, at_work
 from coord.testing.local import in_loop, settle
 from coord.workers import App, Gate, Kit, Limit, Signal, State
+from coord.workers.gates.chore import GateChore
+from coord.workers.gates.store import GateStore
 from coord.workers.jobs.job import Job, JobId, decode_job
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits import chore
@@ -215,6 +217,27 @@ async def test_a_job_whose_only_worker_was_lost_gives_its_slot_up_and_remembers_
         job = decode_job(kv.value)
         assert job is not None
         assert (job.limits, job.tries, job.lost, job.metered) == (("api",), 1, 1, False)
+
+
+@pytest.mark.parametrize("hold_returned", [False, True])
+@in_loop
+async def test_a_returned_job_keeps_its_slot_only_if_it_is_still_released(hold_returned):
+    async with at_work(JobWorld(), AdmissionChore, GateChore) as world:
+        gates = GateStore(world.client, world.places, world.timer)
+        await _set(world, concurrency=1)
+        await gates.set(Gate("g", Signal("go"), "q", "empty", hold_returned=hold_returned))
+        returned, member = await _enqueue(world, 2)
+        await gates.signal("g", "go")
+        await settle()
+        assert await world.claim()
+        await _let_time_out(world, 4)
+        world.sessions["w"].stall()
+        world.cluster.advance(2_000)
+        await _let_time_out(world)
+        assert await world.items(world.q.ready) == [(member if hold_returned else returned).item]
+        before = await world.client.get(world.q.ready, prefix=True)
+        await _let_time_out(world, 4)
+        assert (await world.client.get(world.q.ready, prefix=True)).kvs == before.kvs
 
 
 @in_loop
