@@ -3,12 +3,14 @@
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Any, cast
+from zoneinfo import ZoneInfo
 
 from attrs import evolve
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call, hooked
 from coord.workers.app.context import refuse_in_body
+from coord.workers.app.function import JobType
 from coord.workers.app.hooks import Hooks
 from coord.workers.facade.stores import Stores
 from coord.workers.jobs.headers import TRACE_HEADERS
@@ -28,9 +30,9 @@ class Schedules(Stores):
         self,
         name: str,
         when: When,
-        call: Call[Any] | Pipeline,
+        call: Call[Any] | JobType[..., Any] | Pipeline,
         *,
-        zone: str = "UTC",
+        zone: str | ZoneInfo = "UTC",
         by: str = "",
         why: str = "",
         overwrite: bool = False,
@@ -47,6 +49,7 @@ class Schedules(Stores):
             when: a cron line such as "0 3 * * *", a timedelta for an interval, a datetime for a
                 single time, or a rule.
             call: a pipeline, or a job with its options. The overlap policy replaces its unique key.
+                A job function stands for its call without arguments.
             zone: the time zone of the rule, its calendar and its runs.
             by: who changes the schedule, for the history; by default, the user of the cluster or
                 of this process.
@@ -64,7 +67,9 @@ class Schedules(Stores):
         from coord.workers.schedules.settings import OF_THE_EDIT, checked_settings, with_settings
 
         refuse_in_body("app.schedule()")
-        rule, hooks = rule_of(when, zone), (*self.hooks, _Untraced()) if self.hooks else ()
+        if isinstance(call, JobType):
+            call = call.call()
+        rule, hooks = rule_of(when, str(zone)), (*self.hooks, _Untraced()) if self.hooks else ()
         if isinstance(call, Pipeline):
             schedule = Schedule.of_pipeline(name, self._prepared(call, hooks), rule)
         else:
@@ -85,7 +90,9 @@ class Schedules(Stores):
         await manifests.reconciler.declare(definition)
         return (await kind.desk.read(name))[1]
 
-    def schedule(self, name: str, when: When, call: Call[Any] | Pipeline, **settings: Any) -> int:
+    def schedule(
+        self, name: str, when: When, call: Call[Any] | JobType[..., Any] | Pipeline, **settings: Any
+    ) -> int:
         """Enqueue a call whenever it is due, blocking; see `schedule_async`."""
         refuse_in_body("app.schedule()")
         return self.wait(self.schedule_async(name, when, call, **settings))

@@ -55,6 +55,9 @@ class Kind(ABC, Generic[T]):
         """Return the fields of two versions that cannot be mixed."""
         return ()
 
+    def check_comparable(self, stored: T, declared: T) -> None:
+        """Raise Misuse if this process cannot tell how two versions differ."""
+
     async def versions(self, name: str) -> list[T]:
         """Return the earlier versions of a definition, if they are kept."""
         return []

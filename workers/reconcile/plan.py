@@ -63,6 +63,8 @@ def plan(
 ) -> Plan[T]:
     """Return what a declaration changes, given the stored definition and the last declaration."""
     kind, declared = definition.kind, definition.value
+    if stored is not None and declared is not None:
+        kind.check_comparable(stored, declared)
     base = kind.decode(record.value) if record else None
     value, conflicts = _merged(definition, base, stored)
     known, owner = (record.conflicts, record.source) if record else ((), "")

@@ -7,6 +7,7 @@ already stored are not affected.
 
 import logging
 import re
+from datetime import datetime
 from functools import lru_cache
 from pathlib import Path
 
@@ -51,6 +52,12 @@ def check_schedule(schedule: Schedule) -> None:
     Raises:
         Misuse: it is invalid; the message names the field and what is allowed.
     """
+    times = (getattr(schedule.rule, each, 0) for each in ("at_unix_ms", "anchor_unix_ms"))
+    if any(isinstance(each, datetime) for each in times):
+        detail = (
+            "a rule has Unix milliseconds; give app.schedule the datetime, as `when` or `anchor`"
+        )
+        raise error_from(ErrorCode.INVALID_OPTION, detail)
     check_types("schedule", schedule)
     check_name("schedule", schedule.name)
     check_name("queue", schedule.queue)

@@ -16,7 +16,7 @@ from coord.workers.jobs.encoded import marks_of, split_encoded
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.options import STORED, JobOptions
 from coord.workers.jobs.order import split_order, with_order
-from coord.workers.jobs.templates import limit_of
+from coord.workers.jobs.templates import limit_of, without
 from coord.workers.schedules.schedule import NO_JOB, Schedule
 
 _IN_JOB = (*STORED, "group")
@@ -60,6 +60,7 @@ def with_job(schedule: Schedule, settings: Mapping[str, Any], catalog: Catalog) 
     if name == old.name and "args" not in settings:
         job, options = old, JobOptions(**changes)
     else:
+        _check_templates_can_follow(old, declared, settings, catalog)
         call = catalog.call(name, args, changes, unread)
         stored = _stored_args(old, name, given, catalog)
         job, options = replace(old, name=name, args=stored, checked=call.checked), call.options
@@ -115,6 +116,21 @@ def _stored_args(
     if codecs := catalog.codecs(function):
         plain = codecs.encode_args(function, plain)
     return plain | encoded | marks_of(encoded.values())
+
+
+def _check_templates_can_follow(
+    old: Job, declared: JobOptions, settings: Mapping[str, Any], catalog: Catalog
+) -> None:
+    """Refuse to change an unreadable argument that a limit is named after; its name would stay."""
+    templates = with_order(
+        () if "limits" in settings else declared.limits,
+        None if "order" in settings else declared.order,
+    )
+    for name in readable_args(old.name, old.args, catalog)[1]:
+        is_changed = settings.get("args", old.args).get(name) != old.args[name]
+        if is_changed and without(templates, [name]) != templates:
+            detail = f"a limit or order key is named after the encoded argument {name!r}"
+            raise BadArguments(f"{old.name}: {detail}; to change it, name the application with -A")
 
 
 def _templates(job: Job, declared: JobOptions, catalog: Catalog) -> dict[str, Any]:

@@ -6,6 +6,7 @@ from typing import Any, ClassVar
 from attrs import Factory, field, frozen
 from msgspec.structs import replace
 
+from coord.errors import ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
 from coord.workers.app.stages import changed_calls
 from coord.workers.jobs.encoded import marks_of, split_encoded
@@ -102,6 +103,13 @@ class ScheduleKind(Kind[Schedule]):
             of_job = ("job", "pipeline", "args", *JOB_OPTIONS)
             yield [each for each in {*stored, *declared} if each.partition(".")[0] in of_job]
 
+    def check_comparable(self, stored: Schedule, declared: Schedule) -> None:
+        """Refuse plain arguments in place of encoded ones, unless the application gives them."""
+        (plain, encoded), (given, _) = _arguments(stored), _arguments(declared)
+        if self.catalog.app is None and given & (encoded - plain):
+            detail = f"schedule {stored.name} has encoded arguments, which would become plain text"
+            raise Misuse(f"{detail}; name its application with -A", ErrorCode.INVALID_OPTION)
+
     async def versions(self, name: str) -> list[Schedule]:
         """See Kind."""
         history = await read_history(self.desk.client, self.desk.places, name)
@@ -124,3 +132,15 @@ class ScheduleKind(Kind[Schedule]):
             name: Encoded(text, (marks_of([text]), read.get(name, text)))
             for name, text in encoded.items()
         }
+
+
+def _arguments(schedule: Schedule) -> tuple[set[tuple[str, str]], set[tuple[str, str]]]:
+    """Return the plain and the encoded arguments of a schedule, each as function and name."""
+    stages = schedule.pipeline.stages if schedule.pipeline else ()
+    calls = [(call.name, call.args) for stage in stages for call in stage.calls]
+    calls.append((schedule.job.name, schedule.job.args))
+    plain, encoded = (
+        {(job, name) for job, args in calls for name in split_encoded(args)[side]}
+        for side in (0, 1)
+    )
+    return plain, encoded

@@ -5,14 +5,15 @@ means the same on each path. A new field of Schedule, Calendar or JobOptions is 
 """
 
 from collections.abc import Collection, Mapping
-from datetime import date, time, timedelta
-from typing import Any
+from datetime import date, time, timedelta, tzinfo
+from typing import Any, get_args
 
 import attrs
 import msgspec
 from msgspec.structs import asdict, replace
 
-from coord.aliases import alias_of, from_data, resolved_names
+from coord.aliases import alias_of, from_data, milliseconds, resolved_names
+from coord.durations import exact_text
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.catalog import Catalog
@@ -22,7 +23,16 @@ from coord.workers.jobs.relative_time import relative_text
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.schedules.calendar import Calendar
 from coord.workers.schedules.job_settings import JOB_OPTIONS, job_options_of, with_job
-from coord.workers.schedules.schedule import NO_JOB, Cron, Every, Once, Overlap, Rule, Schedule
+from coord.workers.schedules.schedule import (
+    NO_JOB,
+    Cron,
+    DeadlineKind,
+    Every,
+    Once,
+    Overlap,
+    Rule,
+    Schedule,
+)
 from coord.workers.schedules.times import iso, parse_time, zone_name
 
 WHEN = ("cron", "every_ms", "anchor", "at")
@@ -120,7 +130,7 @@ def with_settings(
             raise _invalid("a new schedule needs a job or a pipeline")
         return with_job(replace(made, pipeline=None), of_job, catalog) if of_job else made
     blank = settings_of(_BLANK)
-    if given := [each for each in of_job if of_job[each] != blank[each]]:
+    if given := [alias_of(each) or each for each in of_job if of_job[each] != blank[each]]:
         raise _invalid(
             f"{given[0]} of a schedule for a pipeline: its jobs have theirs in its source"
         )
@@ -178,6 +188,10 @@ def _parts(name: str, given: object) -> dict[str, Any]:
 def _typed(name: str, value: Any) -> Any:
     if isinstance(value, date) and name in WHEN:
         return value.isoformat()
+    if isinstance(value, tzinfo) and name == "zone":
+        return str(value)
+    if type(value) in (int, float) and name in get_args(DeadlineKind):
+        return exact_text(milliseconds(name, value))
     if isinstance(value, time | timedelta) and _TYPES[name] is str:
         return relative_text(value)
     if isinstance(value, str | date) and name in _LISTS:

@@ -88,6 +88,8 @@ def _json(difference: Difference) -> dict[str, Any]:
 
 def _texts(difference: Difference) -> dict[str, str]:
     shown = _json(difference)
+    if shown.get("stored", ...) == shown.get("declared") and isinstance(shown["stored"], str):
+        return shown | {"declared": "another value"}  # both are hidden or encoded
     return {"field": shown["field"]} | {
         side: json.dumps(shown[side], ensure_ascii=False) if side in shown else ABSENT.value
         for side in ("stored", "declared")

@@ -172,6 +172,12 @@ def test_a_request_drops_nothing_in_silence(api):
     assert stored.schedule.job.args == {"hosts": hosts[1:]}
 
 
+def test_a_request_changes_parameters_singly(api):
+    api.post("/api/schedules/s/set", cron="@daily", job="f", params={"a": 1, "b": 2, "c": 3})
+    api.post("/api/schedules/s/set", params={"a": 0}, unset=["params.c"])
+    assert api.get("/api/schedules/s")["params"] == {"a": 0, "b": 2}
+
+
 def test_requests_are_checked_and_completed_by_the_newest_declaration(api):
     async def publish():
         outdated = '{"functions":{"push":[[],[],true,"",[],0,[],"{}"]}}'

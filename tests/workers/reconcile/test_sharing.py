@@ -1,7 +1,9 @@
 """A program and people share schedules, gates and limits: each changes only what it has changed."""
 
 import asyncio
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
+from typing import Any
+from zoneinfo import ZoneInfo
 
 import msgspec
 import pytest
@@ -17,12 +19,17 @@ from coord.workers import (
     Job,
     Kit,
     Limit,
+    Once,
     Schedule,
+    ScheduleStore,
     Signal,
 )
+from coord.workers.app.catalog import Catalog
+from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.run_findings import run_findings
 from coord.workers.overview.run_health import read_run_health
 from coord.workers.schedules.settings import settings_of
+from coord.workers.views.change_text import drift_lines
 
 GATE = Gate("campaign", Signal("approved"), queue="campaigns")
 
@@ -198,3 +205,29 @@ def test_an_asyncio_program_applies_a_block_too():
         return [(each.name, each.action) for each in changes]
 
     assert asyncio.run(start(Shop())) == [("campaign", "add"), ("morning", "add")]
+
+
+def test_what_needs_the_key_is_refused_without_the_application():
+    shop = Shop(codecs=[Encryption({1: bytes(range(32))})])
+    with Kit(app := shop.app) as kit:
+        kit.run()
+        shop.start()
+        jobs = app.wait(app.store())
+        with pytest.raises(Misuse, match="named after the encoded argument 'audience'"):
+            app.wait(ScheduleStore(jobs.client).edit("morning", args={"audience": "testers"}))
+        store = ManifestStore(jobs, Catalog())
+        plain = Schedule("morning", Job("push", {"text": "hello"}), Cron("0 8 * * *"))
+        with pytest.raises(Misuse, match="would become plain text"):
+            app.wait(store.apply("file", [store.schedules.definition(plain, ())]))
+        shop.edit(args={"text": "hi"})
+        (line,) = drift_lines(app.schedules.drift()["morning"])
+        assert line == "edited: args.text is encrypted (key 1); the code has another value"
+
+
+def test_first_guesses_work_or_are_explained(shop):
+    tick = shop.app.job(name="tick")(lambda: None)
+    shop.app.schedule("morning", "@daily", tick, zone=ZoneInfo("Asia/Tokyo"), finish_by=3600)
+    assert shop.stored("job", "zone", "finish_by") == ("tick", "Asia/Tokyo", "1h")
+    at: Any = datetime(2099, 1, 1, tzinfo=UTC)
+    with pytest.raises(Misuse, match="the datetime, as `when`"):
+        shop.app.schedule("once", Once(at), tick)

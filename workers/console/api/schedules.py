@@ -20,7 +20,13 @@ from coord.workers.jobs.encoded import marks_of, split_encoded
 from coord.workers.jobs.job import Job
 from coord.workers.schedules.checks import as_meant, check_schedule
 from coord.workers.schedules.schedule import CatchUp, Overlap, Rule, Schedule
-from coord.workers.schedules.settings import MAPPINGS, checked_settings, settings_of, with_settings
+from coord.workers.schedules.settings import (
+    MAPPINGS,
+    checked_settings,
+    settings_of,
+    with_entries,
+    with_settings,
+)
 from coord.workers.schedules.store import Listed
 from coord.workers.schedules.times import dues, iso
 from coord.workers.views.change_text import declared_json
@@ -210,6 +216,12 @@ def _edit(method: str) -> Callable[[Request], Awaitable[dict[str, Any]]]:
 
 
 def _changed(name: str, old: Schedule | None, given: dict[str, Any], catalog: Catalog) -> Schedule:
+    given = dict(given)
+    unset = given.pop("unset", [])
+    if not isinstance(unset, list) or (unset and old is None):
+        raise Misuse(
+            "unset needs a list of names, and a schedule that exists", ErrorCode.INVALID_OPTION
+        )
     settings, before = checked_settings(given), settings_of(old) if old else {}
     for each in settings.keys() & MAPPINGS:
         settings[each] = restored(settings[each], before.get(each, {}))
@@ -220,6 +232,9 @@ def _changed(name: str, old: Schedule | None, given: dict[str, Any], catalog: Ca
         settings["args"] |= marks_of(
             each for each in encoded.values() if each in settings["args"].values()
         )
+    if old is not None:  # `args` has always stood for all arguments
+        all_args = {each: settings[each] for each in settings.keys() & {"args"}}
+        settings = with_entries(old, settings, [*map(str, unset)]) | all_args
     return with_settings(name, old, settings, catalog)
 
 

@@ -60,10 +60,14 @@ export function changedSettings(schedule, fields) {
   // A browser writes a time without its seconds if they are zero.
   const meaning = (name, text) => (name === "at" ? new Date(text).getTime() : text.replaceAll("\r\n", "\n"));
   const isChanged = (name) => needed.includes(name) || meaning(name, fields[name]) !== meaning(name, before[name]);
-  return settingsOf(
+  const settings = settingsOf(
     Object.keys(before).filter((name) => name in fields && isChanged(name)),
     fields,
   );
+  const gone = Object.keys(schedule.params ?? {}).filter(
+    (name) => settings.params && !Object.hasOwn(settings.params, name),
+  );
+  return { ...settings, unset: gone.map((name) => `params.${name}`) };
 }
 
 /** The rule that saving would give, for the preview. */
