@@ -2,7 +2,7 @@
 
 import builtins
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from typing import Any, Literal
 
 from coord.aliases import Duration
@@ -254,7 +254,7 @@ class PipelineStore:
         pipeline: Pipeline,
         once: str = ...,
         *,
-        due: datetime | None = ...,
+        due: date | None = ...,
         params: Mapping[str, object] | None = ...,
     ) -> str:
         """Start a pipeline."""

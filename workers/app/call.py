@@ -15,6 +15,7 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.options import ARGS, JobOptions, Unique
 from coord.workers.jobs.order import skips_dead, with_order
+from coord.workers.jobs.run_info import PER_RUN
 from coord.workers.jobs.templates import filled, limit_names
 
 HASH_CHARS = 32
@@ -90,8 +91,9 @@ def unique_hash(
     if codecs is not None:
         key = codecs.fingerprint(key)
     within = {"job": name, "queue": queue, "space": ""}[unique.scope]
+    prefix = PER_RUN if unique.per_run else ""
     scoped = f"{unique.scope}:{within}".encode() + b"\0" + key
-    return hashlib.sha256(scoped).hexdigest()[:HASH_CHARS]
+    return prefix + hashlib.sha256(scoped).hexdigest()[:HASH_CHARS]
 
 
 R_co = TypeVar("R_co", covariant=True)

@@ -24,7 +24,7 @@ from coord.workers.errors import Cancelled, WorkerStopping
 from coord.workers.jobs.checks import TIME_MS_MAX, check_whole
 from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.new_job import NewJob, WhenTaken
-from coord.workers.jobs.run_info import RunInfo, run_of
+from coord.workers.jobs.run_info import RunInfo, is_shared_by_runs, run_of
 from coord.workers.jobs.waits import Told
 
 
@@ -280,12 +280,17 @@ class Context(HidesPlumbing):
         """The run that the job belongs to, with its due time, interval and parameters.
 
         Raises:
-            NoRetry: it belongs to none, and will not in another attempt.
+            NoRetry: it belongs to none, or its unique key lets it stand for several.
         """
         if (found := run_of(self.job)) is None:
             raise NoRetry(
                 f"{self.name} reads ctx.run, but belongs to no run: start it with `coord schedule "
                 "run`, give its pipeline a due time, or check ctx.has_run"
+            )
+        if is_shared_by_runs(self.job):
+            raise NoRetry(
+                f"{self.name} reads ctx.run, but its unique key merges the calls of different "
+                "runs: declare it with Unique(per_run=True)"
             )
         return found
 

@@ -322,7 +322,8 @@ class JobContext:
             Misuse: with the new job, this one has enqueued more than SPAWNED_MAX jobs or
                 SPAWNED_BYTES_MAX bytes; or the new job cannot join that stage.
         """
-        value = encode_job(joined(self.job, job, stage, when_taken))
+        job = joined(self.job, job, stage, when_taken)
+        value = encode_job(job)
         if len(self.spawned) == SPAWNED_MAX:
             raise _too_much(f"more than {SPAWNED_MAX} jobs", ErrorCode.INVALID_OPTION)
         self._spawned_bytes += spawn_bytes(job, value)

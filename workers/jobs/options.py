@@ -78,6 +78,8 @@ class Unique(_UniqueAliases):
             whole space.
         max_wait: with "debounce", the job is due at the latest so long after the first of the
             calls it stands for; 0 for no maximum.
+        per_run: whether each run of a schedule has the key for itself, so that the job can read
+            `ctx.run`.
     """
 
     key: str | Callable[..., str] = ARGS
@@ -85,6 +87,7 @@ class Unique(_UniqueAliases):
     policy: WhenTaken = attrs.field(default=WhenTaken.REJECT, converter=_policy)
     scope: Scope = "job"
     wait_max_ms: int = 0
+    per_run: bool = False
 
     def __attrs_post_init__(self) -> None:
         check_whole("window_ms", self.window_ms, 0, TIME_MS_MAX)

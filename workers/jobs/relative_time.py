@@ -11,8 +11,10 @@ from coord.workers.jobs.run_info import local_time
 _TIME_OF_DAY = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])(?::([0-5][0-9]))?")
 
 
-def relative_text(value: str | time | timedelta) -> str:
-    """Return a relative time as it is stored."""
+def relative_text(value: str | time | timedelta | float) -> str:
+    """Return a relative time as it is stored; a number is seconds, like every duration."""
+    if isinstance(value, int | float):
+        return f"{value}s"
     if isinstance(value, timedelta):
         return exact_text(value // timedelta(milliseconds=1))
     return value.isoformat() if isinstance(value, time) else value

@@ -3,6 +3,8 @@
 Like the context of a trace, the run travels in a header, from a job to the jobs that it spawns.
 """
 
+import hashlib
+from collections.abc import Sequence
 from datetime import UTC, date, datetime, timedelta
 from typing import Any, Literal, TypeAlias, TypeVar
 from zoneinfo import ZoneInfo
@@ -14,13 +16,15 @@ from coord.errors import ErrorCode, Misuse
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.headers import RUN, SCHEDULE_RULE
-from coord.workers.jobs.job import Job, JobOutcome
+from coord.workers.jobs.job import Job, JobId, JobOutcome
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.names import DEBOUNCE_LIMITS
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
 
 PARAMS_BYTES_MAX = 4 * 1024  # every job of the run has a copy
 ERROR_CHARS_MAX = 200
+PER_RUN = "run."  # begins a unique key that each run has for itself
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 T = TypeVar("T")
@@ -151,15 +155,30 @@ def inherit_run(parent: Job, child: Job) -> Job:
     if RUN not in parent.headers:
         return child
     tags = [tag for tag in parent.tags if tag.startswith(("schedule:", "due:"))]
+    unique = child.unique
+    if unique.startswith(PER_RUN):
+        unique = PER_RUN + hashlib.sha256((unique + parent.headers[RUN]).encode()).hexdigest()[:32]
     return msgspec.structs.replace(
         child,
+        unique=unique,
         tags=(*child.tags, *(tag for tag in tags if tag not in child.tags)),
         headers=child.headers | {RUN: parent.headers[RUN]},
     )
 
 
+def is_shared_by_runs(job: Job) -> bool:
+    """Tell whether a job's unique key lets it stand for the calls of several runs."""
+    if not job.unique or job.unique.startswith(PER_RUN) or SCHEDULE_RULE in job.headers:
+        return False
+    return not (job.is_staged and DEBOUNCE_LIMITS + job.unique in job.limits)
+
+
 def record_outcome(
-    places: KeyLayout, run: RunInfo | None, started: str, outcome: RunOutcome | None
+    places: KeyLayout,
+    run: RunInfo | None,
+    started: str,
+    outcome: RunOutcome | None,
+    cancels: Sequence[bytes] = (),
 ) -> list[TxnOp]:
     """Return the operations that store the outcome of a run, while its schedule remembers it.
 
@@ -168,20 +187,28 @@ def record_outcome(
         run: the run; None for none.
         started: the id of the job or pipeline that the schedule has started for it.
         outcome: None if it is being retried.
+        cancels: the keys that request its cancellation.
     """
     if run is None or not run.schedule:
         return []
     key = places.run_outcome(run.schedule, run.number)
-    step = ops.delete(key) if outcome is None else ops.put(key, msgspec.json.encode(outcome))
+    step: TxnOp = ops.delete(key) if outcome is None else ops.put(key, msgspec.json.encode(outcome))
+    if outcome is not None and outcome.state == "done":
+        # A job that returns when it is asked to stop is done, but its day may be incomplete.
+        cut_short = RunOutcome(
+            "cancelled", outcome.ended_unix_ms, "it ended after it was asked to stop"
+        )
+        otherwise = [ops.put(key, msgspec.json.encode(cut_short))]
+        step = ops.txn([ops.missing(each) for each in cancels], [step], otherwise)
     firing = places.firing(run.schedule, run.number) + started.encode()
     return [ops.txn([ops.exists(firing)], [step])]
 
 
 def record_job_outcome(
-    places: KeyLayout, job_id: str, job: Job, ending: JobOutcome | None
+    places: KeyLayout, job_id: JobId, job: Job, ending: JobOutcome | None
 ) -> list[TxnOp]:
     """Do the same for a job that ends or is retried, if a schedule has enqueued it."""
     if SCHEDULE_RULE not in job.headers:
         return []
     outcome = None if ending is None else RunOutcome.of_job(ending)
-    return record_outcome(places, run_of(job), job_id, outcome)
+    return record_outcome(places, run_of(job), job_id, outcome, [places.cancel(job_id)])

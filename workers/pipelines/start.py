@@ -6,7 +6,7 @@ from the lease and makes the pipeline live.
 """
 
 from collections.abc import Iterator, Mapping
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime, time
 from functools import partial
 from zoneinfo import ZoneInfo
 
@@ -87,16 +87,18 @@ async def check_gates(client: KeyStore, places: KeyLayout, pipeline: Pipeline) -
 
 
 def unscheduled_run(
-    due: datetime | None, params: Mapping[str, object] | None, now_unix_ms: int
+    due: date | None, params: Mapping[str, object] | None, now_unix_ms: int
 ) -> RunInfo | None:
     """Return the run of a pipeline without a schedule; see `PipelineStore.start`."""
     if due is None and params is None:
         return None
     due_unix_ms, zone = now_unix_ms, "UTC"
     if due is not None:
+        if isinstance(due, date) and not isinstance(due, datetime):
+            due = datetime.combine(due, time(), UTC)
         given = getattr(due, "tzinfo", None)
         if given is not UTC and not isinstance(given, ZoneInfo):
-            detail = f"due {due!r:.100}: a datetime in UTC or with a ZoneInfo"
+            detail = f"due {due!r:.100}: a date, or a datetime in UTC or with a ZoneInfo"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
         due_unix_ms, zone = round(due.timestamp() * 1000), str(given)
     return RunInfo(due_unix_ms, due_unix_ms, zone, plain_params(dict(params or {})))

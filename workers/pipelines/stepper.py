@@ -259,6 +259,7 @@ def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
     """Return the operations that store the progress of a pipeline, or its end."""
     if after.state not in RUN_ENDED:
         return [ops.put(places.run(pipeline), encode_run(after))]
+    cancels = places.cancel(pipeline), places.soft_cancel(pipeline)
     standing = places.space.standing(after.schedule) + pipeline.encode()
     event = LifecycleEvent(
         EventType(f"pipeline.{after.state.value}"),
@@ -272,7 +273,7 @@ def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
         *([ops.delete(standing)] if after.schedule else []),
         ops.delete(places.run(pipeline), prefix=True),
         ops.delete(places.stops_of(pipeline), prefix=True),
-        *record_outcome(places.space, after.info, pipeline, after.outcome),
+        *record_outcome(places.space, after.info, pipeline, after.outcome, cancels),
         *_index_failure(places, pipeline, after),
         emit(places.space, event, after.info),
         ops.put(places.end(pipeline), encode_run(after)),

@@ -7,7 +7,7 @@ has a key.
 """
 
 from collections.abc import AsyncIterator, Callable, Mapping
-from datetime import datetime, timedelta
+from datetime import date, timedelta
 
 from coord.aliases import Duration, to_seconds
 from coord.client import ops
@@ -80,7 +80,7 @@ class PipelineStore:
         pipeline: Pipeline,
         once: str = "",
         *,
-        due: datetime | None = None,
+        due: date | None = None,
         params: Mapping[str, object] | None = None,
     ) -> str:
         """Start a pipeline.
@@ -89,7 +89,8 @@ class PipelineStore:
             pipeline: the pipeline.
             once: a key with which only one pipeline can be started until that one is deleted. A
                 second call returns the id of the first pipeline and starts nothing.
-            due: the due time that its jobs find in `ctx.run`, in UTC or with a ZoneInfo.
+            due: the due time that its jobs find in `ctx.run`, in UTC or with a ZoneInfo; a date
+                means its beginning in UTC.
             params: the parameters that they find there; without `due`, the due time is now.
 
         Returns:

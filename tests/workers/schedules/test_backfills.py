@@ -8,9 +8,24 @@ import pytest
 from coord.errors import Refused
 from coord.simulation.jobs.harness.faulty_client import Fault
 from coord.simulation.jobs.harness.schedule_world import ScheduleWorld, in_world
-from coord.workers import Cron, Job, Kit, NoBackfill, Overlap, Schedule, Signal
+from coord.workers import (
+    App,
+    Context,
+    Cron,
+    Job,
+    Kit,
+    NoBackfill,
+    Overlap,
+    Pipeline,
+    Schedule,
+    Signal,
+    Stage,
+    State,
+    Unique,
+    listed,
+)
 from coord.workers.jobs.run_info import run_of
-from tests.workers.schedules.nightly import Nightly
+from tests.workers.schedules.nightly import START, Nightly
 
 
 def test_days_run_one_at_a_time_oldest_first(kit: Kit, nightly: Nightly) -> None:
@@ -111,6 +126,47 @@ def test_a_cancel_ends_its_runs_and_no_others(
     assert nightly.states().split() == [*(f"{5 + n}:cancelled" for n in range(count)), "8:running"]
     with pytest.raises(NoBackfill):
         kit.schedules.cancel_backfill("nightly")
+
+
+@pytest.mark.parametrize("is_pipeline", [False, True])
+def test_a_day_that_returns_early_after_a_cancel_is_not_done(is_pipeline: bool) -> None:
+    app = App()
+
+    @app.job
+    def load(ctx: Context) -> None:
+        if ctx.run.day.day == 6:
+            app.schedules.cancel_backfill("s")
+
+    with Kit(app, start=START) as kit:
+        pipeline = Pipeline("p", (Stage("load", listed(load.call())),))
+        app.schedule("s", "0 3 * * *", pipeline if is_pipeline else load.call())
+        kit.schedules.start_backfill("s", "2026-01-05")
+        kit.run()
+        assert [job.state for job in kit.jobs()] == [State.DONE] * 2
+        left = kit.schedules.plan_backfill("s", "2026-01-05", failed=True, missing=True)
+        assert [due.day for due in left] == [6, 7]
+
+
+@pytest.mark.parametrize("policy", ["keep", "replace", "debounce"])
+@pytest.mark.parametrize("per_run", [False, True])
+def test_a_unique_key_drops_no_day_in_silence(policy: str, per_run: bool) -> None:
+    app, days = App(), list[int]()
+
+    @app.job(unique=Unique(policy=policy, per_run=per_run), delay=timedelta(minutes=1))
+    def index(ctx: Context) -> None:
+        days.append(ctx.run.day.day)
+
+    @app.job
+    def load(ctx: Context) -> None:
+        ctx.spawn(index.call())
+        ctx.spawn(index.call())
+
+    with Kit(app, start=START) as kit:
+        app.schedule("s", "0 3 * * *", load.call())
+        kit.schedules.start_backfill("s", "2026-01-05")
+        kit.advance(minutes=5)
+        hints = ["per_run=True" in str(dict(job)) for job in kit.jobs(state=State.DEAD)]
+    assert (days, hints) == (([5, 6, 7], []) if per_run else ([], [True]))
 
 
 @in_world

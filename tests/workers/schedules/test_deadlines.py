@@ -106,7 +106,7 @@ def test_only_removing_a_deadline_withdraws_it(
     assert len(alerts) == count
 
 
-@pytest.mark.parametrize("value", ["7", "25:00", "7am", "0s", "400d", 420, timedelta(hours=-1)])
+@pytest.mark.parametrize("value", ["7", "25:00", "7am", "0s", "400d", -420, timedelta(hours=-1)])
 def test_an_unclear_deadline_is_refused(kit: Kit, nightly: Nightly, value: object) -> None:
     with pytest.raises(Misuse, match="finish_by"):
         nightly.declare(finish_by=value)

@@ -153,7 +153,8 @@ def test_a_pipeline_without_a_schedule_takes_a_due_time(kit: Kit, nightly: Night
         kit.pipelines.start(pipeline)
     for zone in (UTC, ZoneInfo(BERLIN)):
         kit.pipelines.wait(kit.pipelines.start(pipeline, due=datetime(2026, 1, 2, tzinfo=zone)))
-    assert nightly.steps == ["2r", "2w"] * 2
+    kit.pipelines.wait(kit.pipelines.start(pipeline, due=date(2026, 1, 2)))
+    assert nightly.steps == ["2r", "2w"] * 3
 
 
 def test_a_failed_run_names_its_day_error_and_arguments(kit: Kit, nightly: Nightly) -> None:

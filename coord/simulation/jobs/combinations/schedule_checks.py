@@ -10,6 +10,7 @@ from attrs import frozen
 
 from coord.protocol.model import Event, EventKind
 from coord.simulation.cluster.violation import Violation
+from coord.simulation.jobs.combinations.conditions import PIPELINES
 from coord.simulation.jobs.combinations.conditions import runs as pipelines_at
 from coord.simulation.jobs.combinations.features import JobFeature
 from coord.simulation.jobs.combinations.history import PLACES, Trail, run_ms
@@ -61,6 +62,8 @@ class ScheduleLog:
         self._deadlines: dict[bytes, Deadline] = {}
         self._withdrawn: set[bytes] = set()
         self._late: list[_Run] = []
+        self._cut_short: dict[str, int] = {}
+        """The revision at which a run has succeeded although it was asked to stop."""
 
     def read(self) -> "ScheduleLog":
         """Check each revision of the log."""
@@ -97,6 +100,7 @@ class ScheduleLog:
                 self._change_deadline(key, changed[key], _KEYS.missed_deadline(name) in changed)
             elif key.startswith(PipelinePlaces(PLACES).ended) and not changed[key]:
                 self._check_retry(key.rpartition(b"/")[2].decode())
+        self._note_cancels(changed)
         is_edit = _KEYS.spec(name) in changed
         if is_edit:
             self._schedule = decode(changed[_KEYS.spec(name)], Schedule)
@@ -143,8 +147,20 @@ class ScheduleLog:
         pipeline = pipelines_at(history, self._revision)[run.id]
         return not pipeline.may_overlap if pipeline.retries else run.is_exclusive
 
+    def _note_cancels(self, changed: dict[bytes, bytes]) -> None:
+        for run in self._runs:
+            keys = [
+                PIPELINES.cancel(run.id),
+                PIPELINES.soft_cancel(run.id),
+                PLACES.cancels + run.id.encode(),
+            ]
+            if any(key in changed for key in keys) and self._state(run, self._revision) == "done":
+                self._cut_short[run.id] = self._revision
+
     def _state(self, run: _Run, revision: int) -> str:
         """Return "running" or how a run had ended at a revision; "" before its start."""
+        if self._cut_short.get(run.id, revision + 1) <= revision:
+            return "cancelled"
         if not isinstance(run.id, JobId):
             pipeline = pipelines_at(self._record.history, revision).get(run.id)
             return "" if pipeline is None else pipeline.outcome.state
