@@ -35,6 +35,7 @@ from coord.workers.app.published import with_declaration
 from coord.workers.app.pydantic_types import validator_of
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
 from coord.workers.codecs.codec import StorageUnavailable, Undecodable
+from coord.workers.codecs.failures import decode_failure_args
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import JOURNAL_FORMAT, Job, JobId, own_args
 from coord.workers.jobs.options import JobOptions, options_like
@@ -229,7 +230,8 @@ class _Coding:
     def decoded(self, args: Mapping[str, object]) -> Mapping[str, object]:
         with _waiting_for_storage():
             try:
-                return self._codecs.decode_args(self._job, args)
+                failures = decode_failure_args(self._codecs, args)
+                return self._codecs.decode_args(self._job, args) | failures
             except Undecodable as error:
                 raise NoRetry(str(error)) from None
 

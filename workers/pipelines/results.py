@@ -13,6 +13,7 @@ from coord.protocol.model import KeyValue
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.paging import read_page
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
+from coord.workers.codecs.failures import decode_failure
 from coord.workers.jobs.job import JobId, JobOutcome, decode_ending, decode_job, encode_ending
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
@@ -128,6 +129,14 @@ async def failure_of(
     job = None if kv is None else decode_job(kv.value)
     args = {} if job is None else job.args
     return Failure(stage, name, ending.name, args, ending.state, headline(ending.cause))
+
+
+async def decoded(failure: Failure, codecs: Codecs | None) -> Failure:
+    """Return a failure with the arguments that its job had before the codecs."""
+    if codecs is None:
+        return failure
+    fields = msgspec.structs.asdict(failure)
+    return Failure(**await unblocking(codecs, partial(decode_failure, codecs, fields)))
 
 
 async def whole_result(

@@ -364,7 +364,7 @@ class PipelineStore:
         cause = "" if run is None else run.causes.get(stage, "")
         site = self.site
         async for found in reading.failures(site.client, site.places, pipeline, stage, cause):
-            yield found
+            yield await reading.decoded(found, self._codecs)
 
     async def _write_if_running(self, pipeline: str, *steps: Put) -> None:
         run_key = self.places.run(_checked(pipeline))

@@ -19,6 +19,7 @@ from coord.workers import (
     Context,
     DuplicateJob,
     Encryption,
+    Failure,
     Flow,
     ForEach,
     JobFailed,
@@ -34,6 +35,7 @@ from coord.workers import (
     template,
 )  # fmt: skip
 from coord.workers.codecs.chain import RESULT, Codecs
+from coord.workers.codecs.failures import decode_failure
 from coord.workers.jobs.encoded import encoded_text
 from coord.workers.views.job_text import job_lines
 
@@ -249,3 +251,36 @@ def test_a_pipeline_passes_on_only_results_that_are_declared_plain():
         run = app.pipelines.start(pipeline(shown))
         kit.run()
         assert list(app.pipelines.results(run, "b")) == [11, 12]
+
+
+@pytest.mark.parametrize(
+    "codec", [Compression(), Encryption({1: ONE}), Encryption({1: ONE}, covers_output=True)]
+)
+def test_the_failures_of_a_pipeline_are_decoded(codec):
+    app, seen = App(codecs=[codec]), []
+
+    @app.job(max_attempts=1)
+    def charge(card: str) -> None:
+        raise ValueError("declined")
+
+    @app.job
+    def alert(failures: list[Failure]) -> None:
+        seen.extend(failures)
+
+    collect = Collect(("charge",), template(alert), failures_arg="failures")
+    stages = (
+        Stage("charge", listed(charge.call(SECRET * 50))),
+        Stage("alert", collect=collect, when="failure"),
+    )
+    with Kit(app) as kit:
+        run = app.pipelines.start(Pipeline("p", stages))
+        kit.run()
+        assert list(app.pipelines.failures(run, "charge")) == seen
+        assert SECRET.encode() not in stored(kit)
+    assert [each.args for each in seen] == [{"card": SECRET * 50}]
+
+
+def test_a_failure_whose_key_is_gone_is_still_reported():
+    args = Codecs([Encryption({1: ONE})]).encode_args("charge", {"card": SECRET})
+    fields = {"name": "charge", "args": args, "cause": "expired"}
+    assert decode_failure(Codecs([Encryption({2: TWO})]), fields) == fields
