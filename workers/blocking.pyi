@@ -191,9 +191,9 @@ class JobStore:
         """Signal the durable function with the unique key of `new`; without one, enqueue that too."""
     def replay(self, job_id: JobId | str, *, by: str = ...) -> None:
         """Return a dead job to its old place in the queue, with its attempts counted from 0."""
-    def list(self, queue: str, state: State, limit: int = ..., after: str = ...) -> Page:
+    def list(self, queue: str, state: State | str, limit: int = ..., after: str = ...) -> Page:
         """Return a page of a queue's jobs of one state, by priority and time of arrival."""
-    def every(self, queue: str, state: State) -> Iterator[JobStatus]:
+    def every(self, queue: str, state: State | str) -> Iterator[JobStatus]:
         """Iterate over a queue's jobs of one state; each page is as of the time when it is read."""
     def counts(self, queue: str) -> dict[State, int]:
         """Return the number of jobs of a queue in each state, all at one revision."""

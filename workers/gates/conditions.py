@@ -121,9 +121,22 @@ class Signal(msgspec.Struct, frozen=True, tag="signal", forbid_unknown_fields=Tr
 
 
 class Time(msgspec.Struct, frozen=True, tag="time", forbid_unknown_fields=True):
-    """The time has come, by the clock of the evaluating process."""
+    """The time has come, by the clock of the evaluating process.
+
+    It may be given as a `datetime`; one without a time zone raises Misuse.
+    """
 
     at_unix_ms: int
+    if TYPE_CHECKING:
+
+        def __init__(self, at_unix_ms: int | datetime.datetime) -> None: ...
+
+    def __post_init__(self) -> None:
+        at: object = self.at_unix_ms
+        if isinstance(at, datetime.datetime):
+            if at.tzinfo is None:
+                raise error_from(ErrorCode.INVALID_OPTION, f"time {at}: the time zone is missing")
+            msgspec.structs.force_setattr(self, "at_unix_ms", round(at.timestamp() * 1000))
 
 
 class RunTime(msgspec.Struct, frozen=True, tag="run_time", forbid_unknown_fields=True):

@@ -6,6 +6,8 @@ The state of a job is the place of its key (see `keys`). Each step is one transa
 
 from enum import Enum
 
+from coord.errors import ErrorCode, error_from
+
 
 class State(Enum):
     """The state of a job: the place of its key, or the state in its ending."""
@@ -28,6 +30,15 @@ class State(Enum):
     @classmethod
     def _missing_(cls, value: object) -> "State | None":
         return cls.HELD if value == "running" else None
+
+
+def parse_state(given: State | str) -> State:
+    """Return a state that may be given by its name; raise Misuse if there is no such state."""
+    try:
+        return State(given)
+    except ValueError:
+        allowed = ", ".join(each.label for each in State)
+        raise error_from(ErrorCode.INVALID_OPTION, f"state {given!r:.100}: {allowed}") from None
 
 
 class Transition(Enum):

@@ -33,7 +33,7 @@ from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.queues import QueueView
 from coord.workers.jobs.site import Site
-from coord.workers.jobs.states import State
+from coord.workers.jobs.states import State, parse_state
 from coord.workers.jobs.waits import SharedWaits, Told, collect
 
 LIST_JOBS = 100
@@ -280,20 +280,22 @@ class JobStore:
         """
         await enqueue.replay(self.site, _parsed(job_id), by)
 
-    async def list(self, queue: str, state: State, limit: int = LIST_JOBS, after: str = "") -> Page:
+    async def list(
+        self, queue: str, state: State | str, limit: int = LIST_JOBS, after: str = ""
+    ) -> Page:
         """Return a page of a queue's jobs of one state, by priority and time of arrival.
 
         Args:
             queue: the name of the queue.
-            state: the state; held jobs are ordered by worker first.
+            state: the state or its name; running jobs are ordered by worker first.
             limit: maximum number of jobs.
             after: `after` of the previous page; "" for the first page.
         """
-        return await listing.list_jobs(self.site, queue, state, limit, after)
+        return await listing.list_jobs(self.site, queue, parse_state(state), limit, after)
 
-    def every(self, queue: str, state: State) -> AsyncIterator[JobStatus]:
+    def every(self, queue: str, state: State | str) -> AsyncIterator[JobStatus]:
         """Iterate over a queue's jobs of one state; each page is as of the time when it is read."""
-        return listing.every_job(self.site, queue, state)
+        return listing.every_job(self.site, queue, parse_state(state))
 
     async def counts(self, queue: str) -> dict[State, int]:
         """Return the number of jobs of a queue in each state, all at one revision.

@@ -19,7 +19,10 @@ def filled(job: str, template: str, args: Mapping[str, object]) -> str:
     try:
         return template.format_map(args)
     except (KeyError, IndexError, AttributeError, ValueError, TypeError) as error:
-        raise BadArguments(f"{job}: {template!r} cannot be filled in: {error!r}") from None
+        cause = repr(error)
+        if isinstance(error, KeyError) and (missing := _arguments(template) - args.keys()):
+            cause = f"pass the argument {min(missing)!r}; templates do not use default values"
+        raise BadArguments(f"{job}: {template!r} cannot be filled in: {cause}") from None
 
 
 def limit_of(job: str, template: str, args: Mapping[str, object]) -> str:

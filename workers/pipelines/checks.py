@@ -16,7 +16,7 @@ from coord.workers.jobs.job import encode_job, rank
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import skips_dead
 from coord.workers.jobs.templates import without
-from coord.workers.pipelines.spec import JobTemplate, Pipeline, Stage
+from coord.workers.pipelines.spec import Collect, ForEach, JobTemplate, Pipeline, Stage
 
 STAGES_MAX = 200  # all are in one value, which every step rewrites
 JOBS_MAX = 100_000  # jobs listed in the pipeline
@@ -35,6 +35,8 @@ def check(pipeline: Pipeline) -> None:
     stages: object = pipeline.stages
     for given in stages if isinstance(stages, tuple | list) else ():
         refuse_namesakes(getattr(given, "gate", None), "coord.workers")
+        if isinstance(given, Stage):
+            _check_form(given)
     check_types("pipeline", pipeline)
     check_name("pipeline", pipeline.name)
     if not pipeline.stages:
@@ -87,6 +89,20 @@ def check_call(what: str, call: JobTemplate, awaited: Collection[str] = ()) -> N
             f"{what}: job {call.name!r} takes {size_bytes} bytes; {JOB_BYTES_MAX} are allowed",
             ErrorCode.VALUE_TOO_LARGE,
         )
+
+
+def _check_form(stage: Stage) -> None:
+    """Say how to write the parts of a stage that are most often given in another type."""
+    what = f"stage {stage.name!r}"
+    jobs: object = stage.jobs
+    if not isinstance(jobs, tuple | list) or not all(isinstance(j, JobTemplate) for j in jobs):
+        raise _wrong(f"{what}: give its jobs as listed(job.call(...), ...)")
+    for source in (stage.for_each, stage.collect):
+        if isinstance(source, ForEach | Collect) and not isinstance(source.call, JobTemplate):
+            raise _wrong(f"{what}: give the job of {type(source).__name__} as template(job)")
+    for names in (stage.after, stage.feeds, getattr(stage.collect, "stages", ())):
+        if isinstance(names, str):
+            raise _wrong(f"{what}: give the names of stages as a tuple: ({names!r},)")
 
 
 def _check_names(pipeline: Pipeline) -> None:

@@ -2,6 +2,7 @@
 
 import pydoc
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import msgspec
 import pytest
@@ -12,15 +13,20 @@ from coord.workers import (
     Backoff,
     Context,
     Flow,
+    ForEach,
     Kit,
     Limit,
+    Pipeline,
     QueueSize,
     Retry,
     Snooze,
+    Stage,
     State,
+    Time,
     Unique,
     Waited,
     blocking,
+    listed,
 )
 from coord.workers.gates.gate import parse_condition
 from coord.workers.jobs.options import JobOptions, options_from_data
@@ -97,3 +103,39 @@ def test_plumbing_is_callable_but_not_advertised(cls: type, name: str) -> None:
     assert callable(getattr(cls, name))
     assert name not in dir(cls) + dir(object.__new__(cls))
     assert f" {name}(" not in pydoc.plain(pydoc.render_doc(cls))
+
+
+def test_a_time_condition_takes_a_datetime() -> None:
+    at = datetime(2027, 1, 1, tzinfo=UTC)
+    assert Time(at) == Time(1_798_761_600_000)
+    with pytest.raises(Misuse, match="time zone is missing"):
+        Time(at.replace(tzinfo=None))
+
+
+def test_jobs_are_listed_by_the_name_of_their_state() -> None:
+    app = App()
+    with Kit(app):
+        handle = app.job(name="work", delay=HOUR)(lambda: None).enqueue()
+        assert [each.id for each in app.jobs.every("default", "later")] == [handle.id]
+        assert not app.jobs.list("default", "running").jobs
+
+
+def test_a_template_asks_for_an_argument_that_has_a_default() -> None:
+    push = App().job(name="push", limits=("to.{audience}",))(lambda audience="all": None)
+    with pytest.raises(Misuse, match="pass the argument 'audience'; templates do not use default"):
+        push.call().new_job(0)
+
+
+def test_a_stage_in_another_form_is_told_the_right_one() -> None:
+    app = App()
+    work = app.job(name="work")(lambda: None)
+    guesses: list[tuple[dict[str, Any], str]] = [
+        ({"jobs": [work.call()]}, "as listed"),
+        ({"jobs": work}, "as listed"),
+        ({"for_each": ForEach("a", work, "x")}, "as template"),  # type: ignore[arg-type]
+        ({"jobs": listed(work.call()), "after": "a"}, r"as a tuple: \('a',\)"),
+    ]
+    with Kit(app):
+        for fields, advice in guesses:
+            with pytest.raises(Misuse, match=advice):
+                app.pipelines.start(Pipeline("p", (Stage("b", **fields),)))

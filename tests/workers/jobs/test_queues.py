@@ -128,8 +128,8 @@ async def test_a_state_that_is_none_is_refused_and_nothing_is_purged(state: Any)
     await store.cancel(cancelled)
     with pytest.raises(Misuse, match="State"):
         await store.purge("mail", state)
-    with pytest.raises(Misuse, match="State"):
-        await store.list("mail", state)
+    with pytest.raises(Misuse, match="state 'nonsense': later, parked, ready, running"):
+        await store.list("mail", "nonsense")
     with pytest.raises(Misuse, match="queue 'a/b'"):
         await store.list("a/b", State.READY)
     assert (await store.list("mail", State.CANCELLED)).jobs[0].id == cancelled
