@@ -273,7 +273,7 @@ class AsyncFlow(FlowBase):
             await (scheduler.turn(effect.order) if type(effect) is Turn else scheduler.begin())
             return None
         if isinstance(effect, Race):
-            await scheduler.race(effect.unix_ms, effect.sequence)
+            await scheduler.race(effect)
             return None
         if isinstance(effect, Settled):
             return scheduler.is_settled

@@ -22,8 +22,9 @@ from coord.workers.flows.errors import Cancelled, Suspended, misuse
 from coord.workers.flows.records import Kind
 from coord.workers.flows.replay.effects import Alarm, Effects
 from coord.workers.flows.replay.lifecycle import Replay
+from coord.workers.flows.replay.matching import timeout_hint
 from coord.workers.flows.scheduler import Scheduler
-from coord.workers.flows.source import is_library
+from coord.workers.flows.source import call_site, is_library
 from coord.workers.flows.tasks import FlowTask, task_here
 from coord.workers.jobs.checks import TIME_MS_MAX
 
@@ -121,6 +122,7 @@ def _create_timer(
         call = run.identify(Kind.SLEEP, "@asyncio.sleep", float(delay_s), requester)
     else:
         call = run.identify(Kind.TIMEOUT, "@timeout", None, requester)
+        call.hint = timeout_hint(call_site(requester), round(1000 * delay_s))
     run.match(strand_here.get(), call)
     sleeper = args[0] if alarm.is_sleep else None
     if (task := task_here.get()) is not None:

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
 from coord.workers.flows.replay.calls import Strand
-from coord.workers.flows.replay.effects import Wait
+from coord.workers.flows.replay.effects import Race, Wait
 from coord.workers.flows.replay.failures import bug_in, is_expected
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.tasks import FlowTask
@@ -53,6 +53,7 @@ class Scheduler:
         self._tasks: dict[FlowTask[Any], None] = {}
         self._turns: list[tuple[int, int, asyncio.Future[None]]] = []
         self._racing: list[tuple[tuple[int, int], int, asyncio.Future[None]]] = []
+        self._racing_calls = 0  # those that are not timeouts
         self._numbers = itertools.count()
         self._beginning: list[asyncio.Future[None]] = []
         self._waits: dict[asyncio.Future[bool], Wait] = {}
@@ -133,11 +134,15 @@ class Scheduler:
         await turn
         self._stirs += 1
 
-    async def race(self, unix_ms: int, sequence: int) -> None:
+    async def race(self, race: Race) -> None:
         """Wait until no other call could complete with an earlier event."""
         won = self._loop.create_future()
-        heapq.heappush(self._racing, ((unix_ms, sequence), next(self._numbers), won))
-        await won
+        heapq.heappush(self._racing, ((race.unix_ms, race.sequence), next(self._numbers), won))
+        self._racing_calls += not race.is_timeout
+        try:
+            await won
+        finally:
+            self._racing_calls -= not race.is_timeout
 
     async def begin(self) -> None:
         """Wait until all records that the tasks ask for are replayed."""
@@ -160,7 +165,9 @@ class Scheduler:
         run, has_exited = self._run, False
         while run.halt is None:
             self._stirred.clear()
-            if not self.is_alone or (main.done() and self._tasks):
+            # A task that has just ended, such as a timeout, may have cancelled the last one's wait.
+            is_resuming = self.is_alone and any(each.done() for each in self._waits)
+            if is_resuming or not self.is_alone or (main.done() and self._tasks):
                 await self._quiet()
             if run.halt is not None:
                 break  # type: ignore[unreachable]
@@ -256,6 +263,10 @@ class Scheduler:
                 begun.set_result(None)
         if beginning or self._poll():
             return True
+        # A wait that is about to raise Cancelled has not read its signals, so it must not time out.
+        is_cancel_next = self._run.must_cancel and not (self.working or self._racing_calls)
+        if is_cancel_next and any(map(_can_be_cancelled, self._waits.values())):
+            return False
         return not self.reading and _release_first(self._racing)
 
     def _poll(self) -> bool:

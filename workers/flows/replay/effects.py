@@ -70,10 +70,12 @@ class Race:
     Attributes:
         unix_ms: when its event happened: the timer was due, the signal sent, the child ended.
         sequence: orders the events of one millisecond.
+        is_timeout: whether it is a timeout of asyncio, which a cancellation of the job precedes.
     """
 
     unix_ms: int
     sequence: int = 0
+    is_timeout: bool = False
 
 
 @frozen

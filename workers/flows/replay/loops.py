@@ -141,7 +141,8 @@ class Loops:
         if run.is_frozen:
             run.unrecorded = run.unrecorded or loop.call
             yield Wait()
-        if ahead := run.matcher.work_ahead(strand):  # which would be forgotten, and run again
+        # It would be forgotten, and run again. A first round may even be that of another loop.
+        if ahead := run.matcher.work_ahead(strand, or_waits=not loop.round):
             run.resolve(loop.call, Ambiguity.PAST_LOOP, ahead)
         if missed := [name for name in run.unreached_undos() if name.startswith(strand.prefix)]:
             run.resolve(loop.call, Ambiguity.PAST_LOOP, missed[0])

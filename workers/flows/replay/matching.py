@@ -157,12 +157,13 @@ class Matcher:
         number = strand.numbers[call.label] = self._free_number(strand, call.label)
         call.name, call.position = f"{strand.prefix}{call.label}#{number}", strand.position
 
-    def work_ahead(self, strand: Strand) -> str:
-        """Return a finished step or enqueue that a strand has not come to; "" if there is none."""
+    def work_ahead(self, strand: Strand, *, or_waits: bool) -> str:
+        """Return a finished step or enqueue, or a wait, that a strand has not come to, if any."""
         history = self._histories.get(strand.prefix)
         for entry in history.sequence if history and not history.is_replayed else ():
             record = entry.record
             is_work = record.kind in (Kind.STEP, Kind.ENQUEUE) and record.status is Status.DONE
+            is_work |= or_waits and record.kind in _WAITS
             if is_work and entry.owner is None and record.position > strand.position:
                 return entry.name
         return ""
@@ -200,8 +201,10 @@ class Matcher:
                     self._resolve(call, Ambiguity.ONE_MORE, entry.name)
                 return None
             if entry.record.position != RETIRED:
-                is_clear = not _may_be_of_removed_call(strand, history, entry)
-                if is_clear or self._resolve(call, Ambiguity.MOVED, entry.name):
+                doubt = Ambiguity.MOVED if _may_be_of_removed_call(strand, history, entry) else None
+                if _may_be_other_timeout(entry.record, call):
+                    doubt = Ambiguity.ARGUMENTS
+                if doubt is None or self._resolve(call, doubt, entry.name):
                     return entry
                 self._retire(entry)
             self._count(strand, call)
@@ -361,6 +364,19 @@ def _may_be_of_removed_call(strand: Strand, history: _History, entry: _Entry) ->
     if not 0 < entry.record.position < strand.position:
         return False
     return history.is_replayed or history.next_identical(entry) is not None
+
+
+def timeout_hint(site: bytes, length_ms: int) -> bytes:
+    """Return the hint of a timeout. Its length comes from a clock, so it cannot be in a digest."""
+    return site + length_ms.to_bytes(8)
+
+
+def _may_be_other_timeout(record: Record, call: Call) -> bool:
+    """Tell whether a timeout differs from its record in both its place and its length."""
+    if call.kind is not Kind.TIMEOUT or record.hint[:-8] in (b"", call.hint[:-8]):
+        return False
+    difference_ms = int.from_bytes(record.hint[-8:]) - int.from_bytes(call.hint[-8:])
+    return abs(difference_ms) > _SLEEP_TOLERANCE_MS
 
 
 def _is_same_function(recorded: str, called: str) -> bool:

@@ -1,6 +1,7 @@
 """Timers: the recorded clock, sleeps, and the timeouts of asyncio."""
 
 from coord.workers.flows.records import (
+    Kind,
     Record,
     Status,
 )
@@ -37,7 +38,7 @@ class Timers:
                 yield from self._run.begin(call, is_lazy=True)
                 record = self._run.pending(call, record, max(due_unix_ms, 1))
                 if self._run.is_due(record) or (alarm is not None and alarm.has_elapsed):
-                    yield Race(record.due_unix_ms)
+                    yield Race(record.due_unix_ms, is_timeout=call.kind is Kind.TIMEOUT)
                     return self._run.finish(call, record, Status.DONE)
                 yield from self._run.wait(Wait(record.due_unix_ms, alarm=alarm))
 
