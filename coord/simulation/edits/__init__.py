@@ -1,0 +1,1 @@
+"""Random durable functions, edited between replays and compared with a plain model."""

@@ -1,0 +1,170 @@
+"""Runs the real Flow and AsyncFlow over a journal in memory, on a clock of whole hours."""
+
+import asyncio
+import contextvars
+import runpy
+import sys
+import tempfile
+import threading
+from collections.abc import Callable, Coroutine
+from functools import partial
+from types import ModuleType
+from typing import Any, cast
+
+import msgspec
+
+from coord.simulation.cluster.virtual_loop import VirtualLoop
+from coord.simulation.edits.model import Key, Probe
+from coord.simulation.edits.programs import Case, Statement
+from coord.simulation.edits.source import module_source
+from coord.workers.app.context import Declaration, NoRetry, Running, Snooze
+from coord.workers.flows import messages
+from coord.workers.flows.async_flow import AsyncFlow
+from coord.workers.flows.flow import Flow
+from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, Peek, Write
+from coord.workers.flows.steps import encode_value
+from coord.workers.jobs.durable import SentSignal, marked
+from coord.workers.jobs.job import Job
+
+HOUR_MS = 3_600_000
+MODULE = "simulated_release"
+
+
+class MemoryWorker:
+    """The runner, link and timer of one job. `fault` says why its last run was suspended."""
+
+    id, name, queue = "default:1", "main", "default"
+    attempt, tags, deadline_unix_ms = 1, (), 0
+    is_over = is_stopping = False
+
+    def __init__(self, case: Case) -> None:
+        self.link, self.job, self.cancelled = self, Job(self.name), threading.Event()
+        self.hear: Callable[[bytes], None] | None = None
+        self.hour, self.fault = 1, ""
+        self.effects: list[str] = []
+        self.results: dict[Key, object] = {}
+        self.last_probe: Probe | None = None
+        self._case, self._left = case, Leave()
+        self._journal: dict[str, bytes] = {}
+        self._signals = {f"{name}/{hour:016x}": hour for hour, name in sorted(case.signals.items())}
+
+    def deploy(self, program: list[Statement]) -> None:
+        """Load the code for the next runs."""
+        # The replay reads frames and bytecode, so the program has to be a real module.
+        with tempfile.NamedTemporaryFile("w", suffix=".py", encoding="utf-8") as file:
+            file.write(module_source(program, self._case.is_async))
+            file.flush()
+            probes = {"enter": self._enter, "leave": self._leave, "perform": self._perform}
+            self._module = ModuleType(MODULE)
+            vars(self._module).update(runpy.run_path(file.name, probes, MODULE))
+
+    def run(self) -> str:
+        """Replay the function once, and return the state of the job."""
+        flow = (AsyncFlow if self._case.is_async else Flow)(cast("Running", self), self)
+        declared, body = Declaration(None, 1, (), module=MODULE), partial(self._module.main, flow)
+        sys.modules[MODULE], self.results = self._module, {}
+        try:
+            if isinstance(flow, AsyncFlow):
+                _run_in_virtual_time(flow.conduct(declared, body))
+            else:
+                contextvars.Context().run(flow.conduct, declared, body)
+        except Snooze:
+            self.fault = flow._replay.run.fault
+            return "suspended" if self.fault else "waiting"
+        except NoRetry:
+            return "failed" if self._left.cancelled is None else "cancelled"
+        except Exception as error:  # noqa: BLE001 - reported as a difference from the model
+            return repr(error)
+        finally:
+            del sys.modules[MODULE]
+        return "done"
+
+    def wake_hour(self) -> int:
+        """Return the hour of the first event that the job has asked to be woken by."""
+        sleep = self._left.sleep
+        assert sleep is not None
+        hours = [hour for key, hour in self._signals.items() if key.startswith(sleep.signals)]
+        if self._case.cancel_hour and not sleep.knows_cancel:
+            hours.append(self._case.cancel_hour)
+        return max(self.hour, min([sleep.due_unix_ms // HOUR_MS, *hours]))
+
+    def send(self, body: bytes) -> None:
+        """Carry out a request, and answer it."""
+        question, found = messages.decode_question(body), []
+        self.job = marked(self.job, question.mark)
+        match question.request:
+            case Load():
+                found = sorted(self._journal.items())
+            case Write(changes):
+                for change in changes:
+                    self._apply(change)
+            case Peek(name, after):
+                found = [
+                    (key, _signal(hour))
+                    for key, hour in self._signals.items()
+                    if key.startswith(name) and key > after and hour <= self.hour
+                ]
+            case Leave() as left:
+                self._left = left
+            case messages.StepStarted():
+                return
+        cancel = "unwanted" if 0 < (self._case.cancel_hour or 0) <= self.hour else None
+        answer = messages.encode(Answer(question.number, tuple(found), cancel=cancel))
+        if self.hear and self._case.is_async:
+            asyncio.get_running_loop().call_soon(self.hear, answer)
+        elif self.hear:
+            self.hear(answer)
+
+    def now_unix_ms(self) -> int:
+        """See Timer."""
+        return self.hour * HOUR_MS
+
+    async def until(self, unix_ms: int) -> None:
+        """See Timer; no time passes during a run."""
+        if unix_ms > self.now_unix_ms():
+            await asyncio.Future()
+
+    def report_start(self) -> None:
+        """Do nothing, as there are no rates."""
+
+    def forget_output(self) -> None:
+        """Do nothing, as no log is kept."""
+
+    def _apply(self, change: Change) -> None:
+        match change.edit:
+            case Edit.PUT:
+                self._journal[change.name] = change.value
+            case Edit.DELETE:
+                self._journal.pop(change.name, None)
+            case Edit.DELETE_PREFIX:
+                for key in [key for key in self._journal if key.startswith(change.name)]:
+                    del self._journal[key]
+            case Edit.TAKE_SIGNAL:
+                del self._signals[change.name]
+
+    def _enter(self, site: int, path: str) -> None:
+        self.last_probe = "enter", (site, path)
+
+    def _leave(self, site: int, path: str, result: object) -> None:
+        self.last_probe, self.results[site, path] = ("leave", (site, path)), result
+
+    def _perform(self, name: str, number: int, items: str) -> str:
+        self.effects.append(f"{name}({number}{items})")
+        return self.effects[-1]
+
+
+def _run_in_virtual_time(work: Coroutine[Any, Any, object]) -> None:
+    now_s = 0.0
+    loop = VirtualLoop(lambda: now_s, lambda: None)
+    try:
+        task = loop.create_task(work, context=contextvars.Context())
+        while (wait_s := loop.turn()) is not None and not task.done():
+            now_s += wait_s
+        task.result()  # which also raises if it hangs
+    finally:
+        loop.close()
+
+
+def _signal(hour: int) -> bytes:
+    """Return a signal that was sent just before an hour, so that it never ties with a timer."""
+    return msgspec.msgpack.encode(SentSignal(encode_value(hour), "user", hour * HOUR_MS - 1))
