@@ -94,10 +94,10 @@ def unscheduled_run(
         return None
     due_unix_ms, zone = now_unix_ms, "UTC"
     if due is not None:
-        if isinstance(due, date) and not isinstance(due, datetime):
+        if type(due) is date:
             due = datetime.combine(due, time(), UTC)
         given = getattr(due, "tzinfo", None)
-        if given is not UTC and not isinstance(given, ZoneInfo):
+        if not isinstance(due, datetime) or not (given is UTC or isinstance(given, ZoneInfo)):
             detail = f"due {due!r:.100}: a date, or a datetime in UTC or with a ZoneInfo"
             raise error_from(ErrorCode.INVALID_OPTION, detail)
         due_unix_ms, zone = round(due.timestamp() * 1000), str(given)

@@ -85,7 +85,7 @@ def test_a_run_that_no_worker_takes_has_not_begun(
 def test_a_failed_night_is_late_unless_it_is_fixed(
     kit: Kit, nightly: Nightly, alerts: Alerts
 ) -> None:
-    nightly.declare(start_by="10m", finish_by="07:00")
+    nightly.declare(start_by=600, finish_by="07:00")
     nightly.broken = {8}
     kit.advance(hours=4)
     nightly.broken = {9}
