@@ -261,7 +261,8 @@ class AsyncFlow(FlowBase):
             return value
         except Cancelled as cancelled:
             if task is not None:
-                task.handled = cancelled
+                task.handled = self.scheduler.cancelled = cancelled
+                task.knows_cancel = True
             raise
         finally:
             if task is not None:

@@ -8,7 +8,9 @@ import dataclasses
 import functools
 import typing
 from collections.abc import Iterator, Mapping
+from datetime import datetime
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import attrs
 import msgspec
@@ -67,6 +69,8 @@ def has_lost_class(original: Any, restored: Any) -> bool:
     """Tell whether an object of a data class within a value has come back as one of another."""
     if type(restored) in SCALARS:
         return False
+    if isinstance(restored, datetime):
+        return bool(_zone_of(original))
     if (names := field_names(type(restored))) is not None:
         if type(original) is not type(restored):
             return field_names(type(original)) is not None
@@ -79,6 +83,12 @@ def has_lost_class(original: Any, restored: Any) -> bool:
         return any(map(field_names, set(map(type, original)) - set(map(type, restored))))
     are_sequences = isinstance(original, list | tuple) and isinstance(restored, list | tuple)
     return are_sequences and any(map(has_lost_class, original, restored))
+
+
+def _zone_of(value: object) -> str:
+    """Return the name of the time zone of a datetime, whose plain form has only the offset."""
+    zone = value.tzinfo if isinstance(value, datetime) else None
+    return zone.key if isinstance(zone, ZoneInfo) and zone.key else ""
 
 
 def split(value: Any) -> tuple[Any, Any]:
@@ -98,6 +108,8 @@ def split(value: Any) -> tuple[Any, Any]:
         if isinstance(value, collection):
             items = list(map(split, value))
             return tuple(plain for plain, _ in items), (name, [shape for _, shape in items])
+    if zone := _zone_of(value):
+        return to_plain(value), ("zone", zone)
     return to_plain(value), (qualified_name(cls), None)
 
 
@@ -110,6 +122,8 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
     if shape is None:
         return plain
     name, inner = shape
+    if name == "zone":
+        return from_plain(plain, datetime).astimezone(ZoneInfo(inner))
     if name == "dict":
         pairs = zip(plain.items(), inner, strict=True)
         return {join(k, ks, likely): join(v, vs, likely) for (k, v), (ks, vs) in pairs}

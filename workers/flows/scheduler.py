@@ -15,11 +15,12 @@ from typing import Any, TypeVar
 
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waiting import until_told
+from coord.workers.flows.errors import Cancelled
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import Race, Wait
 from coord.workers.flows.replay.failures import bug_in, is_expected
 from coord.workers.flows.replay.lifecycle import Replay
-from coord.workers.flows.tasks import FlowTask
+from coord.workers.flows.tasks import FlowTask, task_here
 
 QUIET_TURNS = 4  # of the event loop; a result passes one `gather` or callback per turn
 TURNS_MAX = 100  # for tasks that never rest
@@ -35,6 +36,7 @@ class Scheduler:
         working: how many calls run a step, or wait for the worker.
         reading: how many of these wait for an answer that may enter them in a race.
         is_timing_out: whether a timer has just fired, and cancellations are its consequence.
+        cancelled: what a call has raised, once the job is cancelled.
         around: returns a context for all code of the tasks.
     """
 
@@ -43,8 +45,10 @@ class Scheduler:
         self.reading = 0
         self.around: Callable[[], AbstractContextManager[object]] = nullcontext
         self.is_timing_out = False
+        self.cancelled: Cancelled | None = None
         self._replay = replay
         self._run = replay.run
+        self._run.caller_knows_cancel = _caller_knows_cancel
         self._is_unwinding = self._has_failed = False
         self._threads: set[asyncio.Future[Any]] = set()
         self._hashes = itertools.count(int(replay.run.key("")[:12], 16))
@@ -313,6 +317,11 @@ class Scheduler:
                 task.abort()
             await asyncio.gather(*tasks, return_exceptions=True)
         self._tasks.clear()
+
+
+def _caller_knows_cancel() -> bool:
+    task = task_here.get()
+    return task is None or task.knows_cancel
 
 
 def _awaits_event(wait: Wait) -> bool:

@@ -30,6 +30,7 @@ class Supervisor(Protocol):
 
     around: Callable[[], AbstractContextManager[object]]
     is_timing_out: bool
+    cancelled: Cancelled | None
 
     @property
     def finishes_steps(self) -> bool:
@@ -66,6 +67,7 @@ class FlowTask(asyncio.Task[R]):
             library, such as a pool of connections, and are left alone at the end.
         is_orphan: whether it was cancelled because the function has ended.
         handled: the exception that it was handling when it last used the flow.
+        knows_cancel: whether it has learnt that the job is cancelled; its calls then clean up.
         timer: what it awaits in a durable `asyncio.sleep`, and the task that ends that.
     """
 
@@ -85,6 +87,10 @@ class FlowTask(asyncio.Task[R]):
         self.activity = Activity.BODY
         self.handled: BaseException | None = None
         self.timer: tuple[object, FlowTask[None]] | None = None
+        is_cleanup = supervisor.cancelled is not None and sys.exception() is not None
+        if self.parent is not None and is_cleanup:
+            self.parent.knows_cancel = True
+        self.knows_cancel: bool = self.parent is not None and self.parent.knows_cancel
         self._work = work
         self._supervisor = supervisor
         self._start: tuple[Strand, Any] | None = strand, body
@@ -107,6 +113,8 @@ class FlowTask(asyncio.Task[R]):
     def uses_flow(self) -> None:
         """Note that the task, which is running, makes a call."""
         self.handled = sys.exception()
+        if self.handled is not None and self._supervisor.cancelled is not None:
+            self.knows_cancel = True
         if not self.is_own:
             for each in (self, *self.ancestors()):
                 each.is_own = True
@@ -171,6 +179,10 @@ class FlowTask(asyncio.Task[R]):
             task_here.set(self)
             self._start = None
         before = self.activity
+        if (cancelled := self._supervisor.cancelled) is not None and before is Activity.BODY:
+            if self._would_miss_cancel(is_raising=resume == self._work.throw):
+                resume, given = self._work.throw, (Cancelled(*cancelled.args),)
+            self.knows_cancel |= isinstance(given[0], Cancelled)
         try:
             with self._supervisor.around():
                 self._awaited = resume(*given)
@@ -183,6 +195,21 @@ class FlowTask(asyncio.Task[R]):
             is_body = True
         self._supervisor.stir(is_body=is_body)
         return self._awaited
+
+    def _would_miss_cancel(self, *, is_raising: bool) -> bool:
+        """Tell whether it has waited for tasks in a way that hides their Cancelled from it."""
+        frames = self.frames()
+        if self._awaited is None or not frames:
+            return False
+        if frames[-1].f_globals.get("__name__") == "asyncio.taskgroups":  # it would raise a group
+            variables = frames[-1].f_locals
+            group = variables.get("self")
+            errors = (*(getattr(group, "_errors", None) or ()), variables.get("exc"))
+            is_over = not getattr(group, "_tasks", True)
+            return is_over and any(isinstance(each, Cancelled) for each in errors)
+        is_gathering = type(self._awaited).__module__ == "asyncio.tasks"
+        is_waiting = any(each.f_code is asyncio.wait.__code__ for each in frames)
+        return (is_gathering or is_waiting) and not (is_raising or self.knows_cancel)
 
     def frames(self) -> list[FrameType]:
         """Return the frames of its coroutines, the innermost last."""

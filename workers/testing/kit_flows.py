@@ -25,6 +25,7 @@ from coord.workers.flows.ordered_sets import SortedFrozenSet, SortedSet
 from coord.workers.flows.records import Kind, Status, short_name
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import LIBRARIES, callers, calling_frame, line_text
+from coord.workers.flows.tasks import FlowTask
 
 _CLOCK, _CHANCE = ("the clock", "flow.now()"), ("chance", "flow.random, flow.uuid()")
 _PASSING_ON = ("random", "uuid", "secrets")  # modules that ask on behalf of their caller
@@ -118,7 +119,7 @@ class FlowInspector:
 
 
 def _has_random_order(loop: ast.For, frame: FrameType) -> bool:
-    """Tell whether a loop visibly goes through an ordinary set of anything but numbers."""
+    """Tell whether a loop visibly goes through an ordinary set of anything but numbers or tasks."""
     variables = ChainMap(frame.f_locals, frame.f_globals)
 
     def is_set(node: ast.expr, *, is_operand: bool = False) -> bool:
@@ -137,7 +138,7 @@ def _has_random_order(loop: ast.For, frame: FrameType) -> bool:
                 return False
 
     items = (variables.get(each.id) for each in ast.walk(loop.target) if isinstance(each, ast.Name))
-    return is_set(loop.iter) and not all(type(each) in (int, float) for each in items)
+    return is_set(loop.iter) and not all(type(each) in (int, float, FlowTask) for each in items)
 
 
 def _is_in_codec(frame: FrameType) -> bool:

@@ -152,3 +152,33 @@ def test_a_timeout_does_not_wait_for_a_thread_but_the_undos_do(releases: Release
         except TimeoutError: await flow.step(did, 'late'); late.set(); raise NoRetry
     """)
     assert (releases.state, releases.effects) == (State.DEAD, ["late", "booked", "cancelled"])
+
+
+@pytest.mark.parametrize(
+    "waiting",
+    [
+        "await asyncio.wait([asyncio.create_task(flow.wait('go'))])",
+        "await asyncio.gather(flow.wait('go'), asyncio.sleep(60), return_exceptions=True)",
+        "await asyncio.gather(in_turn(), in_turn(), return_exceptions=True)",
+        "await in_group(flow.wait('go'))",
+        "await in_group(flow.wait('go'), in_turn(), in_turn())",
+        "async with asyncio.TaskGroup() as g: g.create_task(in_turn()); await flow.wait('go')",
+    ],
+)
+def test_a_cancellation_reaches_a_task_that_waits_for_others(
+    releases: Releases, waiting: str
+) -> None:
+    body = f"""
+        lock, turns = asyncio.Lock(), iter((0, 1))
+        async def in_turn():
+            async with lock: await (flow.step(did, 'second') if next(turns) else flow.wait('go'))
+        try:
+            {waiting}
+            await flow.step(did, 'shipped')
+        except Cancelled:
+            await asyncio.gather(flow.sleep(seconds=1)); await flow.step(did, 'told')
+    """
+    releases.deploy(body, RENT)
+    releases.handle.cancel()
+    releases.kit.advance(seconds=1)
+    assert (releases.state, releases.effects) == (State.CANCELLED, ["told"])

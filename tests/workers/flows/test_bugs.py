@@ -17,6 +17,7 @@ PAID = "flow.step(did, 'charged'); flow.undo(did, 'refunded')\n"
         ("{}['hotel']", "KeyError"),
         ("flow.step(count, 'one too many')", "TypeError"),
         ("flow.step(lambda: 1)", "Misuse"),
+        ("a, b = 'abc'", "ValueError"),
         ("raise OSError", "OSError"),
         ("try: shipp\nexcept Exception: flow.step(did, 'sorry')", "NameError"),
         ("try: shipp\nfinally: flow.step(did, 'released')", "NameError"),

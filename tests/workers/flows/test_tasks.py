@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from coord.workers import App, AsyncFlow, Kit, NoRetry, NotDeterministic, State
+from coord.workers import App, AsyncFlow, Cancelled, Kit, NoRetry, NotDeterministic, State
 from tests.workers.flows.both import SECOND
 
 
@@ -163,8 +163,11 @@ def test_two_waits_of_one_name_get_a_signal_each_and_are_cancelled_together() ->
 
     @app.job
     async def listen(flow: AsyncFlow) -> None:
-        waits = (flow.wait("word", int) for _ in range(4))
-        seen[:] = await asyncio.gather(*waits, return_exceptions=True)
+        waits = [asyncio.create_task(flow.wait("word", int)) for _ in range(4)]
+        try:
+            await asyncio.gather(*waits, return_exceptions=True)
+        except Cancelled:
+            seen[:] = [each.exception() or each.result() for each in waits]
 
     with Kit(app) as kit:
         handle = listen.enqueue()
@@ -189,3 +192,35 @@ def test_an_await_that_cannot_wake_the_function_is_named(monkeypatch: pytest.Mon
 
     with Kit(app), pytest.raises(NotDeterministic, match=r"test_tasks.py:\d+ awaits cannot wake"):
         listen.enqueue().wait()
+
+
+def test_the_kit_accepts_a_loop_over_finished_tasks() -> None:
+    app = App()
+
+    @app.job
+    async def race(flow: AsyncFlow) -> None:
+        done, _ = await asyncio.wait([asyncio.create_task(flow.step(abs, n)) for n in range(5)])
+        for task in done:
+            await flow.step(hex, task.result())
+
+    with Kit(app):
+        assert race.enqueue().result() is None
+
+
+def test_a_handler_that_a_group_without_running_tasks_passes_is_named() -> None:
+    app = App()
+
+    @app.job
+    async def order(flow: AsyncFlow) -> None:
+        try:
+            async with asyncio.TaskGroup() as group:
+                await group.create_task(flow.wait("go"))
+        except Cancelled:
+            await flow.step(int)
+
+    with Kit(app) as kit:
+        handle = order.enqueue()
+        kit.run()
+        handle.cancel()
+        with pytest.raises(NotDeterministic, match=r"test_tasks.py:\d+ has wrapped Cancelled"):
+            kit.run()

@@ -10,7 +10,7 @@ import msgspec
 import pydantic
 import pytest
 
-from coord.workers import App, Encryption, Flow, Kit, LargeValues, StepFailed
+from coord.workers import App, Encryption, Flow, Kit, LargeValues, NotDeterministic, StepFailed
 from tests.workers.flows.both import Shop, do
 from tests.workers.flows.releases import Releases
 
@@ -155,3 +155,22 @@ def test_codecs_cover_the_journal(tmp_path: Path) -> None:
         assert not [kv.key for kv in stored if secret.encode() in kv.value]
         kit.advance(seconds=1)
         assert handle.result() == [1_800_000, secret]
+
+
+def test_a_time_keeps_its_zone(releases: Releases) -> None:
+    step = """
+        import datetime as dt, zoneinfo
+        def due() -> list[dt.datetime]:
+            return [dt.datetime(2026, 3, 1, tzinfo=zoneinfo.ZoneInfo('Europe/Berlin'))]
+    """
+    releases.deploy("return str(flow.step(due)[0] + dt.timedelta(days=31))", step)
+    assert releases.handle.result() == "2026-04-01 00:00:00+02:00"
+
+
+def test_a_step_that_changes_its_arguments_is_named(shop: Shop, kit: Kit) -> None:
+    async def chat(flow: Any) -> None:
+        await do(flow.step(list.append, [], "answer"))
+
+    shop.durable(chat).enqueue()
+    with pytest.raises(NotDeterministic, match=r"test_values.py:\d+ changes its arguments"):
+        kit.run()

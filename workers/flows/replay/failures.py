@@ -7,7 +7,7 @@ from types import FrameType
 
 from coord.errors import CoordError
 from coord.workers.app.context import Declaration, NoRetry, Retry, Snooze
-from coord.workers.flows.errors import StepFailed
+from coord.workers.flows.errors import Cancelled, StepFailed
 from coord.workers.flows.source import is_library, line_text
 from coord.workers.flows.steps import (
     message_of,
@@ -31,6 +31,8 @@ def bug_in(error: BaseException, declared: Declaration) -> BaseException | None:
             continue
         if isinstance(each, declared.suspend_for):
             return each
+        if type(each) in (ValueError, StopIteration) and not _is_raised(each, None):
+            return each  # from Python itself, as for `a, b = three`
         is_own_class = type(each).__module__ != "builtins"
         may_be_decision = is_own_class or isinstance(each, BUGS_UNLESS_RAISED)
         if isinstance(each, BUGS + BUGS_UNLESS_RAISED) and not (
@@ -40,11 +42,12 @@ def bug_in(error: BaseException, declared: Declaration) -> BaseException | None:
     return None
 
 
-def _is_raised(error: BaseException, declared: Declaration) -> bool:
+def _is_raised(error: BaseException, declared: Declaration | None) -> bool:
+    """Tell whether a `raise` is its origin: one of that application, or any with None."""
     origin = error.__traceback__
     while origin is not None and origin.tb_next is not None:
         origin = origin.tb_next
-    if origin is None or is_library(origin.tb_frame, declared.module):
+    if origin is None or (declared and is_library(origin.tb_frame, declared.module)):
         return False
     return dis.opname[origin.tb_frame.f_code.co_code[origin.tb_lasti]] == "RAISE_VARARGS"
 
@@ -53,6 +56,19 @@ def is_expected(error: BaseException, frames: Iterable[FrameType]) -> bool:
     """Tell whether some functions name the class of an exception, as `except KeyError` does."""
     names = {cls.__name__ for cls in type(error).__mro__ if not issubclass(Exception, cls)}
     return any(not names.isdisjoint(frame.f_code.co_names) for frame in frames)
+
+
+def missed_handler(error: BaseException, declared: Declaration) -> str:
+    """Return the line at which a group has carried Cancelled past `except Cancelled`, or ""."""
+    if isinstance(error, BaseExceptionGroup) and has_any(error, (Cancelled,)):
+        for frame, number in traceback.walk_tb(error.__traceback__):
+            code = frame.f_code
+            has_star = dis.opmap["CHECK_EG_MATCH"] in code.co_code[::2]
+            if "Cancelled" in code.co_names and not (
+                has_star or is_library(frame, declared.module)
+            ):
+                return line_text(code.co_filename, number)
+    return ""
 
 
 def origin_of(error: BaseException, declared: Declaration) -> str:

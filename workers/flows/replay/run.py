@@ -96,6 +96,7 @@ class Run:
         error: what the function has raised, once it has ended.
         spawns: how many jobs it has spawned.
         cleanups: the calls that were made while an exception was being handled.
+        caller_knows_cancel: tells whether Cancelled has reached the calling task.
         on_call: is shown each call after it was matched.
         has_begun: whether the run has come to new work.
         unrecorded: the first call without a record that was frozen.
@@ -115,6 +116,7 @@ class Run:
         self.fault = ""
         self.error: BaseException | None = None
         self.spawns = 0
+        self.caller_knows_cancel: Callable[[], bool] = lambda: True
         self.warnings: list[str] = []
         self.cleanups: list[tuple[BaseException, Call]] = []
         self.on_call: Callable[[Strand, Call], None] | None = None
@@ -313,6 +315,9 @@ class Run:
         if not is_lazy:
             yield FLUSH
         self.check()
+        may_be_unaware = self.was_cancelled and self.phase is Phase.RUNNING
+        if may_be_unaware and call.kind is not Kind.TIMEOUT and not self.caller_knows_cancel():
+            raise _MustCancel
         if self._must_not_begin(call):
             if self.unrecorded is None and call.name not in self.journal.records:
                 self.unrecorded = call

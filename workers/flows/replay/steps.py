@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from coord.workers.app.context import Context, NoRetry, Retry, Snooze
 from coord.workers.codecs.codec import StorageUnavailable
+from coord.workers.flows.classes import SCALARS
 from coord.workers.flows.digests import state_of
 from coord.workers.flows.errors import StepFailed, Suspended, misuse
 from coord.workers.flows.journal import putting
@@ -121,8 +122,20 @@ class StepCalls:
                 run.check()
                 record = run.journal.keep(call.name, self._failed(call, step, record, error))
             else:
+                self._check_unchanged(call, step)
                 record = self._returned(call, step, kind, record, result)
         return record
+
+    def _check_unchanged(self, call: Call, step: Step) -> None:
+        """Warn of a step that has changed its arguments, which a replay does not do."""
+        are_scalars = SCALARS.issuperset(map(type, (*step.args, *step.kwargs.values())))
+        if are_scalars or call.kind is Kind.UNDO or call.strict is False:
+            return
+        digest = self._run.digester.digest((step.args, step.kwargs))
+        if digest not in (call.digest, *call.former_digests):
+            self._run.warn(
+                f"{call} changes its arguments, and a replay will not; return the change"
+            )
 
     def _invoke(self, call: Call, step: Step, record: Record) -> Invoke:
         run, started = self._run, None
