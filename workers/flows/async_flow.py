@@ -22,6 +22,7 @@ from coord.workers.flows.flow import within_limit
 from coord.workers.flows.loop import AsyncLoop
 from coord.workers.flows.messages import Answer, Enqueue, Limit, Request, decode_answer
 from coord.workers.flows.ordered_sets import with_stable_arguments
+from coord.workers.flows.pending_call import PendingCall
 from coord.workers.flows.replay.effects import (
     Begin,
     Effect,
@@ -70,7 +71,7 @@ class AsyncFlow(FlowBase):
     ) -> Awaited[R]: ...
     def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Awaited[Any]:
         """See `Flow.step`."""
-        return self._drive(self._step(Step(function, args, kwargs, PLAIN)))
+        return self._call(self._step(Step(function, args, kwargs, PLAIN)))
 
     def options(self, **changes: Unpack[StepChanges]) -> "AsyncSteps":
         """See `Flow.options`."""
@@ -89,11 +90,11 @@ class AsyncFlow(FlowBase):
     ) -> Awaited[None]:
         """See `Flow.sleep`."""
         parts = days, hours, minutes, seconds, ms
-        return self._drive(self._sleep(duration, parts, key))
+        return self._call(self._sleep(duration, parts, key))
 
     def sleep_until(self, when: datetime, *, key: str = "") -> Awaited[None]:
         """See `Flow.sleep_until`."""
-        return self._drive(self._sleep_until(deadlines.at(when), key))
+        return self._call(self._sleep_until(deadlines.at(when), key))
 
     @overload
     def wait(self, name: str, kind: type[R], **time_limit: TimeLimit) -> Awaited[R]: ...
@@ -121,14 +122,19 @@ class AsyncFlow(FlowBase):
     ) -> Awaited[Any]:
         """See `Flow.wait`."""
         parts = days, hours, minutes, seconds, ms
-        return self._drive(self._wait(name, kind, default, timeout, until, parts))
+        return self._call(self._wait(name, kind, default, timeout, until, parts))
 
     def first(self, /, **choices: Choice) -> Awaited[Winner]:
         """See `Flow.first`."""
-        return self._drive(self._first(choices))
+        return self._call(self._first(choices))
 
-    async def fan_out(self, calls: Iterable[Call[R]], *, concurrency: int) -> list[JobResult[R]]:
+    def fan_out(self, calls: Iterable[Call[R]], *, concurrency: int) -> Awaited[list[JobResult[R]]]:
         """See `Flow.fan_out`."""
+        work: Any = self._fan_out(calls, concurrency)
+        work.__name__ = "fan_out"  # which names its task in the journal
+        return PendingCall(work, self._replay.run)
+
+    async def _fan_out(self, calls: Iterable[Call[R]], concurrency: int) -> list[JobResult[R]]:
         handles = await self._producer.enqueue_many_async(self._bounded(calls, concurrency))
         return [each async for each in self._producer.results_async(handles)]
 
@@ -232,6 +238,9 @@ class AsyncFlow(FlowBase):
             same, error = await self._run(body)
             self._replay = first
             inspector.compare(self.name, first.run, again.run, (result, error or same))
+
+    def _call(self, effects: Effects[R]) -> Awaited[R]:
+        return PendingCall(self._drive(effects), self._replay.run)
 
     async def _drive(self, effects: Effects[R]) -> R:
         """Carry out the effects of a call, and return its result."""
@@ -414,7 +423,7 @@ class AsyncSteps:
     def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Awaited[Any]:
         """See `Flow.step`."""
         flow = self._flow
-        return flow._drive(flow._step(Step(function, args, kwargs, self._options)))
+        return flow._call(flow._step(Step(function, args, kwargs, self._options)))
 
     def undo(self, function: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
         """See `Flow.undo`."""

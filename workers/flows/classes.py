@@ -7,8 +7,10 @@ only looked up among loaded classes, and nothing but a data class is instantiate
 import dataclasses
 import functools
 import typing
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Iterator, Mapping
 from datetime import datetime
+from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -20,6 +22,10 @@ from coord.workers.flows.source import find_loaded, qualified_name
 
 SCALARS = frozenset((type(None), bool, int, float, str, bytes))
 _COLLECTIONS: dict[str, Any] = {each.__name__: each for each in (list, tuple, set, frozenset)}
+_MAPPINGS: dict[str, Any] = {each.__name__: each for each in (dict, Counter, OrderedDict)} | {
+    f"defaultdict({each.__name__})": functools.partial(defaultdict, each)
+    for each in (bool, int, float, str, list, set, dict, Counter, Decimal)
+}
 
 
 def field_names(cls: type) -> tuple[str, ...] | None:
@@ -103,7 +109,10 @@ def split(value: Any) -> tuple[Any, Any]:
         return {name: plain for name, (plain, _) in fields.items()}, (qualified_name(cls), shapes)
     if isinstance(value, dict):
         pairs = [(split(key), split(item)) for key, item in value.items()]
-        return {k[0]: v[0] for k, v in pairs}, ("dict", [(k[1], v[1]) for k, v in pairs])
+        return {k[0]: v[0] for k, v in pairs}, (
+            _mapping_name(value),
+            [(k[1], v[1]) for k, v in pairs],
+        )
     for name, collection in _COLLECTIONS.items():
         if isinstance(value, collection):
             items = list(map(split, value))
@@ -111,6 +120,13 @@ def split(value: Any) -> tuple[Any, Any]:
     if zone := _zone_of(value):
         return to_plain(value), ("zone", zone)
     return to_plain(value), (qualified_name(cls), None)
+
+
+def _mapping_name(value: dict[Any, Any]) -> str:
+    name = type(value).__name__
+    if isinstance(value, defaultdict):
+        name += f"({getattr(value.default_factory, '__name__', '')})"
+    return name if name in _MAPPINGS else "dict"
 
 
 def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
@@ -124,9 +140,10 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
     name, inner = shape
     if name == "zone":
         return from_plain(plain, datetime).astimezone(ZoneInfo(inner))
-    if name == "dict":
+    if name in _MAPPINGS:
         pairs = zip(plain.items(), inner, strict=True)
-        return {join(k, ks, likely): join(v, vs, likely) for (k, v), (ks, vs) in pairs}
+        items = {join(k, ks, likely): join(v, vs, likely) for (k, v), (ks, vs) in pairs}
+        return _MAPPINGS[name](items)
     if name in _COLLECTIONS:
         return _COLLECTIONS[name](join(p, s, likely) for p, s in zip(plain, inner, strict=True))
     if (cls := find_class(name, likely=likely)) is None:

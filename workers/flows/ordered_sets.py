@@ -1,5 +1,6 @@
 """Sets that every process iterates in the same order, so that a replay repeats a loop over one."""
 
+from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
@@ -61,6 +62,9 @@ def _stabilized(value: Any, seen: set[int]) -> Any:
         return cls([_stabilized(each, seen) for each in value])
     if cls is dict:
         return {key: _stabilized(each, seen) for key, each in value.items()}
+    if cls in (defaultdict, OrderedDict):
+        value.update(_stabilized(dict(value), seen))
+        return value
     names = field_names(cls) or ()
     if names and isinstance(value, tuple):
         return cls(*(_stabilized(each, seen) for each in value))

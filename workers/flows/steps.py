@@ -14,6 +14,7 @@ import msgspec
 from coord.aliases import Aliases, Duration, alias_of
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Hints, from_plain, signature_of, to_plain
+from coord.workers.app.function import JobType
 from coord.workers.child_protocol import sendable
 from coord.workers.flows.source import OURS, qualified_name
 from coord.workers.jobs.checks import ATTEMPTS_MAX, TIME_MS_MAX, check_backoff, check_whole
@@ -168,8 +169,9 @@ class Step:
     @property
     def fits_signature(self) -> bool:
         """Whether its function takes its arguments, as far as that can be told."""
+        function = self.function.function if isinstance(self.function, JobType) else self.function
         try:
-            inspect.signature(self.function, follow_wrapped=False).bind(*self.args, **self.kwargs)
+            inspect.signature(function, follow_wrapped=False).bind(*self.args, **self.kwargs)
         except (ValueError, NameError):  # it has no signature
             return True
         except TypeError:

@@ -274,7 +274,17 @@ def _exception_class(name: str) -> type:
 
 @functools.lru_cache(maxsize=256)
 def _failure_class(cls: type) -> type[StepFailed]:
-    return type("StepFailed", (StepFailed, cls), {"__module__": StepFailed.__module__})
+    def explain(_: StepFailed, name: str) -> typing.NoReturn:
+        raise AttributeError(
+            f"the recorded {cls.__name__} has no attribute {name!r}. Only fields with a plain form "
+            "are kept: catch the error in the step, and return or raise what the body needs"
+        )
+
+    members = {
+        "__module__": StepFailed.__module__,
+        "__getattr__": getattr(cls, "__getattr__", explain),
+    }
+    return type("StepFailed", (StepFailed, cls), members)
 
 
 def _blank(cls: type[StepFailed]) -> StepFailed:

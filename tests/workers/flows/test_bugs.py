@@ -98,3 +98,59 @@ def test_a_step_knows_its_own_attempt(releases: Releases) -> None:
     releases.deploy("flow.options(max_attempts=2).step(flaky, flow)", step)
     releases.kit.advance(minutes=1)
     assert releases.effects == [(1, False), (2, True)]
+
+
+@pytest.mark.parametrize(
+    "bug",
+    [
+        "flow.step(count)",
+        "flow.options(key='k').step(\n    count,\n)",
+        "flow.sleep(days=1)",
+        "flow.fan_out([], concurrency=1)",
+        "approved = flow.wait('go')\nif not approved: return",
+    ],
+)
+def test_a_forgotten_await_suspends(releases: Releases, bug: str) -> None:
+    releases.deploy(bug + "\nawait flow.step(did, 'shipped')")
+    assert "`await` is missing" in releases.suspension
+    assert releases.effects == []
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_a_prepared_call_may_stay_unused(releases: Releases) -> None:
+    releases.deploy("""
+        import inspect
+        for call in [flow.step(did, 1), flow.step(did, 2)]:
+            if inspect.iscoroutine(call) and await call:
+                break
+    """)
+    assert (releases.state, releases.effects) == (State.DONE, [1])
+
+
+def test_a_job_that_is_called_as_a_step_with_wrong_arguments_suspends(releases: Releases) -> None:
+    releases.deploy(PAID + "flow.step(ship, 1)", "@app.job\ndef ship(flow: Flow, order): ...")
+    assert releases.suspension.startswith("TypeError")
+
+
+def test_a_field_that_an_error_has_lost_is_explained(releases: Releases) -> None:
+    step = "def get(): error = OSError(); error.response = object(); raise error"
+    body = "try: flow.step(get)\nexcept OSError as error: error.response"
+    releases.deploy(body, step, max_attempts=1)
+    assert "OSError has no attribute 'response'. Only fields" in releases.suspension
+
+
+def test_undos_that_share_a_changed_argument_wait_for_a_copy(releases: Releases) -> None:
+    body = "item = [0]\nfor item[0] in 'ab': flow.undo(did, {})\nflow.step(refuse)"
+    releases.deploy(body.format("item"))
+    assert "Pass a copy" in releases.suspension
+    releases.deploy(body.format("list(item)"))
+    assert (releases.state, releases.effects) == (State.DEAD, [["b"], ["a"]])
+
+
+@pytest.mark.parametrize("strict", [None, False])
+def test_an_undo_sees_a_list_that_is_filled_later(
+    releases: Releases, strict: bool | None, caplog: pytest.LogCaptureFixture
+) -> None:
+    releases.deploy(f"x = []; flow.options({strict=}).undo(did, x); x += 'a'; flow.step(refuse)")
+    assert releases.effects == [["a"]]
+    assert ("Pass a copy" in caplog.text) == (strict is None)

@@ -131,3 +131,17 @@ def test_a_position_can_choose_a_branch(releases: Releases) -> None:
     """)
     releases.go()
     assert (releases.state, releases.effects) == (State.DONE, ["charged"])
+
+
+def test_the_state_keeps_the_behaviour_of_its_mappings(releases: Releases) -> None:
+    releases.deploy("""
+        from collections import Counter, defaultdict
+        loop = flow.loop(range(3), state=(Counter(), defaultdict(list)))
+        for number in loop:
+            loop.state[0].update(calls=2)
+            loop.state[1][str(number % 2)].append(number)
+            flow.sleep(hours=1)
+        return loop.state
+    """)
+    releases.kit.advance(hours=3)
+    assert releases.handle.result() == [{"calls": 6}, {"0": [0, 2], "1": [1]}]

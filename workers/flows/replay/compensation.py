@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from coord.workers.app.context import NoRetry
+from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import StepFailed, Suspended
 from coord.workers.flows.records import (
     UNDOING,
@@ -31,10 +32,12 @@ class Compensation:
         self._children = children
         self.undos: list[tuple[Call, Step]] = []
         self.ends_cancelled = False
+        self._planned_digests: dict[str, bytes] = {}
 
     def plan(self, call: Call, step: Step) -> None:
         """Note a step that runs if the function fails for good or is cancelled."""
         self.undos.append((call, step))
+        self._planned_digests[call.name] = _digest(step)
         run = self._run
         run.called.add(call.name)
         if call.name not in run.journal.records:
@@ -42,7 +45,7 @@ class Compensation:
             run.journal.keep(call.name, planned, is_lazy=True)
 
     def check_complete(self, cause: str) -> None:
-        """Suspend the function if this run has not come to an undo that an earlier one planned."""
+        """Suspend the function if an undo that was planned, in any run, would be left out."""
         run = self._run
         if missed := run.unreached_undos():
             name, line = short_name(missed[0]), run.journal.records[missed[0]].line
@@ -53,6 +56,24 @@ class Compensation:
             )
             run.suspend_for_fix(line, note, cause)
             raise Suspended
+        self._check_arguments(cause)
+
+    def _check_arguments(self, cause: str) -> None:
+        # Copying the arguments instead would break an undo that gets a list which is filled later.
+        planned_by_current: dict[tuple[str, bytes], bytes] = {}
+        for call, step in self.undos:
+            if step.options.strict is False:
+                continue
+            planned, current = self._planned_digests[call.name], _digest(step)
+            note = (
+                f"the arguments of {call} were changed after it was planned. Pass a copy, or "
+                "use flow.options(strict=False).undo(...) if it should see the changes"
+            )
+            if planned_by_current.setdefault((call.label, current), planned) != planned:
+                self._run.suspend_for_fix(call.line, note, cause)
+                raise Suspended
+            if current != planned:
+                self._run.warn(note)
 
     def compensate(self, undoing: Record) -> Effects[None]:
         """Run the undos, latest first, and raise the outcome."""
@@ -73,3 +94,8 @@ class Compensation:
         if not is_cancelled:
             self._run.journal.amend(UNDOING, replace(undoing, status=Status.DONE))
         raise NoRetry(cause)
+
+
+def _digest(step: Step) -> bytes:
+    values, _ = step.bound()
+    return digest_of((step.args, step.kwargs, values))
