@@ -147,6 +147,10 @@ sim-combinations: SEEDS = 3000
 sim-combinations: $(VENV)/.stamp ## simulate SEEDS (3000) combinations of job features with faults
 	$(BIN)/python -m coord.simulation.jobs.combinations --seeds $(SEEDS)
 
+sim-edits: SEEDS = 2000
+sim-edits: $(VENV)/.stamp ## edit SEEDS (2000) random durable functions between their replays
+	$(BIN)/python -m coord.simulation.edits --seeds $(SEEDS)
+
 test-planted: bytecode ## check that the simulators find mistakes planted in Raft, clients and recipes
 	$(PYTEST) --timeout 600 $(PLANTED)
 

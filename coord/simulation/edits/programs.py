@@ -66,6 +66,10 @@ def draw_case(seed: int) -> Case:
     return Case(edit, is_async, old + end, new + end, deploy_run, signals, cancel_hour)
 
 
+def _outline(block: list[Statement]) -> list[object]:
+    return [each.kind if each.kind in WAITS else each.site for each in block]
+
+
 class _Generator:
     def __init__(self, random: Random) -> None:
         self._random = random
@@ -95,8 +99,11 @@ class _Generator:
             case "remove":
                 block.remove(chosen)
             case "move":
-                block.remove(chosen)
-                block.insert(at, chosen)
+                moved = [each for each in block if each is not chosen]
+                moved.insert(at, chosen)
+                # Swapping two waits of one kind gives the same text as changing their arguments.
+                if _outline(moved) != _outline(block):
+                    block[:] = moved
             case "rename" if chosen.kind in WORK:
                 for each in [each for _, each in walk(program) if each.name == chosen.name]:
                     each.name += "_v2"

@@ -1,0 +1,68 @@
+"""A few edited durable functions; `make sim-edits` runs thousands."""
+
+from typing import Any
+
+import pytest
+
+from coord.simulation.edits.campaign import Verdict, play, shrink
+from coord.simulation.edits.programs import EDITS, Case, Statement, draw_case, walk
+from coord.workers.flows.digests import Digester
+from coord.workers.flows.replay import failures
+from coord.workers.flows.replay.compensation import Compensation
+from coord.workers.flows.replay.matching import Matcher
+from coord.workers.flows.replay.run import Run
+from coord.workers.flows.steps import Step
+
+TIMEOUT = Statement(1, "timeout", "x", 5)
+LOOP = Statement(2, "loop", items="ab", body=[Statement(3, "wait", "x", 3)])
+
+
+def seeds(edit: str, count: int) -> range:
+    return range(EDITS.index(edit), count * len(EDITS), len(EDITS))
+
+
+@pytest.mark.parametrize("edit", EDITS)
+def test_each_case_is_right_or_suspended(edit: str) -> None:
+    verdicts = {seed: play(draw_case(seed)) for seed in seeds(edit, 25)}
+    assert not {seed: each for seed, each in verdicts.items() if each.outcome == "wrong"}
+    assert (Verdict("suspended") in verdicts.values()) == (edit != "none")
+
+
+@pytest.mark.parametrize(
+    ("edit", "owner", "name", "planted"),
+    [
+        pytest.param("set order", Digester, "digest", lambda *_: b"same", id="no arguments"),
+        pytest.param("add", Step, "qualified_name", "", id="no function"),
+        pytest.param("arguments", Run, "resolve", lambda *_: False, id="doubt means new"),
+        pytest.param("rename", Matcher, "_renamed", lambda *_: None, id="renames unseen"),
+        pytest.param("NameError", failures, "BUGS", (), id="bugs fail"),
+        pytest.param("remove", Compensation, "check_complete", lambda *_: None, id="undo lost"),
+    ],
+)
+def test_a_planted_fault_is_found_and_shrunk(
+    monkeypatch: pytest.MonkeyPatch, edit: str, owner: Any, name: str, planted: object
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(owner, name, planted)
+        cases = map(draw_case, seeds(edit, 500))
+        case = shrink(next(each for each in cases if play(each).outcome == "wrong"))
+    assert len(list(walk(case.old))) <= 6
+    assert play(case).outcome != "wrong"
+
+
+@pytest.mark.parametrize(("signals", "cancel_hour"), [({}, None), ({6: "x"}, 6)])
+def test_a_timeout_ends_a_wait_unless_the_job_is_cancelled(
+    signals: dict[int, str], cancel_hour: int | None
+) -> None:
+    case = Case("none", True, [TIMEOUT], [TIMEOUT], 1, signals, cancel_hour)
+    assert play(case) == Verdict("right")
+
+
+@pytest.mark.parametrize(
+    ("added", "old"),
+    [(Statement(9, "timeout", "x", 9), TIMEOUT), (Statement(9, "loop", items="ab"), LOOP)],
+)
+def test_an_added_timeout_or_loop_is_not_taken_for_the_next(
+    added: Statement, old: Statement
+) -> None:
+    assert play(Case("add", True, [old], [added, old], 1, {}, None)) == Verdict("suspended")
