@@ -10,7 +10,8 @@ import coord.workers.gates as face
 
 @pytest.mark.parametrize("name", vars(face)["__all__"])
 def test_every_public_name_is_there(name: str) -> None:
-    assert getattr(face, name).__name__ == name
+    found = getattr(face, name)
+    assert getattr(face, found.__name__) is found  # `name` may be an alias
 
 
 def test_no_other_name_is_there() -> None:

@@ -215,13 +215,13 @@ class _Scanner:
             committer.settle(self.held, judge(self.held, outcome, "w", 0, float))
             await committer.wait_idle()
 
-    def wanted(self) -> list[Any]:
+    def plan_claims(self) -> list[Any]:
         return []
 
-    def freed(self, held: HeldJob) -> list[Any]:
+    def release_ops(self, held: HeldJob) -> list[Any]:
         return []
 
-    def settled(self, held: HeldJob, verdict: object, how: Settled) -> None:
+    def on_settled(self, held: HeldJob, verdict: object, how: Settled) -> None:
         self.how = how
 
 
