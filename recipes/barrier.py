@@ -31,7 +31,7 @@ from coord.recipes.mirror import Mirror
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.line import Entered, Place, is_place, lease_name, line_of
-from coord.recipes.parts.waiting import check_timeout, until_gone, while_kept, within
+from coord.recipes.parts.waits import check_timeout, until_gone, while_kept, within
 
 PARTICIPANTS_MAX = 1000
 

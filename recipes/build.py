@@ -40,7 +40,7 @@ from coord.recipes.parts.build_results import BuildResults, decode_blob, encode_
 from coord.recipes.parts.hold import task_lock
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.threads import calls_in_thread, in_thread, is_async
-from coord.recipes.parts.waiting import pause_before_retry, while_kept
+from coord.recipes.parts.waits import pause_before_retry, while_kept
 
 T = TypeVar("T")
 RETRY_S = 0.2

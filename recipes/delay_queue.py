@@ -28,7 +28,7 @@ from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.recipes.parts.waiting import pause_before_retry
+from coord.recipes.parts.waits import pause_before_retry
 from coord.recipes.queue import FIRST, Queue, QueueSettings, id_bytes
 
 MOVED_MAX = 128  # items in one transaction

@@ -27,7 +27,7 @@ from coord.recipes.mirror import Mirror
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.recipes.parts.line import Entered, is_place, lease_name, read_first, wait_in_line
-from coord.recipes.parts.waiting import until_gone, while_kept
+from coord.recipes.parts.waits import until_gone, while_kept
 
 
 @frozen

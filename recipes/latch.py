@@ -23,7 +23,7 @@ from coord.errors import ErrorCode, MaybeDone, Misuse, Unavailable
 from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
-from coord.recipes.parts.waiting import pause_before_retry
+from coord.recipes.parts.waits import pause_before_retry
 
 RETRY_S = 0.2
 

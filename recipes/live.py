@@ -18,7 +18,7 @@ from coord.errors import CoordError, ErrorCode
 from coord.protocol.model import Event, KeyValue
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore
-from coord.recipes.parts.waiting import pause_before_retry
+from coord.recipes.parts.waits import pause_before_retry
 
 RETRY_S = 0.2
 Take = Callable[[tuple[Event, ...]], None]

@@ -33,7 +33,7 @@ from coord.recipes.parts.line import (
     read_first,
     wait_in_line,
 )
-from coord.recipes.parts.waiting import check_timeout, within
+from coord.recipes.parts.waits import check_timeout, within
 
 PAGE_KEYS = 1000
 

@@ -28,7 +28,7 @@ from coord.protocol.requests import Compare
 from coord.recipes.lock import Lock
 from coord.recipes.parts.hold import Hold
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
-from coord.recipes.parts.waiting import check_timeout, given_up
+from coord.recipes.parts.waits import check_timeout, given_up
 
 
 class MultiHold:

@@ -32,7 +32,7 @@ from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 from coord.recipes.parts.line import lease_name
-from coord.recipes.parts.waiting import pause_before_retry, while_kept
+from coord.recipes.parts.waits import pause_before_retry, while_kept
 
 ITEMS, MEMBERS, CLAIMS = b"items", b"members", b"claims"
 T = TypeVar("T")

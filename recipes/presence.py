@@ -25,7 +25,7 @@ from coord.protocol.requests import RangeReply
 from coord.recipes.errors import SessionLost, session_ends, session_lost
 from coord.recipes.parts.interfaces import KeptLease, SessionStore
 from coord.recipes.parts.liveness import liveness_session
-from coord.recipes.parts.waiting import pause_before_retry, until_gone, while_kept
+from coord.recipes.parts.waits import pause_before_retry, until_gone, while_kept
 
 RETRY_S = 0.2
 

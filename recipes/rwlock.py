@@ -34,7 +34,7 @@ from coord.recipes.parts.line import (
     read_first,
     wait_in_line,
 )
-from coord.recipes.parts.waiting import check_timeout, within
+from coord.recipes.parts.waits import check_timeout, within
 
 READ = b"read/"
 WRITE = b"write/"

@@ -29,7 +29,7 @@ from coord.recipes.errors import LimitMismatch, SessionLost, session_lost
 from coord.recipes.parts.hold import Hold, Holds
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.line import Entered, Place, lease_name, line_of
-from coord.recipes.parts.waiting import check_timeout, while_kept, within
+from coord.recipes.parts.waits import check_timeout, while_kept, within
 
 LIMIT_MAX = 10_000
 HOLDS = b"holds"  # value of a place that had to wait and now has a permit

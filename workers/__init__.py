@@ -16,7 +16,7 @@ __all__, __getattr__ = lazy_names(
     __name__,
     {
         "coord.workers.facade.app": "App",
-        "coord.workers.app.batching": "BadOutcomes",
+        "coord.workers.app.batch_function": "BadOutcomes",
         "coord.workers.app.call": "Call Sending",
         "coord.workers.app.context": "Context NoRetry Retry Snooze current_job",
         "coord.workers.app.handle": "AsyncJobHandle JobHandle JobResult",

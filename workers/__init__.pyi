@@ -1,6 +1,6 @@
 """For type checkers; written by `make api` from the list in `__init__.py`."""
 
-from coord.workers.app.batching import BadOutcomes as BadOutcomes
+from coord.workers.app.batch_function import BadOutcomes as BadOutcomes
 from coord.workers.app.call import Call as Call
 from coord.workers.app.call import Sending as Sending
 from coord.workers.app.context import Context as Context

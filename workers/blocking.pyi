@@ -29,7 +29,7 @@ from coord.workers.jobs.waits import Told
 from coord.workers.limits.rule import Limit
 from coord.workers.limits.store import LimitStatus, LimitView
 from coord.workers.pipelines.explanation import PipelineExplanation
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.results import Failure
 from coord.workers.pipelines.run import Run
 from coord.workers.pipelines.spec import Pipeline
@@ -246,7 +246,7 @@ class PipelineStore:
     @property
     def site(self) -> Site: ...
     @property
-    def places(self) -> PipelinePlaces: ...
+    def places(self) -> PipelineKeys: ...
     @property
     def activity(self) -> ActivityLog: ...
     def start(

@@ -15,7 +15,7 @@ import coord
 from coord.celery.address import Address
 from coord.client.client import Client
 from coord.errors import ErrorCode, MaybeDone, Unavailable
-from coord.recipes.parts.waiting import pause_before_retry
+from coord.recipes.parts.waits import pause_before_retry
 
 TRIES_AFTER_TASK = 6
 """Each lasts 10 s, the client's timeout."""

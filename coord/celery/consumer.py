@@ -36,7 +36,7 @@ from coord.recipes.delay_queue import DelayQueue, Mover
 from coord.recipes.election import Election
 from coord.recipes.errors import SessionLost
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
-from coord.recipes.parts.waiting import pause_before_retry
+from coord.recipes.parts.waits import pause_before_retry
 
 UNREAD_MAX = 500
 """Messages delivered but not yet read by the application, if the channel has no prefetch limit."""

@@ -64,6 +64,7 @@ RENAMED: dict[str, str] = {
     "coord.raft.progress": "Window=Inflights Shipment=SnapshotTransfer",
     "coord.recipes.parts.line": "first_of=read_first",
     "coord.recipes.parts.timer": "LOOK_S=RECHECK_S",
+    "coord.recipes.parts.waits": "until_told=until_set",
     "coord.store.dedup": "Writer.keep=record",
     "coord.store.keyspace": "Keyspace.tell_scans=notify_scans",
     "coord.store.restart": "Survey=SnapshotSummary",
@@ -128,6 +129,7 @@ RENAMED: dict[str, str] = {
     "coord.workers.overview.reader": "look=read_overview",
     "coord.workers.overview.unrun": "look_for_unrun=find_unrunnable",
     "coord.workers.pipelines.cache": "PipelineCache.look_again=mark_changed",
+    "coord.workers.pipelines.keys": "PipelinePlaces=PipelineKeys",
     "coord.workers.pipelines.plan": "next_look=next_check_unix_ms",
     "coord.workers.pipelines.stepper": (
         "ID_CHARS=coord.workers.pipelines.cache:ID_CHARS "

@@ -26,7 +26,7 @@ from coord.recipes.gates.records import Declared, decoded
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.parts.timer import Timer, WallTimer
-from coord.recipes.parts.waiting import pause_before_retry
+from coord.recipes.parts.waits import pause_before_retry
 from coord.recipes.queue import Queue
 
 RETRY_S = 0.5  # after a failed request

@@ -22,7 +22,7 @@ from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
 from coord.recipes.parts.line import Entered, Place, enter
-from coord.recipes.parts.waiting import until_gone, while_kept
+from coord.recipes.parts.waits import until_gone, while_kept
 
 LEAVE_TIMEOUT_S = 0.5  # longest time a cancelled call waits for the deletion of its key
 RETRY_S = 0.2

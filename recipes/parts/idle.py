@@ -32,7 +32,7 @@ from coord.recipes.parts.claims import Claimer
 from coord.recipes.parts.hold import Holds
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.line import Entered, lease_name
-from coord.recipes.parts.waiting import until_gone, while_kept
+from coord.recipes.parts.waits import until_gone, while_kept
 
 CALLED_MAX = 256  # most claimers woken at once when much is left
 

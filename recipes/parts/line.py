@@ -28,7 +28,7 @@ from coord.protocol.requests import (
 )
 from coord.recipes.errors import SessionLost, session_ends, session_lost
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
-from coord.recipes.parts.waiting import until_gone, while_kept
+from coord.recipes.parts.waits import until_gone, while_kept
 
 ID_DIGITS = 16  # of a lease at the end of a key
 _LEASE = re.compile(rb"[0-9a-f]{1,16}")  # etcd omits leading zeros

@@ -18,7 +18,7 @@ from coord.errors import Misuse
 from coord.old_names.renamed import add_old_names
 from coord.recipes.parts.timer import Timer
 from coord.workers.app.arguments import Signature, to_plain
-from coord.workers.app.batching import BatchFunction, Steps
+from coord.workers.app.batch_function import BatchFunction, Steps
 from coord.workers.app.call import Call
 from coord.workers.app.context import (
     LOGGER,

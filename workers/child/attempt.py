@@ -22,7 +22,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, error_from
 from coord.old_names.renamed import add_old_names
 from coord.workers.app.arguments import to_plain
-from coord.workers.app.batching import BatchFunction
+from coord.workers.app.batch_function import BatchFunction
 from coord.workers.app.context import NoRetry, Retry, Snooze
 from coord.workers.app.hooks import handles_losses
 from coord.workers.child.capture import current
@@ -441,7 +441,7 @@ def batch_of(function: JobFunction) -> BatchFunction | None:
 def loaded(functions: Functions) -> Loaded:
     """Return the first message of a child, sent after importing the application."""
     found = {name: function for name in functions.names if (function := functions.find(name))}
-    said = Loaded(
+    message = Loaded(
         {name: function.run_in for name, function in found.items()},
         {name: function.parameters for name, function in found.items()},
         hears_losses=handles_losses(getattr(functions, "hooks", ())),
@@ -450,13 +450,13 @@ def loaded(functions: Functions) -> Loaded:
     )
     if isinstance(functions, App):
         return msgspec.structs.replace(
-            said,
+            message,
             queues=functions.queues,
             space=functions.places.space,
             endpoints=functions.endpoints,
             covers_output=functions.codecs is not None and functions.codecs.covers_output,
         )
-    return said
+    return message
 
 
 class NotRunnable(Exception):
@@ -700,8 +700,8 @@ def _with_what_led_to_it(error: BaseException) -> str:
     before = error.__cause__
     if before is None and not error.__suppress_context__:
         before = error.__context__
-    said = message_of(error)
-    return said if before is None else f"{said}\n{traceback_of(before)}"
+    message = message_of(error)
+    return message if before is None else f"{message}\n{traceback_of(before)}"
 
 
 def _wait_ms(error: Retry | Snooze) -> int | None:
@@ -759,8 +759,8 @@ def encode_result(result: object) -> tuple[bytes, bytes]:
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise BadResult(f"the result cannot be kept: {message_of(error)}") from None
     except Exception as error:  # noqa: BLE001 - from the result's own code, such as a property
-        said = f"{kind_of(error)}: {message_of(error)}"
-        raise BadResult(f"the result cannot be kept: {said}") from None
+        message = f"{kind_of(error)}: {message_of(error)}"
+        raise BadResult(f"the result cannot be kept: {message}") from None
     size_bytes = 4 * math.ceil(len(encoded[1]) / 3) if encoded[1] else len(encoded[0])  # base64
     if size_bytes > RESULT_BYTES_MAX:
         raise _TooLarge(plain, size_bytes)

@@ -15,7 +15,7 @@ from typing import Any, NoReturn, cast
 from attrs import define
 
 from coord.errors import ErrorCode, Misuse
-from coord.workers.app.batching import BatchFunction, Seat, Steps, seat_here
+from coord.workers.app.batch_function import BatchFunction, Seat, Steps, seat_here
 from coord.workers.child.attempt import (
     CancelFlag,
     Execution,

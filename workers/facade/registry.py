@@ -22,7 +22,7 @@ from attrs import evolve
 from coord.aliases import Duration, required, to_ms
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Signature
-from coord.workers.app.batching import DeclaringBatch, batch_function, checked_batching
+from coord.workers.app.batch_function import DeclaringBatch, batch_function, checked_batching
 from coord.workers.app.context import Context, Declaration, DurableContext
 from coord.workers.app.function import (
     JobType,

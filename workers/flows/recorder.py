@@ -22,7 +22,7 @@ from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.interfaces import only
 from coord.recipes.parts.paging import ask, read_page
-from coord.recipes.parts.waiting import pause_before_retry
+from coord.recipes.parts.waits import pause_before_retry
 from coord.workers.errors import DuplicateJob, UnknownJob
 from coord.workers.flows.messages import (
     APPEND_BYTES_MAX,

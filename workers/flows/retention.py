@@ -14,7 +14,7 @@ from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.recipes.parts.paging import ask
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import first_of
+from coord.recipes.parts.waits import first_of
 from coord.workers.jobs.durable import FlowKeys, job_under
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find_all, range_replies

@@ -14,7 +14,7 @@ from types import FrameType
 from typing import Any, TypeVar
 
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import until_told
+from coord.recipes.parts.waits import until_set
 from coord.workers.flows.errors import Cancelled
 from coord.workers.flows.replay.calls import Strand
 from coord.workers.flows.replay.effects import Race, Wait
@@ -245,7 +245,7 @@ class Scheduler:
             self._run.suspend(waits)
 
     async def _until_stirred(self) -> None:
-        await until_told(self._stirred, self._timer, self._next_unix_ms())
+        await until_set(self._stirred, self._timer, self._next_unix_ms())
 
     async def _quiet(self) -> None:
         quiet = 0

@@ -16,7 +16,7 @@ from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch
 from coord.recipes.parts.paging import ask
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import first_of
+from coord.recipes.parts.waits import first_of
 from coord.workers.jobs.durable import decode_awaited, job_under, signal_name
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.store import JobStore

@@ -18,7 +18,7 @@ from coord.protocol.requests import Put, TxnOp
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.interfaces import KeyStore, next_batch
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import until_told
+from coord.recipes.parts.waits import until_set
 from coord.workers.gates.evaluation import GateReading, read_gate, watched
 from coord.workers.gates.gate import Gate, GateEvent, GateKeys, GateState, decode, encode
 from coord.workers.gates.released import (
@@ -206,7 +206,7 @@ class Keeper:
                     wake_unix_ms = reading.wake_unix_ms
                     pause_s = reading.ready // RECOUNT_JOBS_PER_S
                     recount_unix_ms = now_unix_ms + 1000 * pause_s if pause_s else 0
-            await until_told(self.news, self.timer, wake_unix_ms)
+            await until_set(self.news, self.timer, wake_unix_ms)
 
     def _is_settled(self, state: GateState) -> bool:
         """Tell whether only a user can still change the state of the gate."""

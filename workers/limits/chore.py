@@ -27,7 +27,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import until_told
+from coord.recipes.parts.waits import until_set
 from coord.workers.jobs.debounce import is_debounced, release_key
 from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.job import Job, JobId, decode_job
@@ -209,7 +209,7 @@ class _Admission:
                 await self._write(self._permits.issue(round_.served, round_.delegated))
             if not is_current:
                 until_unix_ms = self._timer.now_unix_ms() + STALE_PAUSE_MS
-                await until_told(self._changed, self._timer, until_unix_ms)
+                await until_set(self._changed, self._timer, until_unix_ms)
             self._limits.call_at(round_.refills())
             if not self._mirror.is_complete:
                 await self._mirror.read_more(WINDOW_MAX)
@@ -497,7 +497,7 @@ class WorkQueue:
 
     async def _wait(self) -> None:
         soonest = self._soonest[0][0] if self._soonest else None
-        await until_told(self._told, self._timer, soonest)
+        await until_set(self._told, self._timer, soonest)
 
     def _take_times(self) -> None:
         now_unix_ms = self._timer.now_unix_ms()

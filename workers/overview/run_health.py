@@ -11,7 +11,7 @@ from coord.workers.jobs.site import Site
 from coord.workers.jobs.store import JobStore
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.overview.values import SCHEDULES_MAX
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.plan import next_check_unix_ms
 from coord.workers.pipelines.run import Run, RunState, decode_run
 from coord.workers.pipelines.store import PipelineStore
@@ -126,7 +126,7 @@ async def _is_overdue(site: Site, schedule: Schedule, missed: MissedDeadline) ->
 
 
 async def _failed(site: Site) -> tuple[tuple[str, Run], ...]:
-    places = PipelinePlaces(site.places)
+    places = PipelineKeys(site.places)
     entries = await _by_name(site, places.failed)
     ids = sorted((entry.rpartition("/")[2] for entry in entries), reverse=True)[:PIPELINES_MAX]
     kvs = await read_keys(site.client, [places.end(each) for each in ids])

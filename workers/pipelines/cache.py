@@ -7,7 +7,7 @@ from coord.protocol.model import Event, KeyValue
 from coord.recipes.mirror import Mirror, read_all
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
 from coord.workers.gates.conditions import SignalRecord, decode_given
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.plan import (
     Facts,
 )
@@ -28,7 +28,7 @@ class PipelineCache:
     or newer than the runs; `plan` explains why that does no harm.
     """
 
-    def __init__(self, client: KeyStore, places: PipelinePlaces, runs: Mirror) -> None:
+    def __init__(self, client: KeyStore, places: PipelineKeys, runs: Mirror) -> None:
         """Prepare; nothing is sent.
 
         Args:

@@ -12,7 +12,7 @@ from coord.protocol.requests import Put
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.transitions import Move
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.plan import at_their_gates
 from coord.workers.pipelines.run import StageState, decode_pipeline, decode_run
 from coord.workers.pipelines.stops import cancel_steps
@@ -23,7 +23,7 @@ log = structlog.get_logger("pipelines")
 
 
 async def cancelling(
-    client: KeyStore, places: PipelinePlaces, pipeline: str, reason: str, *, hard: bool
+    client: KeyStore, places: PipelineKeys, pipeline: str, reason: str, *, hard: bool
 ) -> tuple[Put, ...]:
     """Return the operations that cancel a pipeline; they need the condition that it lives."""
     if not hard and not await all_know(client, places.space, Feature.SOFT_CANCEL):
@@ -37,7 +37,7 @@ async def cancelling(
 
 
 async def replacing(
-    client: KeyStore, places: PipelinePlaces, pipeline: str, reason: str, *, hard: bool
+    client: KeyStore, places: PipelineKeys, pipeline: str, reason: str, *, hard: bool
 ) -> Move:
     """Return the step that cancels a pipeline for the next one of its schedule.
 

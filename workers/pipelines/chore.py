@@ -13,11 +13,11 @@ from coord.errors import CoordError
 from coord.recipes.mirror import Mirror
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import until_told
+from coord.recipes.parts.waits import until_set
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.cleanup import forget_for_ever
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.stepper import Stepper
 from coord.workers.steward.chore import Tenure
 
@@ -37,7 +37,7 @@ class PipelineChore:
     async def run(self, term: Tenure) -> None:
         """Advance pipelines until cancelled."""
         site = Site(term.client, term.places, self._timer, ExpiryLeases(term.client, self._timer))
-        places = PipelinePlaces(term.places)
+        places = PipelineKeys(term.places)
         async with Mirror(term.client, places.live) as runs:
             view = PipelineCache(term.client, places, runs)
             await first_of(
@@ -58,7 +58,7 @@ class PipelineChore:
             if ready:
                 await self._step_all(stepper, ready)
             else:
-                await until_told(view.news, self._timer, min(stepper.looks.values(), default=None))
+                await until_set(view.news, self._timer, min(stepper.looks.values(), default=None))
 
     async def _step_all(self, stepper: Stepper, pipelines: list[str]) -> None:
         slots = asyncio.Semaphore(STEPS_AT_ONCE)

@@ -23,7 +23,7 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.transitions import Move, purge_dead
-from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of
+from coord.workers.pipelines.keys import KEYED_PAGES, PipelineKeys, group_of
 from coord.workers.pipelines.run import decode_run
 from coord.workers.pipelines.spec import Stage
 from coord.workers.steward.bulk_reads import read_keys
@@ -42,16 +42,14 @@ async def forget_for_ever(term: Tenure, timer: Timer) -> None:
     Raises:
         NotLeader: the term is over.
     """
-    places = PipelinePlaces(term.places)
+    places = PipelineKeys(term.places)
     news = EarliestDueWatch(term.client, places.forget, lambda kv: forget_unix_ms(places, kv.key))
     # Before the first read of the entries, so that each is either read or reported.
     revision = (await term.client.get(places.forget)).revision
     await first_of(news.follow(revision), _forget(term, places, news, timer))
 
 
-async def _forget(
-    term: Tenure, places: PipelinePlaces, news: EarliestDueWatch, timer: Timer
-) -> None:
+async def _forget(term: Tenure, places: PipelineKeys, news: EarliestDueWatch, timer: Timer) -> None:
     while True:
         news.clear()
         head = await term.client.get(places.forget, prefix=True, limit=PAGE_ENTRIES)
@@ -64,7 +62,7 @@ async def _forget(
             await news.sleep(times[0] if times else None, timer)
 
 
-async def _forget_one(term: Tenure, places: PipelinePlaces, entry: KeyValue) -> None:
+async def _forget_one(term: Tenure, places: PipelineKeys, entry: KeyValue) -> None:
     pipeline = entry.key.rpartition(b"/")[2].decode(errors="replace")
     ended = only(await term.client.get(places.end(pipeline)))
     run = None if ended is None else decode_run(ended.value)
@@ -81,7 +79,7 @@ async def _forget_one(term: Tenure, places: PipelinePlaces, entry: KeyValue) -> 
 
 
 async def clear(
-    client: KeyStore, places: PipelinePlaces, pipeline: str, guards: Sequence[Compare] = ()
+    client: KeyStore, places: PipelineKeys, pipeline: str, guards: Sequence[Compare] = ()
 ) -> bool:
     """Delete the remaining job data of a deleted pipeline, in slices.
 
@@ -98,7 +96,7 @@ async def clear(
 
 
 async def clear_stage(
-    client: KeyStore, places: PipelinePlaces, pipeline: str, stage: Stage, guards: Sequence[Compare]
+    client: KeyStore, places: PipelineKeys, pipeline: str, stage: Stage, guards: Sequence[Compare]
 ) -> bool:
     """Delete a slice of a stage's results, failed jobs, and the jobs it added to other stages.
 
@@ -132,7 +130,7 @@ async def _purges(client: KeyStore, space: KeyLayout, jobs: list[JobId]) -> list
 
 
 def removal(
-    places: PipelinePlaces, pipeline: str, once: str, info: RunInfo | None = None
+    places: PipelineKeys, pipeline: str, once: str, info: RunInfo | None = None
 ) -> list[TxnOp]:
     """Return the operations that delete an ended pipeline, except its job data and its entry."""
     steps: list[TxnOp] = [ops.delete(places.spec(pipeline)), ops.delete(places.end(pipeline))]
@@ -143,7 +141,7 @@ def removal(
 
 
 async def tombstone(
-    client: KeyStore, places: PipelinePlaces, pipeline: str, name: str
+    client: KeyStore, places: PipelineKeys, pipeline: str, name: str
 ) -> list[TxnOp]:
     """Return operations for `removal`, so that no older pipeline passes for the last one."""
     key, own = places.space.deleted_pipeline(name), pipeline.encode()
@@ -161,7 +159,7 @@ async def tombstone(
     return [ops.txn([ops.modified(key, "==", marked.mod_revision)], [ops.delete(key)])]
 
 
-def forget_unix_ms(places: PipelinePlaces, key: bytes) -> int:
+def forget_unix_ms(places: PipelineKeys, key: bytes) -> int:
     """Return the time in a key under forget/; 0 if it contains none."""
     digits = key.removeprefix(places.forget).partition(b"/")[0]
     try:

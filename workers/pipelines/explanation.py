@@ -29,7 +29,7 @@ from coord.workers.jobs.names import ORDER_LIMITS
 from coord.workers.jobs.order import dead_heads, order_limit
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.keys import PipelineKeys, group_of
 from coord.workers.pipelines.plan import Facts, verdict
 from coord.workers.pipelines.results import PAGE_FAILURES, Failure, endings, failure_of
 from coord.workers.pipelines.run import RUN_ENDED, STAGE_ENDED_WELL, Run, StageRun, StageState
@@ -234,7 +234,7 @@ async def explain(
         *(count_stage(site, pipeline, name, brief=brief) for name in names)
     )
     counts = dict(zip(names, counted, strict=True))
-    facts = await _facts(site, PipelinePlaces(site.places), pipeline, spec, counts)
+    facts = await _facts(site, PipelineKeys(site.places), pipeline, spec, counts)
     is_open = any(each.open for each in counted)
     living = await knowing_workers(site.client, site.places) if is_open else []
     stages = []
@@ -297,7 +297,7 @@ async def _blocked(site: Site, pipeline: str, stage: str) -> tuple[str, ...]:
 
 
 async def _facts(
-    site: Site, places: PipelinePlaces, pipeline: str, spec: Pipeline, counts: Mapping[str, Counts]
+    site: Site, places: PipelineKeys, pipeline: str, spec: Pipeline, counts: Mapping[str, Counts]
 ) -> _CountedFacts:
     reads = [ops.get(places.signal(pipeline, name)) for name in spec.signal_names]
     now_unix_ms = site.timer.now_unix_ms()

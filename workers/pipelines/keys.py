@@ -33,7 +33,7 @@ KEYED_PAGES = b"k"
 
 
 @frozen
-class PipelinePlaces:
+class PipelineKeys:
     """The keys of all pipelines of a space."""
 
     space: KeyLayout

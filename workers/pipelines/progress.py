@@ -18,7 +18,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.interfaces import KeyStore
 from coord.recipes.progress import Progress
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.run import RUN_ENDED, Run, StageState, decode_run
 from coord.workers.pipelines.tally import Tallies, Tally
 
@@ -144,7 +144,7 @@ class PipelineProgress(_Followed):
     """A pipeline's progress. Use as `async with PipelineProgress(client, places, id) as it`."""
 
     def __init__(self, client: KeyStore, places: KeyLayout, pipeline: str) -> None:
-        own = PipelinePlaces(places)
+        own = PipelineKeys(places)
         groups = own.groups(pipeline)
         super().__init__(client, places, groups, groups)
         self._keys = (own.run(pipeline), own.end(pipeline))

@@ -21,7 +21,7 @@ from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import enqueue, limits_of
-from coord.workers.pipelines.keys import INLINE_PAGE, KEYED_PAGES, PipelinePlaces, group_of
+from coord.workers.pipelines.keys import INLINE_PAGE, KEYED_PAGES, PipelineKeys, group_of
 from coord.workers.pipelines.result_pages import items_of, pages_prefix
 from coord.workers.pipelines.results import Failure, endings, failures, results, whole_result
 from coord.workers.pipelines.run import Calls, Cursor, StageRun, StageState, decode_calls
@@ -53,7 +53,7 @@ class StagePages:
     """
 
     client: KeyStore
-    places: PipelinePlaces
+    places: PipelineKeys
     pipeline: str
     stage: Stage
     is_fed: bool

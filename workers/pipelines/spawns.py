@@ -15,7 +15,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.run_info import inherit_run
-from coord.workers.pipelines.keys import KEYED_PAGES, PipelinePlaces, group_of, stage_of
+from coord.workers.pipelines.keys import KEYED_PAGES, PipelineKeys, group_of, stage_of
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import JobTemplate
 
@@ -66,7 +66,7 @@ def adding(
     """
     family = stage_of(job.group)
     assert family is not None, "joined gave it a stage"
-    pages = PipelinePlaces(places).pages(*family)
+    pages = PipelineKeys(places).pages(*family)
     value = encode((JobTemplate.of(queue, priority, job),))
     if not job.unique:
         return ops.put(pages + b"s", value, sequence=True)

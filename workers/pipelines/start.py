@@ -27,7 +27,7 @@ from coord.workers.jobs.relative_time import resolve_relative
 from coord.workers.jobs.run_info import RunInfo, plain_params
 from coord.workers.jobs.site import Site
 from coord.workers.pipelines.checks import check
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.run import Calls, Run, StageRun, encode, encode_run
 from coord.workers.pipelines.spec import CheckedCall, JobTemplate, Pipeline, Stage
 
@@ -58,7 +58,7 @@ async def start(
     elif pipeline.has_run_times:
         detail = f"pipeline {pipeline.name!r} waits for a RunTime: give a due time, or schedule it"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    places = PipelinePlaces(site.places)
+    places = PipelineKeys(site.places)
     run = first_run(pipeline, site.timer.now_unix_ms(), hooked=hooked)
     run = msgspec.structs.replace(run, once=once, info=info, user=await user_of(site.client))
     encoded = encode(pipeline)
@@ -120,7 +120,7 @@ def first_run(pipeline: Pipeline, now_unix_ms: int, *, hooked: bool = False) -> 
     return Run(pipeline.name, stages, now_unix_ms, keep_ms=pipeline.keep_ms)
 
 
-def start_steps(places: PipelinePlaces, spec: bytes, run: Run) -> list[TxnOp]:
+def start_steps(places: PipelineKeys, spec: bytes, run: Run) -> list[TxnOp]:
     """Return the operations that start a small pipeline; the key of the first ends with its id."""
     return [
         ops.put(places.specs, spec, sequence=True),
@@ -143,7 +143,7 @@ def _waiting(stage: Stage, now_unix_ms: int, hooked: bool) -> StageRun:
     )
 
 
-async def _start_small(site: Site, places: PipelinePlaces, spec: bytes, run: Run) -> str:
+async def _start_small(site: Site, places: PipelineKeys, spec: bytes, run: Run) -> str:
     steps = start_steps(places, spec, run)
     if run.once:
         steps.append(ops.put(places.once(run.once), same_sequence=True))
@@ -155,7 +155,7 @@ async def _start_small(site: Site, places: PipelinePlaces, spec: bytes, run: Run
 
 
 async def _start_large(
-    site: Site, places: PipelinePlaces, pipeline: Pipeline, run: Run, session: KeptLease
+    site: Site, places: PipelineKeys, pipeline: Pipeline, run: Run, session: KeptLease
 ) -> str:
     paged = [(stage, list(_pages(stage.jobs))) for stage in pipeline.stages]
     count = sum(len(pages) for _, pages in paged)
@@ -210,11 +210,11 @@ def _pages(jobs: Calls) -> Iterator[bytes]:
         yield encode(tuple(page))
 
 
-def _untaken(places: PipelinePlaces, run: Run) -> list[Compare]:
+def _untaken(places: PipelineKeys, run: Run) -> list[Compare]:
     return [ops.missing(places.once(run.once), prefix=True)] if run.once else []
 
 
-def _taken(places: PipelinePlaces, run: Run) -> list[TxnOp]:
+def _taken(places: PipelineKeys, run: Run) -> list[TxnOp]:
     return [ops.get(places.once(run.once), prefix=True, limit=1)] if run.once else []
 
 

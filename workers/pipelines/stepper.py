@@ -28,7 +28,7 @@ from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.transitions import Move, ask_to_end, replay
 from coord.workers.pipelines.cache import PipelineCache
 from coord.workers.pipelines.cleanup import clear_stage
-from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.keys import PipelineKeys, group_of
 from coord.workers.pipelines.plan import (
     Clear,
     EndJobs,
@@ -84,7 +84,7 @@ class Stepper:
         self._term = term
         self._site = site
         self._view = view
-        self._places = PipelinePlaces(site.places)
+        self._places = PipelineKeys(site.places)
         self._asked: dict[str, set[str]] = {}
         self._limited: set[str] = set()
         self.looks: dict[str, int] = {}
@@ -250,12 +250,12 @@ class Stepper:
         self._asked.pop(pipeline, None)
 
 
-def open_jobs(places: PipelinePlaces, pipeline: str, stage: str) -> Compare:
+def open_jobs(places: PipelineKeys, pipeline: str, stage: str) -> Compare:
     """Return the condition that no job of a stage is open."""
     return ops.missing(places.groups(pipeline) + stage.encode() + b"/open/", prefix=True)
 
 
-def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
+def noting(places: PipelineKeys, pipeline: str, after: Run) -> list[TxnOp]:
     """Return the operations that store the progress of a pipeline, or its end."""
     if after.state not in RUN_ENDED:
         return [ops.put(places.run(pipeline), encode_run(after))]
@@ -281,7 +281,7 @@ def noting(places: PipelinePlaces, pipeline: str, after: Run) -> list[TxnOp]:
     ]
 
 
-def _index_failure(places: PipelinePlaces, pipeline: str, ended: Run) -> list[TxnOp]:
+def _index_failure(places: PipelineKeys, pipeline: str, ended: Run) -> list[TxnOp]:
     prefix = places.failed_of(ended.info)
     if ended.state is RunState.FAILED:
         return [ops.put(prefix + pipeline.encode())]

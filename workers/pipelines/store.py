@@ -38,7 +38,7 @@ from coord.workers.pipelines import results as reading
 from coord.workers.pipelines.cancellation import cancelling
 from coord.workers.pipelines.cleanup import clear, removal, tombstone
 from coord.workers.pipelines.explanation import PipelineExplanation
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.plan import later_than as later_than
 from coord.workers.pipelines.plan import taken_up as taken_up
 from coord.workers.pipelines.results import Failure
@@ -71,7 +71,7 @@ class PipelineStore:
         self._before_start = before_start
         timer = timer or WallTimer()
         self.site: Site = Site(client, places or KeyLayout(), timer, ExpiryLeases(client, timer))
-        self.places: PipelinePlaces = PipelinePlaces(self.site.places)
+        self.places: PipelineKeys = PipelineKeys(self.site.places)
         self.activity: ActivityLog = ActivityLog(client, self.site.places, self.site.timer)
 
     @recorded("pipeline")

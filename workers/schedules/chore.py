@@ -34,7 +34,7 @@ from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State as JobState
 from coord.workers.jobs.transitions import Move, ask_to_end
 from coord.workers.pipelines.cancellation import replacing
-from coord.workers.pipelines.keys import PipelinePlaces, is_pipeline_id
+from coord.workers.pipelines.keys import PipelineKeys, is_pipeline_id
 from coord.workers.schedules.checks import decode_schedule
 from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_schedules, take
 from coord.workers.schedules.keys import ScheduleKeys
@@ -161,7 +161,7 @@ class _Scheduler:
         standing = known.standing
         if standing is None or not is_pipeline_id(standing):
             return known
-        ended = ops.missing(PipelinePlaces(self._term.places).run(standing))
+        ended = ops.missing(PipelineKeys(self._term.places).run(standing))
         key = self._places.standing(known.schedule.name) + standing.encode()
         (is_free,) = await self._make([Move((ended,), (ops.delete(key),))])
         return evolve(known, standing=None) if is_free else known
@@ -239,7 +239,7 @@ async def cancel_previous(
     A job that is missing or unreadable is left alone, and the next one waits for it.
     """
     if not isinstance(job_id, JobId):
-        more = await replacing(term.client, PipelinePlaces(term.places), job_id, WHY, hard=hard)
+        more = await replacing(term.client, PipelineKeys(term.places), job_id, WHY, hard=hard)
         return Move((*move.compare, *more.compare), (*move.ops, *more.ops))
     site = Site(term.client, term.places, timer, leases)
     found = await find(site, job_id)

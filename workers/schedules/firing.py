@@ -23,7 +23,7 @@ from coord.workers.jobs.job import Job, JobId
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.run_info import RunInfo, run_headers
 from coord.workers.jobs.transitions import Move, enqueue, queue_limit
-from coord.workers.pipelines.keys import PipelinePlaces, is_pipeline_id
+from coord.workers.pipelines.keys import PipelineKeys, is_pipeline_id
 from coord.workers.pipelines.run import encode as encode_pipeline
 from coord.workers.pipelines.start import first_run, fix_times, start_steps
 from coord.workers.schedules.checks import decode_schedule
@@ -322,7 +322,7 @@ def _start(
         info=info,
         may_overlap=schedule.overlap is Overlap.ALLOW,
     )
-    steps = start_steps(PipelinePlaces(places.space), encode_pipeline(pipeline), run)
+    steps = start_steps(PipelineKeys(places.space), encode_pipeline(pipeline), run)
     if overlap:
         return Move((), tuple(steps))
     standing = places.standing(schedule.name)

@@ -18,7 +18,7 @@ from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.run_info import RunOutcome, RunStatus, local_time
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.keys import PipelineKeys, group_of
 from coord.workers.pipelines.results import endings
 from coord.workers.pipelines.run import RUN_ENDED, Run, decode_run
 from coord.workers.schedules.firing import started_id
@@ -168,7 +168,7 @@ async def has_reached(site: Site, run: RunRecord, kind: DeadlineKind) -> bool:
 
 
 async def _pipeline(site: Site, pipeline: str) -> Run | None:
-    places = PipelinePlaces(site.places)
+    places = PipelineKeys(site.places)
     live, ended = await read_keys(site.client, [places.run(pipeline), places.end(pipeline)])
     return decode_run(kv.value) if (kv := live or ended) else None
 

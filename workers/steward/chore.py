@@ -17,7 +17,7 @@ from coord.protocol.requests import Compare, Put, TxnOp, TxnReply
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.timer import Timer
-from coord.recipes.parts.waiting import until_told
+from coord.recipes.parts.waits import until_set
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.keys import KeyLayout
@@ -252,7 +252,7 @@ class EarliestDueWatch:
             if soonest is not None and timer.now_unix_ms() >= soonest:
                 return
             self._wakeup.clear()
-            await until_told(self._wakeup, timer, soonest)
+            await until_set(self._wakeup, timer, soonest)
 
     def _on_due_time(self, unix_ms: int) -> None:
         if self._soonest_unix_ms is None or unix_ms < self._soonest_unix_ms:

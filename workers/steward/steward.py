@@ -19,7 +19,7 @@ from coord.recipes.election import Election, Leadership
 from coord.recipes.errors import NotLeader, SessionLost
 from coord.recipes.parts.interfaces import KeptLease
 from coord.recipes.parts.timer import RECHECK_S, Timer
-from coord.recipes.parts.waiting import while_kept
+from coord.recipes.parts.waits import while_kept
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.steward.chore import Chore, Tenure

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import attrs
 
 from coord.recipes.parts.timer import Timer
-from coord.workers.app.batching import BatchFunction
+from coord.workers.app.batch_function import BatchFunction
 from coord.workers.app.hooks import Hooks
 from coord.workers.app.runnable import Runnable
 from coord.workers.child.attempt import CancelFlag, JobContext

@@ -17,7 +17,7 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.keys import PipelinePlaces, stage_of
+from coord.workers.pipelines.keys import PipelineKeys, stage_of
 from coord.workers.pipelines.stops import (
     STOPPED,
     Stop,
@@ -52,7 +52,7 @@ class PipelineStops(Requests):
             checked: gets the jobs given to `check` back; stopped ones have a `cancel_reason`.
             cancel: cancels a job that was checked earlier, with a reason.
         """
-        self._places = PipelinePlaces(places)
+        self._places = PipelineKeys(places)
         super().__init__(client, self._places.stops)
         self.has_checked = False
         """Whether this worker has had any job of a pipeline."""

@@ -13,7 +13,7 @@ from coord.protocol.model import EventKind
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import SessionLost, session_ends
 from coord.recipes.parts.interfaces import KeptLease, KeyStore, next_batch
-from coord.recipes.parts.waiting import until_gone, while_kept
+from coord.recipes.parts.waits import until_gone, while_kept
 from coord.workers.jobs.features import announcing
 from coord.workers.jobs.functions import KnownFunctions, encode_functions, last_functions_key
 from coord.workers.jobs.keys import KeyLayout

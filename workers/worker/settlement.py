@@ -22,7 +22,7 @@ from coord.workers.jobs.transitions import (
     retry,
     snooze,
 )
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.keys import PipelineKeys
 from coord.workers.pipelines.result_pages import keeping, pages_prefix
 from coord.workers.worker.held_job import (
     End,
@@ -256,7 +256,7 @@ def _ending(places: KeyLayout, worker: str, held: HeldJob, verdict: End, lease: 
     job = held.job if verdict.attempt is None else held.job.with_attempt(verdict.attempt)
     move = end_held(places, held.id, job, worker, verdict.ending, lease)
     if held.stage is not None and (stop := stop_by(held, verdict)) is not None:
-        return Move(move.compare, (*move.ops, stop.notice(PipelinePlaces(places), held.id)))
+        return Move(move.compare, (*move.ops, stop.notice(PipelineKeys(places), held.id)))
     if verdict.pages:
         move = Move(
             move.compare,

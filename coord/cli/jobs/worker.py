@@ -13,7 +13,7 @@ from coord.cli.jobs.worker_start import start
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import CoordError, ErrorCode, NotDone, Unavailable
 from coord.recipes.parts.interfaces import KeyStore, next_batch, only
-from coord.recipes.parts.waiting import until_gone
+from coord.recipes.parts.waits import until_gone
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import when

@@ -16,7 +16,7 @@ from coord.errors import NotDone, Unavailable
 from coord.recipes.errors import NotHolder, SessionLost, StillHeld
 from coord.recipes.lock import Lock
 from coord.recipes.parts.hold import Hold
-from coord.recipes.parts.waiting import given_up
+from coord.recipes.parts.waits import given_up
 
 TRY_MS = 1_000  # time for a member to answer, with --try
 T = TypeVar("T")

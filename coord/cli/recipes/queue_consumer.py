@@ -19,7 +19,7 @@ from coord.errors import CoordError
 from coord.recipes.consumer import Consumer
 from coord.recipes.errors import SessionLost, StaleClaim
 from coord.recipes.parts.interfaces import KeptLease, KeyStore
-from coord.recipes.parts.waiting import until_gone, while_kept
+from coord.recipes.parts.waits import until_gone, while_kept
 from coord.recipes.queue import Claimed
 
 HAND_BACK_S = 1.0

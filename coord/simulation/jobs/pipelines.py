@@ -24,7 +24,7 @@ from coord.workers.gates.conditions import AnyOf, Signal, Time
 from coord.workers.jobs.job import Backoff, decode_ending
 from coord.workers.jobs.keys import Places
 from coord.workers.jobs.names import PIPELINE_GROUPS
-from coord.workers.pipelines.keys import PipelinePlaces, group_of, stage_of
+from coord.workers.pipelines.keys import PipelineKeys, group_of, stage_of
 from coord.workers.pipelines.run import (
     RUN_ENDED,
     STAGE_ENDED,
@@ -233,7 +233,7 @@ class PipelineLog:
         self._stops: dict[str, list[tuple[Stop, int]]] = defaultdict(list)
         self._may_overlap = may_overlap
         self._space = places
-        self._places = PipelinePlaces(places)
+        self._places = PipelineKeys(places)
         self._once = places.pipelines + b"once/"
         self._specs: dict[str, Pipeline] = {}
         self._has_ended: dict[str, bool] = {}

@@ -15,7 +15,7 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.new_job import WhenTaken
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.keys import PipelinePlaces
+from coord.workers.pipelines.keys import PipelineKeys
 
 JOBS_MAX = 40  # per program
 QUEUES = ("default", "other")
@@ -76,7 +76,7 @@ class Play:
         if not actor.is_over() or actor.journal.at_work[self.busy]:
             return False
         places = self.places
-        prefixes = [places.due, PipelinePlaces(places).live]
+        prefixes = [places.due, PipelineKeys(places).live]
         for queue in QUEUES:
             at = places.queue(queue)
             prefixes += [at.ready, at.held, at.later, at.parked]

@@ -9,7 +9,7 @@ import asyncio
 import msgspec
 
 from coord.errors import CoordError
-from coord.recipes.parts.waiting import while_kept
+from coord.recipes.parts.waits import while_kept
 from coord.recipes.progress import Board, Progress, Reporter
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.recipes.actor import Actor

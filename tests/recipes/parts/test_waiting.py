@@ -6,7 +6,7 @@ import gc
 import pytest
 
 from coord.recipes.errors import SessionLost
-from coord.recipes.parts.waiting import until_gone, while_kept
+from coord.recipes.parts.waits import until_gone, while_kept
 from coord.testing.local import LocalCluster, in_loop, settle
 
 

@@ -16,13 +16,13 @@ from coord.recipes.progress import Progress
 from coord.workers.jobs.job import JobOutcome, decode_ending
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.keys import PipelineKeys, group_of
 from coord.workers.pipelines.results import result_of
 from coord.workers.pipelines.run import RUN_ENDED, Run, RunState, decode_run
 
 T = TypeVar("T")
 _PLACES = KeyLayout(keys.ROOT)
-_PIPELINES = PipelinePlaces(_PLACES)
+_PIPELINES = PipelineKeys(_PLACES)
 
 
 @frozen

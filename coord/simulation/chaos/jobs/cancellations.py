@@ -23,7 +23,7 @@ from coord.workers.app.stages import listed
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.store import JobStore
-from coord.workers.pipelines.keys import PipelinePlaces, stage_of
+from coord.workers.pipelines.keys import PipelineKeys, stage_of
 from coord.workers.pipelines.spec import Pipeline, Stage
 from coord.workers.pipelines.stops import read_notice
 from coord.workers.pipelines.store import PipelineStore
@@ -48,7 +48,7 @@ class StopLog:
     def __init__(self, places: KeyLayout) -> None:
         self.live: set[str] = set()
         """Pipelines that have not ended."""
-        self._places = PipelinePlaces(places)
+        self._places = PipelineKeys(places)
         self._acknowledged: list[str] = []
         self._ended: set[str] = set()
         self._claims: dict[JobId, list[_Claim]] = defaultdict(list)

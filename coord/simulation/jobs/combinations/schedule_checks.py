@@ -18,7 +18,7 @@ from coord.simulation.jobs.combinations.record import Record
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.run_info import RunOutcome, run_of
 from coord.workers.jobs.states import State
-from coord.workers.pipelines.keys import PipelinePlaces, group_of
+from coord.workers.pipelines.keys import PipelineKeys, group_of
 from coord.workers.schedules.keys import ScheduleKeys
 from coord.workers.schedules.runs import decode_fired
 from coord.workers.schedules.schedule import (
@@ -98,7 +98,7 @@ class ScheduleLog:
                 self._outcomes[key] = changed[key]
             elif key.startswith(_KEYS.deadlines) and key.endswith(f"/{name}".encode()):
                 self._change_deadline(key, changed[key], _KEYS.missed_deadline(name) in changed)
-            elif key.startswith(PipelinePlaces(PLACES).ended) and not changed[key]:
+            elif key.startswith(PipelineKeys(PLACES).ended) and not changed[key]:
                 self._check_retry(key.rpartition(b"/")[2].decode())
         self._note_cancels(changed)
         is_edit = _KEYS.spec(name) in changed

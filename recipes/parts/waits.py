@@ -49,7 +49,7 @@ async def while_kept(session: KeptLease, awaited: Coroutine[Any, Any, T]) -> T:
             work.exception()  # avoids a warning if this task was cancelled just as the work failed
 
 
-async def until_told(told: asyncio.Event, timer: Timer, due_unix_ms: int | None) -> None:
+async def until_set(told: asyncio.Event, timer: Timer, due_unix_ms: int | None) -> None:
     """Return when `told` is set, or at `due_unix_ms` (None: never)."""
     if due_unix_ms is None:
         await told.wait()
