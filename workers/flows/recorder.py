@@ -49,9 +49,9 @@ from coord.workers.flows.messages import (
 )
 from coord.workers.flows.running_steps import RunningSteps
 from coord.workers.jobs.durable import NOTES, FlowKeys, Mark, decode_act, marked, to_undo
-from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job, encode_job
+from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job, encode_job
 from coord.workers.jobs.job import encode_ending as encode_whole
-from coord.workers.jobs.lookup import Found, find_all
+from coord.workers.jobs.lookup import JobStatus, find_all
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.run_info import inherit_run
 from coord.workers.jobs.states import State
@@ -596,10 +596,10 @@ def _named(prefix: bytes, kvs: Sequence[KeyValue]) -> tuple[tuple[str, bytes], .
     return tuple((kv.key[len(prefix) :].decode(errors="replace"), kv.value) for kv in kvs)
 
 
-def _slim(ending: Ending) -> bytes:
+def _slim(ending: JobOutcome) -> bytes:
     """Return an ending with only what its parent needs."""
     return encode_whole(
-        Ending(
+        JobOutcome(
             ending.state, ending.name, attempt=ending.attempt, result=ending.result,
             result_msgpack=ending.result_msgpack, cause=ending.cause[-CAUSE_CHARS_MAX:],
             ended_unix_ms=ending.ended_unix_ms,
@@ -607,7 +607,7 @@ def _slim(ending: Ending) -> bytes:
     )  # fmt: skip
 
 
-def _told(found: Found | None) -> bytes:
+def _told(found: JobStatus | None) -> bytes:
     """Return the ending of a job, or why there will be none; b"" if it is still to come."""
     if found is None or not (found.ending or found.job):
         return UNKNOWN

@@ -19,8 +19,8 @@ from coord.simulation.cluster.violation import Violation
 from coord.simulation.jobs.job_keys import Kind, Spot, spot_of
 from coord.workers.jobs.debounce import is_debounced
 from coord.workers.jobs.error_kinds import error_entry, is_retrying
-from coord.workers.jobs.job import Ending, Job, JobId, decode_ending, decode_job
-from coord.workers.jobs.keys import Places, unique_of
+from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode_job
+from coord.workers.jobs.keys import KeyLayout, unique_of
 from coord.workers.jobs.run_info import run_of
 from coord.workers.jobs.states import ENDED, TRANSITIONS, State
 from coord.workers.limits.rule import rule_for, rule_names, stored_rule
@@ -50,7 +50,7 @@ class Entry:
 
     state: Stand
     job: Job
-    endings: list[Ending] = field(factory=list)
+    endings: list[JobOutcome] = field(factory=list)
     holders: list[str] = field(factory=list)
     """The worker of each claim."""
     replays: int = 0
@@ -61,7 +61,7 @@ class Entry:
 class JobRules:
     """The model described in the module."""
 
-    def __init__(self, places: Places) -> None:
+    def __init__(self, places: KeyLayout) -> None:
         self.jobs: dict[JobId, Entry] = {}
         self.revision = 0
         self._places = places
@@ -145,7 +145,7 @@ class JobRules:
         if found != wanted:
             self._fail(job_id, f"is {state.value}, and indexed by its error as {found}")
 
-    def _ending(self, job_id: JobId) -> Ending | None:
+    def _ending(self, job_id: JobId) -> JobOutcome | None:
         at = self._places.queue(job_id.queue)
         kv = self._keys.get(at.done + job_id.item.encode())
         return decode_ending(kv.value) if kv else None

@@ -46,8 +46,8 @@ from coord.workers.jobs.durable import (
 )
 from coord.workers.jobs.encoded import described_args, is_marked
 from coord.workers.jobs.job import (
-    Ending,
     JobId,
+    JobOutcome,
     decode_ending,
     encode_job,
     is_done,
@@ -188,7 +188,7 @@ class Children:
 
     def endings(
         self, strand: Strand, jobs: dict[int, JobId], due_unix_ms: int, is_any: bool
-    ) -> Effects[list[tuple[int, Ending | CoordError | TimeoutError]]]:
+    ) -> Effects[list[tuple[int, JobOutcome | CoordError | TimeoutError]]]:
         """Wait for all jobs, or for any of them, and return what has become of these.
 
         Args:
@@ -227,7 +227,7 @@ class Children:
                 yield from self._run.wait(Wait(record.due_unix_ms, jobs=lists))
 
         record = yield from self._run.perform(call, work)
-        told: dict[int, Ending | CoordError | TimeoutError] = {}
+        told: dict[int, JobOutcome | CoordError | TimeoutError] = {}
         for number in decode_value(record.value):
             told[number] = self.ending(call, jobs[number])
         if record.status is Status.FAILED:
@@ -257,7 +257,7 @@ class Children:
         records, names = self._run.journal.records, self._endings
         return {job: records[names[job]].ended_unix_ms for job in jobs if job in names}
 
-    def ending(self, call: Call, job: JobId) -> Ending | CoordError:
+    def ending(self, call: Call, job: JobId) -> JobOutcome | CoordError:
         """Return the recorded ending of a job for a call, or why it has none."""
         name = self._endings[job]
         self._run.called.add(name)
