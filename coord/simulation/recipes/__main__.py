@@ -9,7 +9,7 @@ from coord.simulation.recipes.command import simulator
 from coord.simulation.recipes.workloads import PARTS
 
 main = simulator(
-    "coord.simulation.recipes.__main__",
+    "coord.simulation.recipes",
     "Run recipes on simulated clusters with faults, and check every answer they received.",
     PARTS,
     lambda seed, names: draw_run(seed, parts_named(names)),
