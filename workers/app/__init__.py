@@ -1,11 +1,12 @@
 """What the code of an application works with. `App` itself is in `coord.workers.facade`.
 
-function, batching   a declared job function, and one that takes many jobs in a call
+function             a declared job function
+batch_function       one that takes many jobs in a call
 arguments            checks and converts arguments, with `pydantic_types` and `json_form`
 call, stages         a call with its options, as a job or as part of a pipeline
 catalog              declarations for those who know only a name, with `published` and `shapes`
 pipeline_data        a pipeline from a file, completed from the catalog
-handle               the result of an enqueued job
+handle, timeouts     the result of an enqueued job, and why it is late
 context, log_fields  what a running job can use
 hooks, runnable      code around jobs, and a function ready to run within it
 plumbing             hides internal methods from `dir` and `help`
