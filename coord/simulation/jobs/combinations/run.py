@@ -40,6 +40,7 @@ from coord.workers.schedules.schedule import Overlap
 _QUIET_MS = 1_000  # without a change; then all may be at rest
 _PATIENCE_MS = 10_000  # without a change; then what waits without a reason is stuck
 _RUN_MS_MAX = 180_000
+_REVISIONS_MAX = 10_000  # a livelock would take minutes to reach the time limit
 
 
 def run_seed(seed: int, show: Callable[[str], None] | None = None) -> Outcome:
@@ -113,6 +114,8 @@ class _Run:
         schedule = self._schedule
         self._run_until(FAULTS_END_MS + FAULT_MS_MAX)
         while schedule.now_ms < _RUN_MS_MAX and not self._errors:
+            if self.record.revision > _REVISIONS_MAX:
+                break
             self._run_until(schedule.now_ms + _QUIET_MS / 2)
             quiet_ms = schedule.now_ms - self._history.changed_ms
             if quiet_ms < _QUIET_MS:
