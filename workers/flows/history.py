@@ -48,6 +48,7 @@ def entry_of(job: str, name: str, record: Record, codecs: Codecs | None) -> Hist
     """Return a record of the function `job`, as far as the codecs can decode it."""
     took_ms = max(record.ended_unix_ms - record.started_unix_ms, 0)
     has_value = record.status is Status.DONE and record.kind in _WITH_VALUE
+    has_value &= record.kind is not Kind.POSITION or record.attempts > 0
     result = plain(record.value, codecs) if has_value else None
     return HistoryEntry(
         short_name(name),

@@ -211,7 +211,8 @@ class FlowStore:
         reply = await self._client.txn([ops.missing(keys.history)], [read])
         kvs = [kv for each in range_replies(reply) for kv in each.kvs]
         records = filter(None, (decode_record(kv.value) for kv in kvs))
-        last = max(records, key=lambda record: record.order, default=None)
+        saved = (record for record in records if record.attempts)  # not in their first round
+        last = max(saved, key=lambda record: record.order, default=None)
         try:
             return (
                 None

@@ -105,8 +105,13 @@ class Loops:
                 run.resolve(call, Ambiguity.OTHER_LOOP, call.name)
             if record.hint:
                 loop.progress = msgspec.msgpack.decode(record.hint, type=Progress)
-            loop.round, loop.is_resumed = record.attempts, True
-            loop.position = run.value(call, record, kind)
+            if record.attempts:
+                loop.round, loop.is_resumed = record.attempts, True
+                loop.position = run.value(call, record, kind)
+        elif not run.is_frozen:
+            # Takes the number, so that another loop of a later release cannot run in this round.
+            begun = call.new_record(Status.DONE, run.now_unix_ms())
+            run.journal.amend(call.name, run.journal.numbered(begun))
         self._count = loop.progress.loops
         self._open.append(loop)
         self._enter_round(strand, loop)

@@ -66,3 +66,8 @@ def test_an_added_timeout_or_loop_is_not_taken_for_the_next(
     added: Statement, old: Statement
 ) -> None:
     assert play(Case("add", True, [old], [added, old], 1, {}, None)) == Verdict("suspended")
+
+
+@pytest.mark.parametrize("seed", [6370, 10931])
+def test_a_loop_never_runs_in_the_first_round_of_another(seed: int) -> None:
+    assert play(draw_case(seed)) == Verdict("suspended")
