@@ -302,7 +302,7 @@ class LeftJobs:
             some, unchanged = zip(*released[first : first + count], strict=True)
             await self._claim(RELEASED, some, ready, (*guards, *unchanged))
         if stale:
-            deletes = [ops.delete(entry.key) for entry in stale]
+            deletes = [_delete_claimed(entry) for entry in stale]
             if not (await self._retried(lambda: self._client.txn(guards, deletes))).succeeded:
                 await self._give_back(stale)
 
@@ -331,7 +331,7 @@ class LeftJobs:
             self._expected.difference_update(held.values())
         if not reply.succeeded:  # the queue or a job has changed in the meantime
             await self._give_back(missed)
-        elif deletes := [ops.delete(entry.key) for entry in missed]:
+        elif deletes := [_delete_claimed(entry) for entry in missed]:
             await self._retried(lambda: self._client.txn(success=deletes))
 
     async def _give_back(self, entries: Sequence[KeyValue]) -> None:
@@ -346,13 +346,14 @@ class LeftJobs:
         while True:
             reply = await self._retried(lambda: self._client.txn(success=reads))
             own, kv = (only(each) for each in reply.replies if isinstance(each, RangeReply))
-            if own is None:
+            if own is None or own.create_revision != entry.create_revision:
                 return
             job = decode_job(kv.value) if kv else None
             move = Move((), (ops.delete(entry.key),))
             if kv is not None and job is not None:
                 move = line_up(self._places, job_id, entry.key, kv, job)
-            await self._retried(partial(self._client.txn, move.compare, move.ops))
+            guards = (_still_claimed(entry), *move.compare)
+            await self._retried(partial(self._client.txn, guards, move.ops))
 
     async def _retried(self, ask: Callable[[], Awaitable[T]]) -> T:
         """Return the result of `ask`, retrying until the cluster answers.
@@ -379,6 +380,15 @@ def release_entry(entry: bytes, held: KeyValue) -> TxnOp:
     token, delete = held.create_revision, [ops.delete(entry)]
     if_older = ops.txn([ops.created(entry, "<", token)], delete)
     return ops.txn([ops.created(held.key, "==", token)], delete, [if_older])
+
+
+def _still_claimed(entry: KeyValue) -> Compare:
+    """Return the condition that stops a request which arrives after the claim of its entry."""
+    return ops.created(entry.key, "==", entry.create_revision)
+
+
+def _delete_claimed(entry: KeyValue) -> TxnOp:
+    return ops.txn([_still_claimed(entry)], [ops.delete(entry.key)])
 
 
 def _item(entry: KeyValue) -> bytes:
