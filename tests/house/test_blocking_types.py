@@ -38,7 +38,7 @@ SEEN = [
     "dict[coord.workers.jobs.states.State, int]",
     "coord.workers.schedules.schedule.Schedule",
     "def (pipeline: coord.workers.pipelines.spec.Pipeline, once: str =, *, "
-    "due: datetime.datetime | None =, params: typing.Mapping[str, object] | None =) -> str",
+    "due: datetime.date | None =, params: typing.Mapping[str, object] | None =) -> str",
     "coord.workers.gates.gate.GateState",
     "coord.workers.limits.rule.Limit | None",
     "tuple[int, ...]",
