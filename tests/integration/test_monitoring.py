@@ -72,8 +72,10 @@ def test_a_cluster_is_seen_through_the_death_of_its_members(cluster: LocalProces
         assert found["coord_is_leader"] == 1
         assert found["coord_keys"] == 20
         assert found["coord_log_sync_duration_seconds_count"] > 0
-        assert found["coord_clients"] >= 1
-        assert found["coord_client_received_bytes_total"] > 20 * 100
+        # A client writes through a follower until it has reached the leader.
+        members = [scrape(address) for address in addresses.values()]
+        assert sum(each["coord_clients"] for each in members) >= 1
+        assert sum(each["coord_client_received_bytes_total"] for each in members) > 20 * 100
         assert found["coord_peer_sent_bytes_total"] > 2 * 20 * 100
         others = [name for name in addresses if name != leader]
         assert all(found[f"coord_peer_connected{name}"] == 1 for name in others)
