@@ -92,14 +92,14 @@ class Link(Protocol):
     Attributes:
         id, attempt: as in Context.
         job: the job as stored.
-        hear: called with each message of the worker; for a `def`, on any thread.
+        on_flow_message: called with each message of the worker; for a `def`, on any thread.
         is_over: whether the worker has interrupted this attempt.
     """
 
     id: str
     attempt: int
     job: Job
-    hear: Callable[[bytes], None] | None
+    on_flow_message: Callable[[bytes], None] | None
     is_over: bool
 
     @property
@@ -112,7 +112,7 @@ class Link(Protocol):
         ...
 
     def wait(self, answered: threading.Event) -> None:
-        """Block until `hear` has set the event."""
+        """Block until `on_flow_message` has set the event."""
         ...
 
     def forget_output(self) -> None:

@@ -130,7 +130,7 @@ class FlowLink:
 
     def __init__(self, context: "JobContext", run: int, job: Job, send: Send) -> None:
         self.id, self.attempt, self.job = context.id, context.attempt, job
-        self.hear: Callable[[bytes], None] | None = None
+        self.on_flow_message: Callable[[bytes], None] | None = None
         self.is_over = False
         self._context = context
         self._run = run
@@ -166,8 +166,8 @@ class FlowLink:
 
     def deliver(self, body: bytes) -> None:
         """Pass a message of the worker to the function, if that still runs."""
-        if (hear := self.hear) is not None:
-            hear(body)
+        if (on_flow_message := self.on_flow_message) is not None:
+            on_flow_message(body)
 
     def cut(self) -> None:
         """End the function at its next call, because no more answers will come."""

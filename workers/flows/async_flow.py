@@ -162,7 +162,7 @@ class AsyncFlow(FlowBase):
 
     async def conduct(self, declared: Declaration, body: Callable[[], Any]) -> object:
         """See DurableContext."""
-        self._open(declared, self._hear)
+        self._open(declared, self._on_flow_message)
         body = with_stable_arguments(body)
         self._event_loop = asyncio.get_running_loop()
         self._asked: dict[int, asyncio.Future[Answer]] = {}
@@ -361,7 +361,7 @@ class AsyncFlow(FlowBase):
             await done
 
     def _on_emitted(self) -> None:
-        if self._link.hear is not None:  # a step in a thread can outlive its run
+        if self._link.on_flow_message is not None:  # a step in a thread can outlive its run
             self._event_loop.call_soon_threadsafe(self._send_items)
 
     def _post_soon(self) -> None:
@@ -375,14 +375,14 @@ class AsyncFlow(FlowBase):
             self._post()
 
     def _post(self) -> None:
-        if self._writing or self._link.hear is None:
+        if self._writing or self._link.on_flow_message is None:
             return
         journal = self._replay.run.journal
         while write := journal.next_write():
             self._writing = self._send(write)
         self._flushed, self._flushing = self._flushed + self._flushing, []
 
-    def _hear(self, body: bytes) -> None:
+    def _on_flow_message(self, body: bytes) -> None:
         answer = decode_answer(body)
         self._note_cancel(answer)
         self._replay.run.on_answer(answer)

@@ -213,11 +213,11 @@ class FlowBase(DurableContext):
 
     # --- for both shells ---
 
-    def _open(self, declared: Declaration, hear: Callable[[bytes], None]) -> None:
+    def _open(self, declared: Declaration, on_flow_message: Callable[[bytes], None]) -> None:
         self.app = declared.app
         self._producer = cast("_Producer", declared.app)
         self._link = cast("Linked", self._running).link
-        self._link.hear = hear
+        self._link.on_flow_message = on_flow_message
         self._replay = Replay(self._link, declared, self._timer, self.log)
         self._numbers = itertools.count(1)
         self._emit_lock = threading.Lock()
@@ -243,7 +243,7 @@ class FlowBase(DurableContext):
 
     def _leave(self, outcome: BaseException | None) -> None:
         """Send what is left to send. The worker writes it before it acts on the outcome."""
-        self._link.hear = None
+        self._link.on_flow_message = None
         if inspector := inspector_here.get():
             inspector.review(self.name, self._replay.run)
         while write := self._replay.run.journal.next_write():

@@ -236,7 +236,7 @@ class Flow(FlowBase):
 
     def conduct(self, declared: Declaration, body: Callable[[], object]) -> object:
         """See DurableContext."""
-        self._open(declared, self._hear)
+        self._open(declared, self._on_flow_message)
         body = with_stable_arguments(body)
         self._thread = threading.get_ident()
         self._answers: dict[int, Answer] = {}
@@ -365,7 +365,7 @@ class Flow(FlowBase):
             if limit is not None:
                 self._send(Limit(limit.name))
 
-    def _hear(self, body: bytes) -> None:
+    def _on_flow_message(self, body: bytes) -> None:
         """Take an answer, on any thread."""
         answer = decode_answer(body)
         self._note_cancel(answer)

@@ -175,7 +175,7 @@ class Recorder:
             held.flow = Conduct(FlowKeys(self._places, held.id))
         return held.flow
 
-    def hear(self, held: Held, body: bytes) -> None:
+    def on_flow_message(self, held: Held, body: bytes) -> None:
         """Handle a message of a running function."""
         question, conduct = decode_question(body), self.conduct(held)
         request = question.request
@@ -217,9 +217,9 @@ class Recorder:
         keys, now_unix_ms = self.conduct(held).keys, self._store.site.timer.now_unix_ms()
         self._write(held, mark, Write(), _nothing)
         self._queue(held, _Writing([to_undo(keys, reason, now_unix_ms)], _nothing))
-        self.tell_cancel(held, reason)
+        self.notify_cancel(held, reason)
 
-    def tell_cancel(self, held: Held, reason: str) -> None:
+    def notify_cancel(self, held: Held, reason: str) -> None:
         """Tell a function that it is to undo its work."""
         self.conduct(held).cancel = reason
         self._answer(held, held.run, Answer(0))

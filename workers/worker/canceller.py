@@ -55,7 +55,7 @@ class Canceller:
             return
         if job.startswith(UNDO):
             act = decode_act(reason.encode())
-            self._recorder.tell_cancel(found[-1], act.what if act else "")
+            self._recorder.notify_cancel(found[-1], act.what if act else "")
         elif self._may_undo(found[-1], reason):
             self._undo(found[-1], reason)
         else:

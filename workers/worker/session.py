@@ -447,7 +447,7 @@ class WorkerSession:
 
     def on_flow_message(self, held: HeldJob, body: bytes) -> None:
         """Pass a request of a durable function to the recorder."""
-        self._recorder.hear(held, body)
+        self._recorder.on_flow_message(held, body)
 
     def on_returned(self, jobs: Sequence[HeldJob]) -> None:
         """Put jobs that a child has returned at the front of the backlog."""

@@ -39,7 +39,7 @@ class MemoryWorker:
 
     def __init__(self, case: Case) -> None:
         self.link, self.job, self.cancelled = self, Job(self.name), threading.Event()
-        self.hear: Callable[[bytes], None] | None = None
+        self.on_flow_message: Callable[[bytes], None] | None = None
         self.hour, self.fault = 1, ""
         self.effects: list[str] = []
         self.results: dict[Key, object] = {}
@@ -110,10 +110,10 @@ class MemoryWorker:
                 return
         cancel = "unwanted" if 0 < (self._case.cancel_hour or 0) <= self.hour else None
         answer = messages.encode(Answer(question.number, tuple(found), cancel=cancel))
-        if self.hear and self._case.is_async:
-            asyncio.get_running_loop().call_soon(self.hear, answer)
-        elif self.hear:
-            self.hear(answer)
+        if self.on_flow_message and self._case.is_async:
+            asyncio.get_running_loop().call_soon(self.on_flow_message, answer)
+        elif self.on_flow_message:
+            self.on_flow_message(answer)
 
     def now_unix_ms(self) -> int:
         """See Timer."""
