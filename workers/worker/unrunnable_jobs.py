@@ -13,6 +13,7 @@ from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import TypeVar
 
+import msgspec
 import structlog
 
 from coord.client import ops
@@ -298,13 +299,14 @@ class LeftJobs:
             else:
                 stale.append(entry)
         count = max(1, REPLY_BYTES_MAX // (4 * largest))  # the reply has each job twice
+        # In an open queue, an entry would let its job overtake older and more urgent ones.
+        shut = self._at.shut
+        closed = msgspec.structs.replace(ops.exists(shut), range_end=ops.prefix_end(shut))
         for first in range(0, len(released), count):
             some, unchanged = zip(*released[first : first + count], strict=True)
-            await self._claim(RELEASED, some, ready, (*guards, *unchanged))
+            await self._claim(RELEASED, some, ready, (*guards, closed, *unchanged))
         if stale:
-            deletes = [_delete_claimed(entry) for entry in stale]
-            if not (await self._retried(lambda: self._client.txn(guards, deletes))).succeeded:
-                await self._give_back(stale)
+            await self._delete_if(guards, stale)
 
     async def _claim(
         self, wanted: Wanted, entries: Sequence[KeyValue], place: bytes, guards: Sequence[Compare]
@@ -329,10 +331,20 @@ class LeftJobs:
                     missed.append(entry)
         finally:
             self._expected.difference_update(held.values())
-        if not reply.succeeded:  # the queue or a job has changed in the meantime
+        if not missed:
+            return
+        if reply.succeeded:
+            await self._delete_if((), missed)
+        elif wanted is RELEASED:  # the steward writes them again when the queue closes
+            await self._delete_if([ops.missing(self._at.shut, prefix=True)], missed)
+        else:  # the queue has changed in the meantime
             await self._give_back(missed)
-        elif deletes := [_delete_claimed(entry) for entry in missed]:
-            await self._retried(lambda: self._client.txn(success=deletes))
+
+    async def _delete_if(self, guards: Sequence[Compare], entries: Sequence[KeyValue]) -> None:
+        """Delete claimed entries, or give them back if a guard does not hold."""
+        deletes = [_delete_claimed(entry) for entry in entries]
+        if not (await self._retried(lambda: self._client.txn(guards, deletes))).succeeded:
+            await self._give_back(entries)
 
     async def _give_back(self, entries: Sequence[KeyValue]) -> None:
         for entry in entries:

@@ -1,4 +1,4 @@
-"""Requests about a left job that arrive after the worker has lost its claim change nothing."""
+"""Outdated requests and entries change nothing about left and released jobs."""
 
 import asyncio
 
@@ -48,3 +48,30 @@ async def test_a_late_request_leaves_the_next_claim_of_the_entry_alone(monkeypat
     arrives.set()
     await taking
     assert (await client.get(entry.key)).revision == again.revision
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+@in_loop
+async def test_an_entry_lets_no_job_overtake_once_its_queue_is_open(is_closed):
+    world, claimed = JobWorld(), []
+    client, at = world.client, world.q
+    left, taken = at.left(RELEASED.kind), at.taken(RELEASED.kind) + b"w/"
+    await client.put(left + (await world.enqueue(Job("f"))).item.encode(), IN_READY)
+    if is_closed:
+        await client.put(at.shut + b"gate-g", b"")
+    session = await client.session(TTL_MS)
+    jobs = LeftJobs(
+        client,
+        session,
+        world.places,
+        "q",
+        "w",
+        known=KnownFunctions,
+        room=lambda: 1,
+        expected=set(),
+        guards=(),
+    )
+    jobs._take = lambda kv, *_: claimed.append(kv)
+    await jobs._take_all(RELEASED, (await client.claim(left, taken, session.lease)).kvs)
+    assert len(claimed) == len(await world.items(taken)) == int(is_closed)
+    assert await world.items(left) == []
