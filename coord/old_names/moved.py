@@ -390,7 +390,7 @@ MOVED = {
     "coord.workers.jobs.cancelling": "coord.workers.jobs.cancellation",
     "coord.workers.jobs.enqueueing": "coord.workers.jobs.enqueue",
     "coord.workers.jobs.finding": "coord.workers.jobs.lookup",
-    "coord.workers.jobs.sending": "coord.workers.jobs.index_fallback",
+    "coord.workers.jobs.sending": "coord.workers.jobs.role_fallback",
     "coord.workers.jobs.waiting": "coord.workers.jobs.waits",
     "coord.workers.jobs.waking": "coord.workers.jobs.wakeup",
     "coord.workers.limits.deciding": "coord.workers.limits.fifo",

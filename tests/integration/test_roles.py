@@ -258,3 +258,27 @@ def test_a_role_for_schedules_alone_still_declares_them(tmp_path, caplog) -> Non
             assert app.schedule("s", "@daily", call) < app.schedule("s", "@hourly", call)
             assert "permission to write shop/declared/schedule/s" in caplog.text
             app.schedules.remove("s")
+
+
+def test_a_role_that_cannot_read_subscriptions_logs_its_event_or_is_refused(tmp_path):
+    at = KeyLayout(SPACE)
+    for_jobs = [
+        permission("readwrite", each, prefix=True) for each in (at.queues, at.due, at.cancels)
+    ]
+    with started_cluster(tmp_path, nodes=1) as cluster:
+        with App(cluster.endpoints, space=SPACE) as app:
+            job = app.job(name="f")(lambda: None).enqueue().id
+        with coord.connect(cluster.endpoints) as client:
+            logging = user_ops("logs", "logs", *for_jobs, permission("write", at.logs, prefix=True))
+            request = users_on(0, *user_ops("mute", "mute", *for_jobs), *logging)
+            assert client.txn(request.compare, request.success).succeeded
+        with (
+            App(cluster.endpoints, space=SPACE, user="mute", password="mute") as app,
+            pytest.raises(Refused, match="shop/log/event/"),
+        ):
+            app.handle(job).cancel()
+        with App(cluster.endpoints, space=SPACE, user="logs", password="logs") as app:
+            app.handle(job).cancel()
+        with coord.connect(cluster.endpoints, user="root", password=ROOT_PASSWORD) as client:
+            (event,) = client.get(at.events, prefix=True).kvs
+        assert json.loads(event.value)["type"] == "job.cancelled"

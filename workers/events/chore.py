@@ -6,7 +6,6 @@ import msgspec
 import structlog
 
 from coord.client import ops
-from coord.client.tasks import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.decoding import UNREADABLE
@@ -34,19 +33,17 @@ class EventChore:
 
     async def run(self, term: Tenure) -> None:
         """Dispatch events until cancelled."""
-        news = EarliestDueWatch(term.client, term.places.events, lambda _: LONG_AGO)
-        # Before the first page, so that each event is either read or reported.
-        revision = (await term.client.get(term.places.events)).revision
-        await first_of(news.follow(revision), self._work(term, news))
+        earliest = EarliestDueWatch(term.client, term.places.events, lambda _: LONG_AGO)
+        await earliest.run(lambda: self._work(term, earliest))
 
-    async def _work(self, term: Tenure, news: EarliestDueWatch) -> None:
+    async def _work(self, term: Tenure, earliest: EarliestDueWatch) -> None:
         while True:
-            news.clear()
+            earliest.clear()
             page = await term.client.get(term.places.events, prefix=True, limit=PAGE_EVENTS)
             if page.kvs:
                 await self._dispatch(term, page.kvs)
             else:
-                await news.sleep(None, self._timer)
+                await earliest.sleep(None, self._timer)
 
     async def _dispatch(self, term: Tenure, events: Sequence[KeyValue]) -> None:
         places, now_unix_ms = term.places, self._timer.now_unix_ms()

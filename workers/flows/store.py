@@ -48,10 +48,10 @@ from coord.workers.jobs.durable import (
     mark_of,
     signal_name,
 )
-from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import JobStatus, find_surely, range_replies
+from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore

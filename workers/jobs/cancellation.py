@@ -4,9 +4,9 @@ from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.recipes.errors import Contended
 from coord.workers.jobs.durable import AT_ONCE, FlowKeys
-from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.jobs.lookup import JobStatus, find_surely
+from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.transitions import Move, ask_to_end, end_waiting

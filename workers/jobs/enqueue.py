@@ -26,13 +26,13 @@ from coord.workers.jobs.debounce import can_join, can_stand_for, debounced, is_d
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.errors import DuplicateJob, NotReplayable
 from coord.workers.jobs.features import Feature
-from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId, rank
 from coord.workers.jobs.keys import KeyLayout, QueueKeys
 from coord.workers.jobs.lookup import JobStatus, find, find_surely, range_replies
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.order import check_order, order_limit
+from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import DueKind, Move, assign, due_delete, queue_limit

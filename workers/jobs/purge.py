@@ -13,10 +13,10 @@ from coord.recipes.errors import Contended
 from coord.workers.jobs.cancellation import WAITING, cancelled
 from coord.workers.jobs.durable import FlowKeys
 from coord.workers.jobs.functions import wanted_by
-from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.listing import every_job
 from coord.workers.jobs.lookup import JobStatus, find_surely
+from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import Move, purge_dead, retract_left

@@ -5,9 +5,9 @@ from coord.process.user import this_person
 from coord.recipes.errors import Contended
 from coord.workers.jobs import transitions
 from coord.workers.jobs.durable import FlowKeys, UserAction
-from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import JobStatus, find_surely
+from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import Move

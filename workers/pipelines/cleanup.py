@@ -10,17 +10,16 @@ from collections.abc import Sequence
 import structlog
 
 from coord.client import ops
-from coord.client.tasks import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, TxnOp
 from coord.recipes.errors import NotLeader
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
 from coord.workers.gates.condition_reads import run_prefix
-from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import JobId, decode_job
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
+from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.run_info import RunInfo
 from coord.workers.jobs.transitions import Move, purge_dead
 from coord.workers.pipelines.keys import KEYED_PAGES, PipelineKeys, group_of
@@ -43,15 +42,17 @@ async def forget_for_ever(term: Tenure, timer: Timer) -> None:
         NotLeader: the term is over.
     """
     places = PipelineKeys(term.places)
-    news = EarliestDueWatch(term.client, places.forget, lambda kv: forget_unix_ms(places, kv.key))
-    # Before the first read of the entries, so that each is either read or reported.
-    revision = (await term.client.get(places.forget)).revision
-    await first_of(news.follow(revision), _forget(term, places, news, timer))
+    earliest = EarliestDueWatch(
+        term.client, places.forget, lambda kv: forget_unix_ms(places, kv.key)
+    )
+    await earliest.run(lambda: _forget(term, places, earliest, timer))
 
 
-async def _forget(term: Tenure, places: PipelineKeys, news: EarliestDueWatch, timer: Timer) -> None:
+async def _forget(
+    term: Tenure, places: PipelineKeys, earliest: EarliestDueWatch, timer: Timer
+) -> None:
     while True:
-        news.clear()
+        earliest.clear()
         head = await term.client.get(places.forget, prefix=True, limit=PAGE_ENTRIES)
         now_unix_ms = timer.now_unix_ms()
         times = [forget_unix_ms(places, kv.key) for kv in head.kvs]
@@ -59,7 +60,7 @@ async def _forget(term: Tenure, places: PipelineKeys, news: EarliestDueWatch, ti
         for kv in due:
             await _forget_one(term, places, kv)
         if not due:
-            await news.sleep(times[0] if times else None, timer)
+            await earliest.sleep(times[0] if times else None, timer)
 
 
 async def _forget_one(term: Tenure, places: PipelineKeys, entry: KeyValue) -> None:

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 import structlog
 
 from coord.client import ops
-from coord.client.tasks import first_of
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.expiry import ExpiryLeases
@@ -51,9 +50,7 @@ class DeadlineChore:
         """Check each deadline at its time, until cancelled."""
         places = ScheduleKeys(term.places)
         earliest = EarliestDueWatch(term.client, places.deadlines, _time_of)
-        # Before the first read of the deadlines, so that each is either read or reported.
-        revision = (await term.client.get(places.deadlines)).revision
-        await first_of(earliest.follow(revision), self._check_all(term, places, earliest))
+        await earliest.run(lambda: self._check_all(term, places, earliest))
 
     async def _check_all(
         self, term: Tenure, places: ScheduleKeys, earliest: EarliestDueWatch

@@ -5,11 +5,12 @@ so that a steward that was replaced without noticing changes nothing.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from typing import Protocol
 
 from attrs import field, frozen
 
+from coord.client.tasks import first_of
 from coord.old_names.renamed import add_old_names
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
@@ -19,8 +20,8 @@ from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 from coord.recipes.parts.timer import Timer
 from coord.recipes.parts.waits import until_set
 from coord.workers.interfaces import JobClient
-from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.transitions import Move
 
 MOVES_MAX = 32  # per transaction, whose cost grows faster than their number
@@ -200,7 +201,7 @@ def _size_bytes(move: Move) -> int:
 class EarliestDueWatch:
     """Watches entries with times for the earliest one, for chores that sleep until the next time.
 
-    Run `follow` as a task; call `clear` before reading the entries, and `sleep` afterwards. This
+    The work given to `run` calls `clear` before reading the entries, and `sleep` afterwards. This
     stores a single number, however many entries there are. Entries from before the start of the
     watch must be read; only later ones are reported here.
     """
@@ -218,6 +219,11 @@ class EarliestDueWatch:
         self._when = when
         self._soonest_unix_ms: int | None = None
         self._wakeup = asyncio.Event()
+
+    async def run(self, work: Callable[[], Coroutine[object, object, None]]) -> None:
+        """Run `work` beside the watch, so that it either reads each entry or is told of it."""
+        revision = (await self._client.get(self._prefix)).revision
+        await first_of(self.follow(revision), work())
 
     async def follow(self, revision: int) -> None:
         """Watch entries written after `revision`, until cancelled.

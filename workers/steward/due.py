@@ -13,7 +13,6 @@ import structlog
 from attrs import define
 
 from coord.client import ops
-from coord.client.tasks import first_of
 from coord.errors import Misuse
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
@@ -133,9 +132,7 @@ class DueChore:
         earliest = EarliestDueWatch(
             term.client, prefix, lambda kv: _when(term.places, kv, self._timer.now_unix_ms())
         )
-        # Before the first sweep, so that each entry is either read or reported.
-        revision = (await term.client.get(prefix)).revision
-        await first_of(earliest.follow(revision), self._work(term, earliest))
+        await earliest.run(lambda: self._work(term, earliest))
 
     async def _work(self, term: Tenure, earliest: EarliestDueWatch) -> None:
         steps = DueSteps(term, self._timer, ExpiryLeases(term.client, self._timer))

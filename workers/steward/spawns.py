@@ -11,7 +11,6 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from coord.client import ops
-from coord.client.tasks import first_of
 from coord.protocol.model import KeyValue
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.timer import Timer
@@ -51,9 +50,7 @@ class SpawnChore:
     async def run(self, term: Tenure) -> None:
         """Carry out pending spawns until cancelled."""
         earliest = EarliestDueWatch(term.client, term.places.spawns, lambda _: LONG_AGO)
-        # Before the first sweep, so that each entry is either read or reported.
-        revision = (await term.client.get(term.places.spawns)).revision
-        await first_of(earliest.follow(revision), self._work(term, earliest))
+        await earliest.run(lambda: self._work(term, earliest))
 
     async def _work(self, term: Tenure, earliest: EarliestDueWatch) -> None:
         site = Site(term.client, term.places, self._timer, ExpiryLeases(term.client, self._timer))

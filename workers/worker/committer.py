@@ -26,9 +26,9 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.events import emit_job_end
 from coord.workers.jobs.features import Feature, all_know
 from coord.workers.jobs.functions import Wanted
-from coord.workers.jobs.index_fallback import send
 from coord.workers.jobs.job import RESULT_BYTES_MAX
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.states import State
 from coord.workers.jobs.transitions import (
     announce_left,

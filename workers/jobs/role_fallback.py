@@ -1,0 +1,97 @@
+"""Sends a transaction on jobs, without its optional parts if the user's role does not cover them.
+
+A role that was written by hand need not cover the index of errors, which `error_groups` repairs;
+the outcomes of runs, which are then read from their jobs; or the event log, while nobody subscribes
+to events. An event that somebody may want is never left out: the transaction is refused instead.
+"""
+
+from collections.abc import Callable, Sequence
+
+from coord.errors import ErrorCode, Refused
+from coord.protocol.requests import Compare, DeleteRange, Put, Txn, TxnOp, TxnReply
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.keys import KeyLayout
+
+
+async def send(
+    client: KeyStore,
+    places: KeyLayout,
+    compare: Sequence[Compare],
+    steps: Sequence[TxnOp],
+    otherwise: Sequence[TxnOp] = (),
+) -> TxnReply:
+    """Send steps under conditions; the replies keep the positions of the steps."""
+    while True:
+        try:
+            return await client.txn(compare, steps, otherwise)
+        except Refused as error:
+            if error.code is not ErrorCode.PERMISSION_DENIED:
+                raise
+            fewer = await _reduced(client, places, tuple(steps))
+            if fewer == tuple(steps):
+                raise
+            steps = fewer
+
+
+async def _reduced(
+    client: KeyStore, places: KeyLayout, steps: tuple[TxnOp, ...]
+) -> tuple[TxnOp, ...]:
+    """Return steps that need one permission less, or the same if all are needed."""
+    if (fewer := await _reduced_events(client, places, steps)) != steps:
+        return fewer
+    unindexed = _rewritten(
+        steps, lambda step: _tests(step, places.errors) or _writes(step, places.errors)
+    )
+    if unindexed != steps:
+        return unindexed
+    firings = places.firings("").removesuffix(b"/")
+    return _rewritten(steps, lambda step: _tests(step, firings))
+
+
+async def _reduced_events(
+    client: KeyStore, places: KeyLayout, steps: tuple[TxnOp, ...]
+) -> tuple[TxnOp, ...]:
+    def is_event(step: TxnOp) -> bool:
+        return _tests(step, places.subscriptions)
+
+    if (unlogged := _rewritten(steps, is_event)) == steps:
+        return steps
+    try:
+        found = await client.get(places.subscriptions, prefix=True, count_only=True)
+    except Refused as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise
+        return _rewritten(steps, is_event, _unconditional)  # the steward drops what nobody wants
+    return steps if found.count else unlogged
+
+
+def _unconditional(event: TxnOp) -> Txn:
+    assert isinstance(event, Txn)
+    return Txn(success=event.failure)
+
+
+def _tests(step: TxnOp, prefix: bytes) -> bool:
+    return isinstance(step, Txn) and any(each.key.startswith(prefix) for each in step.compare)
+
+
+def _writes(step: TxnOp, prefix: bytes) -> bool:
+    return isinstance(step, Put | DeleteRange) and step.key.startswith(prefix)
+
+
+def _rewritten(
+    steps: Sequence[TxnOp],
+    matches: Callable[[TxnOp], bool],
+    replacement: Callable[[TxnOp], TxnOp] = lambda _: Txn(),
+) -> tuple[TxnOp, ...]:
+    """Replace the matching steps at any depth, by default with empty transactions."""
+
+    def visit(step: TxnOp) -> TxnOp:
+        if matches(step):
+            return replacement(step)
+        if isinstance(step, Txn):
+            return Txn(
+                step.compare, tuple(map(visit, step.success)), tuple(map(visit, step.failure))
+            )
+        return step
+
+    return tuple(map(visit, steps))
