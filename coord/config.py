@@ -106,6 +106,8 @@ class NodeConfig:
     """The memory that this member may take, for its warnings; 0: what the system allows."""
     unsafe_no_fsync: bool = False
     """For development: acknowledge writes before they are on the disk."""
+    open_join: bool = False
+    """Admit new members without certificate or approval, although log-ins are required."""
 
     def __attrs_post_init__(self) -> None:
         """Adapt the scheme of addresses to the TLS options, and check all settings."""

@@ -92,6 +92,10 @@ class ClientListener(Protocol):
         """Queue one message to a connected client; never blocks."""
         ...
 
+    def remote(self, route: bytes) -> str:
+        """Return the address of a connection's client; empty if it is gone."""
+        ...
+
     def identity(self, route: bytes) -> str:
         """Return the common name in a connection's verified certificate; empty without one."""
         ...

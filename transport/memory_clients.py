@@ -212,6 +212,11 @@ class MemoryListener:
         connection.transmit(connection.down, payload)
         return SendResult.SENT
 
+    def remote(self, route: bytes) -> str:
+        """Return the name of the client's host."""
+        connection = self._connections.get(route)
+        return "" if connection is None else connection.channel.host
+
     def identity(self, route: bytes) -> str:
         """Return the name of the client's host, used instead of a certificate name."""
         connection = self._connections.get(route)

@@ -90,6 +90,11 @@ class ZmtpListener:
             return SendResult.GONE
         return SendResult.SENT if self._listener.queue(connection, payload) else SendResult.BUSY
 
+    def remote(self, route: bytes) -> str:
+        """Return the address of a connection's client; empty if it is gone."""
+        connection = self._listener.routes.get(route)
+        return "" if connection is None else connection.remote
+
     def identity(self, route: bytes) -> str:
         """Return the common name in a connection's verified certificate; empty without one."""
         connection = self._listener.routes.get(route)

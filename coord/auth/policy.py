@@ -18,6 +18,8 @@ class Identity:
 
     name: str = ""
     edition: int = 0
+    address: str = attrs.field(default="", eq=False)
+    """Where the client connects from; set only for requests that are audited."""
 
 
 ANONYMOUS = Identity()
@@ -93,3 +95,11 @@ class Policy:
     def verifier(self, name: str) -> Verifier:
         """Return the data for checking a password; without one, data that never matches."""
         return self._verifiers.get(name) or unknown_user(self._secret, name)
+
+
+def requires_log_ins(stamp: bytes) -> bool:
+    """Whether a stored stamp requires log-ins; one that cannot be read does."""
+    try:
+        return stamps.decode(stamp).enabled
+    except ProtocolError:
+        return True

@@ -34,6 +34,11 @@ class PortTls:
         return bool(self.cert_file or self.auto_tls)
 
     @property
+    def requires_certificates(self) -> bool:
+        """Whether only holders of a trusted certificate can connect."""
+        return bool(self.trusted_ca_file) and not self.allow_plain
+
+    @property
     def has_own_files(self) -> bool:
         """Whether certificates of others are checked."""
         given = self.cert_file or self.key_file or self.trusted_ca_file

@@ -76,6 +76,12 @@ _ASK_MS = 1_500.0  # time to find a client port at an address given to --join
     "--learner", is_flag=True, help="With --join: be a permanent learner, without a vote."
 )
 @click.option(
+    "--open-join",
+    is_flag=True,
+    help="Admit any new member although log-ins are required. Otherwise it needs a peer "
+    "certificate, or `coord member add`.",
+)
+@click.option(
     "--cluster-token",
     default="coord",
     show_default=True,

@@ -34,6 +34,8 @@ class Forward(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=101):
     number: int
     users: tuple[tuple[str, int], ...] = ()
     """The user of each frame, with its edition, if there are users; otherwise empty."""
+    addresses: tuple[str, ...] = ()
+    """The client of each frame, for the audit log, if one may change users; otherwise empty."""
 
 
 class ForwardRejected(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=102):

@@ -26,7 +26,7 @@ from coord.node.membership.bootstrap import Bootstrap, JoinOptions
 from coord.node.refusals import rejection
 from coord.node.server.affinity import Affinity
 from coord.node.server.exit_notice import send_exit_notice
-from coord.node.server.exposure import exposure, without_users
+from coord.node.server.exposure import exposure, with_users, without_users
 from coord.node.server.links import CLIENT_LINK as CLIENT_LINK
 from coord.node.server.links import PEER_LINK as PEER_LINK
 from coord.node.server.links import Links, links_of
@@ -94,6 +94,7 @@ def settings_from(config: NodeConfig) -> NodeSettings:
         peer_address=config.advertise_peer,
         told_addresses=tuple(config.initial_cluster.values()),
         token=config.cluster_token,
+        joins_need_approval=not (config.open_join or config.peer_tls.requires_certificates),
         members={},
         tick_ms=config.tick_ms,
         heartbeat_ticks=config.heartbeat_ticks,
@@ -149,7 +150,7 @@ class _Process:
 
     def __init__(self, config: NodeConfig, links: Links, http: "NodeHttp | None") -> None:
         """Lock the folder, and open the two ports."""
-        self._config, self._http = config, http
+        self._config, self._links, self._http = config, links, http
         files_max = raise_file_limit()
         self._clock = SystemClock()
         self._draw = random.SystemRandom().randint
@@ -277,7 +278,9 @@ class _Process:
         vitals.links.read = lambda: peers.links
         vitals.machine = Resources(config.data_dir.absolute(), config.memory_bytes)
         if self._http is not None:
-            self._http.answer_for(node, storage, transport, self._round_trips, config.data_dir)
+            self._http.answer_for(
+                node, storage, transport, self._round_trips, config.data_dir, self._links
+            )
         addresses = {"clients": config.listen_client, "peers": config.listen_peer}
         report("serving", {**addresses, "cpu": self._affinity.cpu})
         sys.setswitchinterval(_SWITCH_S)
@@ -287,7 +290,7 @@ class _Process:
 
     def _loop(self, node: Node, on_ready: Callable[[], None] | None) -> None:
         wait, clock, affinity = self._transport.poller.wait, self._clock, self._affinity
-        warning = without_users(self._config)
+        is_checked = False
         spin_until_ms = 0.0
         while not self._stop.asked and not node.departure and self._failure is None:
             now_ms = clock.now_ms()
@@ -305,10 +308,10 @@ class _Process:
             if on_ready is not None and node.leader:
                 on_ready()
                 on_ready = None
-            if warning and node.is_current:
-                if not node.wants_log_ins:
+            if not is_checked and node.is_current:
+                is_checked = True
+                if warning := (with_users if node.wants_log_ins else without_users)(self._config):
                     self._log.warning(warning)
-                warning = ""
 
     def _turn_away(self) -> None:
         """Log refused messages, and answer if possible."""

@@ -32,6 +32,8 @@ class NodeSettings:
     """Peer addresses from the start options, to look for members while there is no leader."""
     token: str = ""
     """The cluster token, which new members need."""
+    joins_need_approval: bool = False
+    """Whether only expected members may join while log-ins are required."""
     first_list: Membership | None = None
     """The initial member list; None: all of `members` vote."""
     founders: tuple[Member, ...] = ()

@@ -91,6 +91,16 @@ class Guard:
             found = ANONYMOUS if edition is None else Identity(name, edition)
         return found
 
+    def audited(self, route: bytes) -> Identity:
+        """Return the user of a connection, with its address."""
+        return attrs.evolve(self.identity(route), address=self._clients.remote(route))
+
+    def claimed_user(self, route: bytes) -> str:
+        """Return the user of a log-in in progress. An unknown name may be a mistyped password."""
+        dialogue = self._dialogues.get(route)
+        name = dialogue.identity.name if dialogue else ""
+        return "(unknown)" if self.policy.edition(name) is None else name
+
     def wants_log_in(self, route: bytes) -> bool:
         """Whether requests on a connection are refused until it logs in."""
         return self.policy.is_on and self.identity(route) == ANONYMOUS

@@ -5,6 +5,7 @@ Every message gets an answer or a clear refusal, and cannot harm the node.
 
 from collections.abc import Callable
 
+from coord.auth.places import SYSTEM
 from coord.errors import ErrorCode, ProtocolError
 from coord.node.clients.guard import Guard
 from coord.node.clients.outbox import Outbox
@@ -126,7 +127,8 @@ class Intake:
             self._refuse(route, ErrorCode.MALFORMED, f"writer {INTERNAL_WRITER} is reserved")
             return
         deadline_ms = now_ms + self._settings.request_timeout_ms
-        self._writes.take(route, payload, frame, deadline_ms, self._guard.identity(route))
+        identify = self._guard.audited if SYSTEM in payload else self._guard.identity
+        self._writes.take(route, payload, frame, deadline_ms, identify(route))
 
     def _take_read(
         self,
@@ -171,10 +173,16 @@ class Intake:
         self._outbox.send(route, self._greeting(route, store))
 
     def _log_in(self, route: bytes, frame: LogInProof, now_ms: float) -> None:
+        user = self._guard.claimed_user(route)
         reply = self._guard.log_in(route, frame, self._time.reckon_ms(now_ms))
         if isinstance(reply, LogInRefused) and now_ms >= self._log_refusal_at_ms:
             self._log_refusal_at_ms = now_ms + _REFUSALS_MS
-            fields = {"route": route.hex(), "failed": self._guard.failed_log_ins}
+            fields = {
+                "user": user,
+                "address": self._clients.remote(route),
+                "route": route.hex(),
+                "failed": self._guard.failed_log_ins,
+            }
             self._report("log-in refused", fields)
         self._outbox.send(route, node_frames.encode(reply))
 

@@ -4,10 +4,10 @@ If there is no leader, the frame is rejected at once, to the client or to the fo
 rejected frame had no effect, so the client can send it again with the same numbers.
 """
 
-from coord.auth.places import whose
 from coord.auth.policy import Identity
 from coord.errors import ErrorCode, ProtocolError
 from coord.node.clients.admission import Admission
+from coord.node.clients.audit import AuditLog
 from coord.node.clients.guard import STRANGER, Guard
 from coord.node.clients.write_authorizer import WriteAuthorizer
 from coord.node.clients.writes import OWN, Origin, WriteBatch, Writes
@@ -21,7 +21,6 @@ from coord.node.state.applier import Applier
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import WriteFrame
 from coord.protocol.ids import LogIndex, NodeId
-from coord.protocol.requests import DeleteRange, Put, Txn
 from coord.raft.messages import Propose, Role
 from coord.transport.base import PeerTransport
 
@@ -56,6 +55,7 @@ class Proposer:
         self._guard = guard
         self._applier = applying
         self._directory = directory
+        self._audit = AuditLog(writes, guard, report)
         self.screening = WriteAuthorizer(guard)
         window_ops = _WINDOW_SLICES * settings.apply_slice_ops
         self._admission = Admission(window_ops, settings.proposals_bytes_max)
@@ -123,21 +123,14 @@ class Proposer:
             screened = self.screening.screen(part, applying.store, applying.index, outdated)
             self._reject(screened.strangers, ErrorCode.LOG_IN_NEEDED, STRANGER)
             index = self.propose(screened.allowed, now_ms) if screened.allowed.frames else 0
-            if index and self.screening.changes_users:
-                self._log_auth_changes(screened.allowed)
+            if index and screened.allowed.may_change_users:  # such a change is the last frame
+                frame, identity = screened.allowed.frames[-1], screened.allowed.identities[-1]
+                self._audit.proposed(frame, identity, applying.store.revision)
             self.screening.proposed(index)
             self._unscreened = screened.held
         if self._unscreened.size_bytes > self._settings.proposals_bytes_max:
             self._reject(self._unscreened, ErrorCode.TOO_MANY_REQUESTS)
             self._unscreened = WriteBatch()
-
-    def _log_auth_changes(self, drain: WriteBatch) -> None:
-        """Log changes of users and roles, which are in the last frame."""
-        identity, ops = drain.identities[-1], drain.frames[-1].ops
-        edits = [each for op in ops if isinstance(op, Txn) for each in op.success]
-        names = [whose(each.key) for each in edits if isinstance(each, Put | DeleteRange)]
-        changed = ", ".join(filter(None, names)) or "whether log-ins are required"
-        self._report("users change", {"user": identity.name, "changed": changed})
 
     def propose(self, drain: WriteBatch, now_ms: float) -> LogIndex:
         """Propose a batch of frames, possibly empty, as one entry with a timestamp.
@@ -165,14 +158,15 @@ class Proposer:
         if len(self._seen) > _SEEN_MAX:
             del self._seen[next(iter(self._seen))]
         users = forward.users or ((("", 0),) * len(forward.frames))
-        for encoded, user in zip(forward.frames, users, strict=False):
+        addresses = forward.addresses or ("",) * len(forward.frames)
+        for encoded, user, address in zip(forward.frames, users, addresses, strict=False):
             try:
                 frame = client_frames.decode(encoded)
             except ProtocolError as error:
                 self._report("forwarded frame refused", {"reason": str(error)})
                 continue
             if isinstance(frame, WriteFrame):
-                self._writes.take_forwarded(encoded, frame, origin, Identity(*user))
+                self._writes.take_forwarded(encoded, frame, origin, Identity(*user, address))
 
     def take_rejected(self, rejected: ForwardRejected) -> None:
         """Pass a peer's rejection on to the waiting client."""
@@ -181,7 +175,7 @@ class Proposer:
     def _forward(self, drain: WriteBatch, leader: NodeId) -> None:
         """Forward the frames of own clients to the leader, but not those from peers."""
         own = [
-            (encoded, frame, (identity.name, identity.edition))
+            (encoded, frame, identity)
             for encoded, frame, origin, identity in drain.items()
             if origin == OWN
         ]
@@ -189,6 +183,7 @@ class Proposer:
             self._last_forward += 1
             for _, frame, _ in own:
                 self._writes.forwarded(frame, self._last_forward)
+            users = [user for _, _, user in own]
             forward = Forward(
                 self._settings.cluster,
                 leader,
@@ -196,7 +191,10 @@ class Proposer:
                 self._consensus.soft_state.term,
                 tuple(encoded for encoded, _, _ in own),
                 self._last_forward,
-                tuple(user for _, _, user in own) if self._guard.policy.exists else (),
+                tuple((user.name, user.edition) for user in users)
+                if self._guard.policy.exists
+                else (),
+                tuple(user.address for user in users) if drain.may_change_users else (),
             )
             # If the message is lost, the client repeats the frame with the same numbers. If it
             # could not be sent, as after the death of a leader, the client is told at once.

@@ -128,7 +128,7 @@ class ReadServer:
                 self._send(read, self._replies(read.ops, hashed=(revision, refusal)))
         elif ChangeMembers in map(type, read.ops):
             op = next(op for op in read.ops if isinstance(op, ChangeMembers))
-            user = self._guard.identity(read.route).name
+            user = self._guard.audited(read.route)
             reply = self._members.change(read, op, self._clock.now_ms(), user)
             if reply is not None:
                 self._send(read, self._replies(read.ops, changed=reply))

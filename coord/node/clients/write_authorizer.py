@@ -65,11 +65,6 @@ class WriteAuthorizer:
         exists = self._guard.policy.exists or drain.may_change_users
         return exists or not self.is_open(applied)
 
-    @property
-    def changes_users(self) -> bool:
-        """Whether the last permitted frames end with a change of users; until proposed()."""
-        return self._open_from == maxsize
-
     def is_open(self, applied: int) -> bool:
         """Whether what later frames depend on is applied."""
         return self._open_from <= applied

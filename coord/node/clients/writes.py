@@ -110,6 +110,8 @@ class Writes:
         self._proposed: dict[int, tuple[int, Batch]] = {}
         self.failed = 0
         """Number of frames of own clients that were refused or timed out."""
+        self.on_applied: Callable[[WriteFrame, tuple[Reply, ...]], None] | None = None
+        """While it is set, it gets every applied frame with its replies."""
 
     @property
     def waiting(self) -> int:
@@ -168,6 +170,8 @@ class Writes:
 
     def answer(self, frame: WriteFrame, replies: tuple[Reply, ...], leader: int) -> None:
         """Answer the client that waits for `frame` here, if there is one."""
+        if self.on_applied is not None:
+            self.on_applied(frame, replies)
         waiter = self._waiters.pop((frame.writer, frame.first_seq), None)
         if waiter is None or self._outbox.is_full(waiter.route):
             # A client that cannot receive the answer repeats the request with the same

@@ -5,10 +5,12 @@ contacts the others (bootstrap.py), becomes a learner, and votes once it has cau
 members, and nodes of other clusters, are informed when they send a message.
 """
 
-from collections.abc import Iterable, Set
+import shlex
+from collections.abc import Iterable, Mapping, Set
 
 import attrs
 
+from coord.auth.policy import ANONYMOUS, Identity
 from coord.errors import CoordError, ErrorCode, error_from
 from coord.node.log.consensus import Consensus
 from coord.node.log.reads import WaitingRead
@@ -44,6 +46,7 @@ from coord.protocol.requests import (
 from coord.raft.membership import all_nodes
 from coord.raft.messages import Member, Membership, ProposeMembership
 from coord.raft.progress import Progress, ProgressState
+from coord.transport.addresses import secured
 from coord.transport.base import PeerTransport, TransportError
 
 _GUEST_MS = 10_000.0  # how long a link to a non-member is kept after an answer
@@ -62,6 +65,8 @@ class _Change:
     term: int
     wanted: Membership
     until_ms: float
+    audit: Mapping[str, object] | None
+    """What to log once it is in force; None for a repeated request."""
 
 
 class Members:
@@ -294,7 +299,7 @@ class Members:
         return MembersReply(int(self._settings.cluster), tuple(states))
 
     def change(
-        self, read: WaitingRead, op: ChangeMembers, now_ms: float, user: str = ""
+        self, read: WaitingRead, op: ChangeMembers, now_ms: float, user: Identity = ANONYMOUS
     ) -> Reply | None:
         """Start a change requested by a client.
 
@@ -327,16 +332,22 @@ class Members:
         if proposed is None:
             detail = "another change of members is in progress, or the leader has just changed"
             return ErrorReply(ErrorCode.TOO_MANY_REQUESTS, f"{detail}: try again")
-        self._await(read, *proposed, wanted, now_ms)
         fields = {"act": MemberAct(op.act).name, "member": op.name}
-        self._report("members change", fields | ({"user": user} if user else {}))
+        audit = fields | {"user": user.name, "address": user.address}
+        self._await(read, *proposed, wanted, now_ms, audit)
         return None
 
     def _await(
-        self, read: WaitingRead, index: LogIndex, term: int, wanted: Membership, now_ms: float
+        self,
+        read: WaitingRead,
+        index: LogIndex,
+        term: int,
+        wanted: Membership,
+        now_ms: float,
+        audit: Mapping[str, object] | None = None,
     ) -> None:
         """Answer a client once the log is applied up to `index`."""
-        self._changes.append(_Change(read, index, term, wanted, now_ms + _CHANGE_MS))
+        self._changes.append(_Change(read, index, term, wanted, now_ms + _CHANGE_MS, audit))
 
     def _still_lives(self, name: str, asker: int | bytes, now_ms: float) -> bool:
         """Whether a member has counted as alive for longer than one just stopped would.
@@ -372,6 +383,8 @@ class Members:
         current = self._consensus.soft_state
         for change in self._changes:
             if self._applier.index >= change.index and self._is_in_force(change):
+                if change.audit:
+                    self._report("members change", change.audit)
                 reply = self.listed(now_ms)
                 if isinstance(reply, ErrorReply):  # this leader itself was removed
                     reply = MembersReply(int(self._settings.cluster), _plain(change.wanted))
@@ -379,6 +392,8 @@ class Members:
             elif current.term != change.term or change.until_ms <= now_ms:
                 # Repeated at the next leader, a completed change has no further effect.
                 refusal = ErrorReply(ErrorCode.NOT_LEADER, "the leader changed meanwhile")
+                if change.audit:
+                    self._report("members may change", change.audit)
                 done.append((change.read, refusal))
             else:
                 going.append(change)
@@ -506,7 +521,18 @@ class Members:
                 f"it with --join, or run `coord member add {request.name} {request.address}` "
                 "first"
             )
+        if self._lacks_approval(request, held):
+            return JoinDecision.WAIT, (
+                "approval, because log-ins are required: as root, run "
+                f"`coord member add {shlex.join((request.name, request.address))}`"
+            )
         return self._admit(request, held)
+
+    def _lacks_approval(self, request: JoinRequest, expected: Member | None) -> bool:
+        """Whether root must still name a node, with its address: a member gets all data."""
+        if not (self._settings.joins_need_approval and self._applier.requires_log_ins):
+            return False
+        return expected is None or secured(expected.address) != secured(request.address)
 
     def _refuse_namesake(self, held: Member, asker: int, now_ms: float) -> tuple[JoinDecision, str]:
         """Refuse a new node with the name of a member, which either runs or has lost its data."""

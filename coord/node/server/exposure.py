@@ -22,6 +22,16 @@ def without_users(config: NodeConfig) -> str:
     )
 
 
+def with_users(config: NodeConfig) -> str:
+    """Return a warning if the peer port is a way around log-ins; empty if it is not."""
+    if config.peer_tls.requires_certificates or not _is_beyond_this_machine(config.listen_peer):
+        return ""
+    return (
+        f"log-ins do not protect --listen-peer {config.listen_peer}: whoever reaches it can pose "
+        "as a member. Require certificates there with --peer-trusted-ca-file, or use a firewall"
+    )
+
+
 def _unencrypted(config: NodeConfig) -> Iterator[str]:
     """Return a warning for ports that other machines can reach without TLS."""
     ports = {

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from datetime import UTC, datetime
+from pathlib import Path
 
 import attrs
 
@@ -38,6 +39,16 @@ class Links:
     peer: LinkSettings
     client: LinkSettings
 
+    def expiries(self) -> dict[tuple[str, ...], float]:
+        """Return when the current files expire, in Unix seconds, by port and kind of file."""
+        return {
+            (port, kind): _expiry(path)
+            for port, files in (("client", self.client.tls), ("peer", self.peer.tls))
+            if files is not None
+            for kind, path in (("certificate", files.cert_file), ("authority", files.ca_file))
+            if path
+        }
+
 
 def links_of(config: NodeConfig) -> Links:
     """Return the settings of both ports; generate certificates if required.
@@ -62,3 +73,13 @@ def _files(config: NodeConfig, tls: PortTls, port: str, *addresses: str) -> TlsF
     now = datetime.fromtimestamp(unix_ms() / 1000, UTC)
     folder = config.data_dir / _AUTOMATIC
     return tls.files(automatic_files(folder, port, config.name, addresses, now))
+
+
+def _expiry(path: str) -> float:
+    from cryptography import x509  # nodes without TLS do not need this library
+
+    try:
+        chain = x509.load_pem_x509_certificates(Path(path).read_bytes())
+    except (OSError, ValueError):
+        return 0.0  # raises the same alert: the member could not start again with this file
+    return min(each.not_valid_after_utc for each in chain).timestamp()

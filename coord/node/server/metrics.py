@@ -18,6 +18,7 @@ from coord.monitoring.server import Page
 from coord.node.driver import Node
 from coord.node.parts import NodeParts
 from coord.node.peers import Degradation
+from coord.node.server.links import Links
 from coord.node.server.round_trips import RoundTrips
 from coord.process.clock import SystemClock
 from coord.transport.zmtp import NodeTransport
@@ -39,6 +40,7 @@ class Watched:
     transport: NodeTransport
     round_trips: RoundTrips
     data_dir: Path
+    links: Links | None = None
 
     @property
     def parts(self) -> NodeParts:
@@ -370,6 +372,13 @@ METRICS: tuple[Metric[Watched], ...] = (
         GAUGE,
         "The longest time in the last one to two minutes in which the node answered no request.",
         lambda it: it.parts.turns.longest_ms / 1000,
+    ),
+    Metric(
+        "coord_certificate_expiry_timestamp_seconds",
+        GAUGE,
+        "The earliest expiry in a port's file of certificates, in Unix time; 0 if unreadable.",
+        lambda it: it.links.expiries() if it.links else {},
+        labels=("port", "kind"),
     ),
     Metric(
         "coord_version_info",

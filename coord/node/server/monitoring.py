@@ -8,6 +8,7 @@ from coord.errors import ERROR_TEXT, ErrorCode
 from coord.monitoring.health import check_pages, health_page
 from coord.monitoring.server import HttpServer, Page, Query, version_page
 from coord.node.driver import Node
+from coord.node.server.links import Links
 from coord.node.server.metrics import Watched, node_metrics
 from coord.node.server.round_trips import RoundTrips
 from coord.process.clock import SystemClock
@@ -46,10 +47,11 @@ class NodeHttp:
         transport: NodeTransport,
         round_trips: RoundTrips,
         data_dir: Path,
+        links: Links | None = None,
     ) -> None:
         """Report the state of a running node from now on."""
         node.probes.wake = transport.poller.wake
-        watched = Watched(node, storage, transport, round_trips, data_dir)
+        watched = Watched(node, storage, transport, round_trips, data_dir, links)
         self._server.show({**health_pages(node, storage), "/metrics": node_metrics(watched)})
 
     def close(self) -> None:

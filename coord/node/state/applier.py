@@ -7,6 +7,7 @@ loaded, the old store still answers stale reads; then it is replaced as a whole.
 from collections.abc import Callable, Iterator
 from typing import Protocol
 
+from coord.auth.policy import Policy
 from coord.node.log.cluster_time import ClusterTime
 from coord.node.log.consensus import Consensus
 from coord.protocol.codec import decode_batch
@@ -48,6 +49,8 @@ class Watches(Protocol):
 class Permissions(Protocol):
     """The users and roles, which are keys of the store."""
 
+    policy: Policy
+
     def follow(self, store: Store) -> bool:
         """Read them again if necessary, and return whether they have changed."""
 
@@ -85,6 +88,11 @@ class Applier:
         self._guard = guard
         guard.follow(store)
         self._loading: tuple[SnapshotMeta, SnapshotLoader, Iterator[bytes]] | None = None
+
+    @property
+    def requires_log_ins(self) -> bool:
+        """Whether users have to log in, as far as entries are applied."""
+        return self._guard.policy.is_on
 
     @property
     def backlog(self) -> bool:

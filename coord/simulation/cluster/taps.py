@@ -133,6 +133,10 @@ class TappedClients:
         self._point.after()
         return result
 
+    def remote(self, route: bytes) -> str:
+        """See ClientListener."""
+        return self._inner.remote(route)
+
     def identity(self, route: bytes) -> str:
         """See ClientListener."""
         return self._inner.identity(route)

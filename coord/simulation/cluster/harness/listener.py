@@ -31,6 +31,10 @@ class RecordingListener:
             self.sent.append((route, node_frames.decode(payload)))
         return result
 
+    def remote(self, route: bytes) -> str:
+        """Return the route as the address of its client."""
+        return route.decode(errors="replace")
+
     def identity(self, route: bytes) -> str:
         """Return the name of a connection in `identities`."""
         return self.identities.get(route, "")

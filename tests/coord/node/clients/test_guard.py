@@ -19,6 +19,7 @@ from coord.auth.records import (
 )
 from coord.auth.rules import RULES
 from coord.errors import ErrorCode
+from coord.node.peers import Forward, JoinReply, JoinRequest
 from coord.protocol.codec import client_frames
 from coord.protocol.frames import (
     Challenge,
@@ -73,6 +74,7 @@ from coord.protocol.requests import (
     WriteOp,
 )
 from coord.simulation.cluster.harness.lone_node import WRITER, LoneNode
+from tests.coord.node.one_of_three import RecordingPeers
 
 _ITERATIONS = 4096
 _SALT = bytes(16)
@@ -83,8 +85,8 @@ _DENIED = int(ErrorCode.PERMISSION_DENIED)
 class GuardedNode(LoneNode):
     """A node with users: root, "ann" who has what a test gives her, "bob" who has no role."""
 
-    def __init__(self, *permissions: Permission) -> None:
-        super().__init__()
+    def __init__(self, *permissions: Permission, **settings: Any) -> None:
+        super().__init__(**settings)
         self.ann(*permissions, is_on=False)
         self.change(Put(password_key("bob"), _verifier("bob")), Put(user_key("bob"), _user()))
         self.change(
@@ -298,18 +300,90 @@ def test_users_are_changed_only_together_with_the_stamp():
         assert reply.code == ErrorCode.INVALID_OPTION
 
 
-def test_who_changes_users_and_members_is_logged():
+def _audit_lines(node: GuardedNode) -> list[tuple[str, Any]]:
+    lines: list[tuple[str, Any]] = []
+    frontend = node.node._frontend
+    for part in (frontend.proposing._audit, frontend._intake, node.node._group.members):
+        part._report = lambda event, fields: lines.append((event, dict(fields)))
+    return lines
+
+
+def test_changes_of_users_and_members_are_logged_with_user_and_address():
     node = GuardedNode()
-    told: list[tuple[str, Any]] = []
-    for part in (node.node._frontend.proposing, node.node._group.members):
-        part._report = lambda event, fields: told.append((event, dict(fields)))
+    lines, root = _audit_lines(node), {"user": "root", "address": "route"}
     node.change(Put(user_key("eve"), _user()), DeleteRange(password_key("ann")), is_on=True)
     node.pass_ms(2_000)  # until the leader knows how its members are
     node.read(ChangeMembers(MemberAct.ADD, "n2", "tcp://h:9"))
-    assert told == [
-        ("users change", {"user": "root", "changed": "user eve, password of ann"}),
-        ("members change", {"act": "ADD", "member": "n2", "user": "root"}),
+    node.change(is_on=False)
+    assert lines == [
+        ("users change", {**root, "changed": "user eve, password of ann"}),
+        ("members change", {**root, "act": "ADD", "member": "n2"}),
+        ("users change", {**root, "changed": "whether log-ins are required"}),
     ]
+
+
+def test_a_forwarded_change_is_logged_once_with_the_address_of_its_client():
+    node = GuardedNode()
+    lines = _audit_lines(node)
+    made = change(node.node.store.mod_revision(STAMP), Stamp(True), DeleteRange(user_key("bob")))
+    frame = client_frames.encode(WriteFrame(WRITER, 1, node._next_seq, (made,)))
+    for number in (1, 2):
+        forward = Forward(0, 1, 2, 1, (frame,), number, (("root", 7),), ("far",))
+        node.node._frontend.on_peer_frame(forward)
+        node.settle()
+    assert lines == [("users change", {"user": "root", "address": "far", "changed": "user bob"})]
+
+
+def test_what_changes_no_user_is_not_logged():
+    node = GuardedNode(_WRITE_A)
+    node.change(Put(user_key("bob"), _user("hers")), is_on=True)
+    lines = _audit_lines(node)
+    node.write(change(1, Stamp(False), DeleteRange(user_key("ann"))), LeaseGrant(60_000, 5))
+    writers = {b"ann": 77, b"bob": 78}
+    for route, writer in writers.items():
+        node.log_in_from(route, route.decode())
+        node.ask_from(route, WriteFrame(writer, 0, 0, (OpenWriter(),)))
+    # The second user of a lease waits for the first, as for a change of users.
+    put = Put(b"a/1", SYSTEM, 5)
+    node.send_together(*((at, WriteFrame(each, 1, 1, (put,))) for at, each in writers.items()))
+    assert node.read(Range(b"a/1")).replies[0].kvs[0].version == 2
+    assert lines == []
+
+
+@pytest.mark.parametrize(("typed", "logged"), [("ann", "ann"), ("root:sesame", "(unknown)")])
+def test_a_refused_log_in_is_logged_with_its_address_and_only_a_known_name(typed, logged):
+    node = GuardedNode()
+    lines = _audit_lines(node)
+    node.log_in_from(b"far", typed, "guess")
+    ((event, fields),) = lines
+    assert (event, fields["user"], fields["address"]) == ("log-in refused", logged, "far")
+
+
+def _joins(node: GuardedNode, address: str) -> bool:
+    members, peers = node.node._group.members, RecordingPeers()
+    members._peers = peers
+    members.on_peer_frame(JoinRequest(0, 0, 99, 0, "n2", address, ""), node.clock.now_ms())
+    (reply,) = peers.sent
+    assert isinstance(reply, JoinReply)
+    is_member = 99 in node.node.core.membership.learners
+    assert is_member or f"`coord member add n2 {address}`" in reply.detail
+    return is_member
+
+
+def test_a_new_member_waits_until_root_has_added_its_name_and_address():
+    node = GuardedNode(joins_need_approval=True)
+    node.pass_ms(2_000)
+    assert not _joins(node, "tcp://h:9")
+    node.read(ChangeMembers(MemberAct.ADD, "n2", "tcp://h:9"))
+    assert not _joins(node, "tcp://elsewhere:9")
+    assert _joins(node, "tcp://h:9")
+
+
+@pytest.mark.parametrize("is_on", [True, False])
+def test_a_new_member_needs_no_approval_with_certificates_or_without_log_ins(is_on):
+    node = GuardedNode(joins_need_approval=not is_on)
+    node.change(is_on=is_on)
+    assert _joins(node, "tcp://h:9")
 
 
 def test_a_revoked_permission_ends_watches_before_the_next_event():

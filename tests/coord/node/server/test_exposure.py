@@ -1,12 +1,16 @@
 """What a node says at its start to whoever left it open to the network."""
 
+import time
 from pathlib import Path
 from typing import Any
 
+import attrs
 import pytest
 
 from coord.config import NodeConfig
-from coord.node.server.exposure import exposure, without_users
+from coord.node.serve import settings_from
+from coord.node.server.exposure import exposure, with_users, without_users
+from coord.node.server.links import links_of
 
 
 def warnings(folder: Path, host: str, **more: Any) -> list[str]:
@@ -53,3 +57,35 @@ def test_a_port_with_tls_is_nothing_to_tell(tmp_path: Path) -> None:
     assert "--listen-client" not in warning
     assert "--peer-cert-file, --peer-key-file and --peer-trusted-ca-file" in warning
     assert warnings(tmp_path, "10.0.0.1", auto_tls=True, peer_auto_tls=True) == []
+
+
+def _member(folder: Path, **more: Any) -> NodeConfig:
+    return NodeConfig(
+        name="n1", data_dir=folder, listen_peer="tcp://db1:1", listen_client="tcp://db1:2", **more
+    )
+
+
+def test_only_required_peer_certificates_stand_for_approval(tmp_path: Path) -> None:
+    automatic = _member(tmp_path, peer_auto_tls=True)
+    files = links_of(automatic).peer.tls
+    assert files is not None
+    closed = _member(
+        tmp_path,
+        cert_file=files.cert_file,
+        key_file=files.key_file,
+        trusted_ca_file=files.cert_file,
+    )
+    assert not with_users(closed)
+    assert not settings_from(closed).joins_need_approval
+    for config in (_member(tmp_path), automatic, attrs.evolve(closed, peer_allow_plain=True)):
+        assert "can pose as a member" in with_users(config)
+        assert settings_from(config).joins_need_approval
+        assert not settings_from(attrs.evolve(config, open_join=True)).joins_need_approval
+
+
+def test_expiries_are_those_of_the_current_files(tmp_path: Path) -> None:
+    links = links_of(_member(tmp_path, peer_auto_tls=True))
+    assert links.expiries()["peer", "certificate"] > time.time() + 86_400
+    assert links.peer.tls is not None
+    Path(links.peer.tls.cert_file).write_text("half a file")
+    assert links.expiries() == {("peer", "certificate"): 0}
