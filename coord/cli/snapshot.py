@@ -1,6 +1,8 @@
 """`coord snapshot`: save the store, inspect a snapshot, create a cluster from it."""
 
+import contextlib
 import itertools
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,7 +13,13 @@ from coord.auth.places import password_key
 from coord.auth.records import ROOT
 from coord.cli.connection import with_client
 from coord.cli.output import Format, print_json, print_table, write_out
-from coord.cli.snapshot_file import read_pieces, save_pieces
+from coord.cli.snapshot_file import (
+    is_standard_output,
+    open_backup,
+    pieces_of,
+    read_pieces,
+    save_pieces,
+)
 from coord.cli.snapshot_folder import (
     check_alone,
     print_offline,
@@ -23,7 +31,15 @@ from coord.client.auth import kept_password
 from coord.client.credentials import read_password
 from coord.config import NodeConfig, parse_initial_cluster
 from coord.errors import Corruption, ProtocolError, Refused
-from coord.store.restart import REVISION_BUMP, SnapshotSummary, restarted, survey
+from coord.process.clock import unix_ms
+from coord.store.restart import (
+    REVISION_BUMP,
+    SnapshotSummary,
+    clock_revision,
+    restarted,
+    start_revision,
+    survey,
+)
 
 
 @click.group(name="snapshot")
@@ -38,7 +54,9 @@ def snapshot() -> None:
 
 
 @snapshot.command(name="save")
-@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument(
+    "file", type=click.Path(path_type=Path, dir_okay=False, readable=False, allow_dash=True)
+)
 @write_out()
 @with_client
 def save(client: coord.Client, form: Format, file: Path) -> None:
@@ -46,29 +64,35 @@ def save(client: coord.Client, form: Format, file: Path) -> None:
 
     The snapshot contains everything written before the command started: keys with their history,
     leases, claims and cluster time. The node continues to serve requests. FILE appears when it is
-    complete, checked and durable.
+    complete, checked and durable, and only its owner can read it.
+
+    FILE may be a named pipe, or - for the standard output. The summary then goes to the standard
+    error, and only the exit code tells whether the snapshot is complete.
 
     \b
     Example:
         coord snapshot save backup.snap
+        coord snapshot save - | gzip > backup.snap.gz
     """
-    save_pieces(file, _fetch(client))
-    found = _survey(file)
-    if form is Format.SIMPLE:
-        click.echo(f"snapshot of revision {found.revision} saved at {file}")
-    else:
-        _print_survey(found, form)
+    is_piped = is_standard_output(file)
+    found = save_pieces(file, _fetch(client))
+    with contextlib.redirect_stdout(sys.stderr if is_piped else sys.stdout):
+        if form is Format.SIMPLE:
+            where = "" if is_piped else f" at {file}"
+            click.echo(f"snapshot of revision {found.revision} saved{where}")
+        else:
+            _print_survey(found, form)
 
 
 @snapshot.command(name="status")
-@click.argument("file", type=click.Path(path_type=Path, exists=True))
+@click.argument("file", type=click.Path(path_type=Path, exists=True, allow_dash=True))
 @write_out()
 def status(file: Path, form: Format) -> None:
     """Verify FILE, and print its hash, revision, number of keys and size.
 
     FILE may also be the data folder of a stopped member. Then this prints the end of its log, to
     compare it with that of others. The folder is not changed, and no cluster is needed. The exit
-    code is 1 if the file or folder is damaged.
+    code is 1 if the file or folder is damaged. FILE - is the standard input.
 
     \b
     Example:
@@ -78,11 +102,11 @@ def status(file: Path, form: Format) -> None:
     if file.is_dir():
         print_offline(read_folder(file), form)
     else:
-        _print_survey(_survey(file), form)
+        _print_survey(_survey(file, read_pieces(file)), form)
 
 
 @snapshot.command(name="restore")
-@click.argument("file", type=click.Path(path_type=Path, exists=True))
+@click.argument("file", type=click.Path(path_type=Path, exists=True, allow_dash=True))
 @click.option(
     "--name", required=True, help="Name of the member, one of those in --initial-cluster."
 )
@@ -90,7 +114,7 @@ def status(file: Path, form: Format) -> None:
     "--data-dir",
     required=True,
     type=click.Path(path_type=Path),
-    help="Folder to create; it must be missing or empty.",
+    help="Folder of the member: missing, empty, or the root of a new volume.",
 )
 @click.option(
     "--initial-cluster",
@@ -106,9 +130,8 @@ def status(file: Path, form: Format) -> None:
 @click.option(
     "--bump-revision",
     type=click.IntRange(1, 2**53),
-    default=REVISION_BUMP,
-    show_default=True,
-    help="Number to add to the saved revision.",
+    help="Start exactly this far above the saved revision, instead of at a revision taken from "
+    "the clock. After an earlier restore, revisions can then go back.",
 )
 @click.option(
     "--majority-lost",
@@ -132,7 +155,7 @@ def restore(
     data_dir: Path,
     initial_cluster: str,
     cluster_token: str,
-    bump_revision: int,
+    bump_revision: int | None,
     majority_lost: bool,
     salvage: bool,
     new_root_password_file: str | None,
@@ -148,8 +171,9 @@ def restore(
     which must be stopped. The folder is not changed. All entries of its log are used, and the
     command prints what may be missing. A damaged folder needs --salvage.
 
-    The history is compacted and the revision is raised, so that clients with revisions of the old
-    cluster notice, and read again.
+    The history is compacted and the revision is raised to the time in microseconds, which is above
+    all earlier revisions, also those of earlier restores. Running programs notice, and read again.
+    FILE may be a pipe, or - for the standard input.
 
     \b
     Example, for the first of three:
@@ -170,8 +194,11 @@ def restore(
     offline = read_folder(file, salvage) if file.is_dir() else None
     pieces: Iterator[bytes]
     if offline is None:
-        found = _survey(file, cluster_token)
-        pieces, revision, index = read_pieces(file), found.revision, found.applied_index
+        # Beside the data: a container may have no other place to write.
+        scratch = next(each for each in (data_dir, *data_dir.absolute().parents) if each.is_dir())
+        backup = click.get_current_context().with_resource(open_backup(file, scratch))
+        found = _survey(file, pieces_of(backup), cluster_token)
+        pieces, revision, index = pieces_of(backup), found.revision, found.applied_index
         lineage = found.lineage
     else:
         # A damaged folder may not name its members any more.
@@ -185,13 +212,23 @@ def restore(
     values = {}
     if new_root_password_file is not None:
         values[password_key(ROOT)] = kept_password(read_password(new_root_password_file))
+    chunks = restarted(pieces, bump_revision or REVISION_BUMP, values)
+    now_ms = unix_ms()
+    lowest = 0 if bump_revision else start_revision(revision, now_ms)
     try:
-        restore_member(config, restarted(pieces, bump_revision, values), max(index, 1), lineage)
+        restore_member(config, chunks, max(index, 1), lineage, lowest)
     except Refused as error:
         raise Refused(f"{file} has no user root with a password", error.code) from None
     except OSError as error:
         raise coord.CoordError(f"{data_dir}: {error}") from error
-    click.echo(f"{name} starts at revision {revision + bump_revision} in {data_dir}")
+    if bump_revision:
+        click.echo(f"{name} starts at revision {revision + bump_revision} in {data_dir}")
+    else:
+        click.echo(f"{name} starts at revision {lowest} or above in {data_dir}")
+    if lowest != clock_revision(now_ms):
+        why = "--bump-revision is given" if bump_revision else "the clock is behind the backup"
+        risk = "revisions can go back if the cluster was restored since this backup was saved"
+        click.echo(f"warning: {why}, so {risk}", err=True)
     if offline is not None and salvage:
         click.echo(what_is_lost(offline))
     if offline is not None and (majority_lost or not salvage):
@@ -225,9 +262,9 @@ def _fetch(client: coord.Client) -> Iterator[bytes]:
         number = part.snapshot
 
 
-def _survey(file: Path, token: str = "") -> SnapshotSummary:
+def _survey(file: Path, pieces: Iterator[bytes], token: str = "") -> SnapshotSummary:
     try:
-        return survey(read_pieces(file), token)
+        return survey(pieces, token)
     except ProtocolError as error:
         raise Corruption(f"{file}: {error}") from error
 

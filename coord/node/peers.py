@@ -113,6 +113,8 @@ class JoinRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=10
     is_observer: bool = False
     seed: str = ""
     """Digest of the data with which it would start a cluster; see Origin."""
+    start_revision: int = 0
+    """The lowest revision at which that cluster may start; 0: the one in the data."""
 
 
 class JoinDecision(IntEnum):
@@ -136,6 +138,8 @@ class JoinReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=105)
     is_founder: bool = False
     members: tuple[Member, ...] = ()
     lineage: int = 0
+    """See Origin."""
+    start_revision: int = 0
     """See Origin."""
 
 

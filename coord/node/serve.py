@@ -232,6 +232,7 @@ class _Process:
             join=config.join,
             is_observer=config.learner,
             listen_ms=0.0 if is_quick else _LISTEN_MS,
+            unix_ms=unix_ms(),
         )
         origin = self._folder.origin
         bootstrap = Bootstrap(newcomer, origin, transport.peers, clock, self._draw, self._report)

@@ -40,6 +40,8 @@ class NodeSettings:
     """The initial members, if this node is one of them; some may not have joined yet."""
     lineage: int = 0
     """The cluster id used by clients before a restore; 0: none."""
+    start_revision: int = 0
+    """See Origin."""
 
     tick_ms: int = limits.TICK_MS
     heartbeat_ticks: int = limits.HEARTBEAT_TICKS

@@ -4,6 +4,9 @@ The result contains the keys, the leases with their remaining time, the claims a
 but no history and no stored answers. Its revision is far above any that the old cluster can have
 reached. Clients that use an old revision are therefore told that it is compacted and read again,
 instead of confusing old and new revisions.
+
+A file cannot tell what happened after it was saved, including other restores. So the revision comes
+from the wall clock, which advances faster than any cluster: see clock_revision.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -30,6 +33,7 @@ from coord.store.blockstream import BlockReader, BlockWriter
 
 # More revisions than a cluster creates between a backup and its restore.
 REVISION_BUMP = 1_000_000_000
+_REVISIONS_PER_MS = 1_000
 _FIRST_KEY = b"\0"
 
 
@@ -85,6 +89,39 @@ def survey(pieces: Iterable[bytes], token: str = "") -> SnapshotSummary:
         digest=reader.end.digest,
         lineage=reader.lineage(token),
     )
+
+
+def clock_revision(unix_ms: int) -> int:
+    """Return a revision that no cluster has reached at that time, also no restored one.
+
+    No cluster creates a million revisions a second. The numbers stay below 2**53, and thus exact in
+    JavaScript, until the year 2255.
+    """
+    return unix_ms * _REVISIONS_PER_MS
+
+
+def start_revision(saved: int, unix_ms: int) -> int:
+    """Return the lowest revision for a cluster that is restored now from revision `saved`."""
+    by_clock = clock_revision(unix_ms)
+    # Not the greater of both: a cluster ahead of the clock would be ahead of the next restore.
+    return by_clock if by_clock > saved else saved + REVISION_BUMP
+
+
+def renumbered(pieces: Iterable[bytes], revision: int, index: int) -> Iterator[bytes]:
+    """Give a snapshot from restarted() another log index, and a revision above all its keys'.
+
+    Raises:
+        ProtocolError: it is damaged.
+    """
+    reader, writer = BlockReader(), BlockWriter()
+    for piece in pieces:
+        for block in reader.feed(piece):
+            if type(block) is Head:
+                yield writer.encode(Head(revision, revision, block.time_ms, index, ()))
+            elif type(block) is not End:
+                yield writer.encode(block)
+    reader.finish()
+    yield writer.encode(writer.end())
 
 
 def restarted(

@@ -17,6 +17,7 @@ from coord.raft.messages import Member
 from coord.wal.disk import Buffer, Disk, ReadableDisk, replace_file
 
 ORIGIN_NAME = "origin"
+SEED_NAME = "seed"
 MAGIC = b"coordorg"
 FORMAT_VERSION = 1
 
@@ -47,6 +48,8 @@ class Origin(msgspec.Struct, frozen=True, array_like=True):
     """Digest of the restored snapshot with which the cluster starts; normally empty."""
     lineage: int = 0
     """The previous cluster id used by clients, after a restore; 0: none."""
+    start_revision: int = 0
+    """The first revision of a restored cluster, or before it exists the lowest; 0: the seed's."""
 
 
 _decoder = msgspec.msgpack.Decoder(Origin)

@@ -89,6 +89,7 @@ class Folder:
             settings,
             cluster=ClusterId(origin.cluster),
             lineage=origin.lineage,
+            start_revision=origin.start_revision,
             node=NodeId(origin.node),
             members=members,
             first_list=self.first_list,

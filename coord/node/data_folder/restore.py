@@ -1,42 +1,50 @@
 """Creates members of a new cluster from a snapshot.
 
 The new folder contains the snapshot, but no log yet. At their first start, the members find each
-other as in any new cluster, and check that all were created from the same file. Then each creates
-its log, starting with the snapshot.
+other as in any new cluster, and check that all were created from the same file. They agree on the
+first revision, and each creates its log, starting with the snapshot.
 """
 
 import contextlib
-import shutil
 from collections.abc import Iterable
-from pathlib import Path
 
 from coord.config import NodeConfig
 from coord.errors import ErrorCode, Misuse
 from coord.node.data_folder.startup import identity_of
 from coord.raft.messages import HardState, Membership, SnapshotMeta, Write
-from coord.wal.disk import Disk, RealDisk
+from coord.store.restart import renumbered
+from coord.wal.disk import LOCK_NAME, Disk, RealDisk
 from coord.wal.interfaces import SnapshotSaved
 from coord.wal.items import SnapshotMark
 from coord.wal.jobs import PutMark, put_mark
-from coord.wal.origin import Origin, write_origin
+from coord.wal.origin import ORIGIN_NAME, SEED_NAME, Origin, write_origin
 from coord.wal.snapshot import SnapshotWriter, read_chunks, read_head
 from coord.wal.wal import Wal, is_log_file
 
-SEED_NAME = "seed"
 _TERM = 1
-_UNFINISHED = ".restoring"
+_INDEX_SPREAD = 2**30  # keeps the ids of leases below 2**53
+_OF_VOLUMES = frozenset({"lost+found", ".snapshot", ".zfs"})
+_UNFINISHED = (f"{ORIGIN_NAME}.tmp", SEED_NAME, LOCK_NAME)
 
 
 def restore_member(
-    config: NodeConfig, chunks: Iterable[bytes], index: int, lineage: int = 0
+    config: NodeConfig,
+    chunks: Iterable[bytes],
+    index: int,
+    lineage: int = 0,
+    start_revision: int = 0,
 ) -> None:
     """Create a member's data folder from a snapshot, completely or not at all.
+
+    The folder itself stays, as it may be a mount point. After a crash, no member starts in it, and
+    the restore can be repeated.
 
     Args:
         config: settings of the new member; its data folder must be missing or empty.
         chunks: the snapshot, in order; checked while reading.
         index: the log index of the snapshot; at least 1.
         lineage: the previous cluster id used by clients, so that they continue to work; 0: none.
+        start_revision: the lowest first revision of the cluster; 0: exactly that of `chunks`.
 
     Raises:
         Misuse: the data folder is not empty.
@@ -45,34 +53,47 @@ def restore_member(
     """
     assert index >= 1
     folder = config.data_dir
-    if folder.exists() and any(folder.iterdir()):
-        raise Misuse(f"{folder} is not empty; restore into a new folder", ErrorCode.INVALID_OPTION)
-    unfinished = folder.with_name(folder.name + _UNFINISHED)
-    shutil.rmtree(unfinished, ignore_errors=True)
-    unfinished.mkdir(parents=True, mode=0o700)
-    try:
-        _plant(unfinished, config, chunks, index, lineage)
-        unfinished.rename(folder)
-    except BaseException:
-        shutil.rmtree(unfinished, ignore_errors=True)
-        raise
-    with contextlib.closing(RealDisk(str(folder.parent))) as parent:
-        parent.sync_directory()
-
-
-def _plant(
-    folder: Path, config: NodeConfig, chunks: Iterable[bytes], index: int, lineage: int
-) -> None:
-    """Store the snapshot, and record in the folder's origin that the log starts with it."""
+    existed = folder.exists()
     with contextlib.closing(RealDisk(str(folder))) as disk:
-        with contextlib.closing(disk.create(SEED_NAME)) as file:
-            writer = SnapshotWriter(file, 0, SnapshotMeta(index, _TERM, Membership(())))
-            for chunk in chunks:
-                writer.add(chunk)
-            _, digest = writer.finish()
-        token = config.cluster_token
-        origin = Origin(disk.token(), config.name, token, seed=digest.hex(), lineage=lineage)
-        write_origin(disk, origin)
+        if found := sorted(set(disk.list()).difference(_OF_VOLUMES, _UNFINISHED)):
+            raise Misuse(
+                f"{folder} is not empty (it has {found[0]}); restore into a new folder",
+                ErrorCode.INVALID_OPTION,
+            )
+        disk.lock()
+        try:
+            write_seed(
+                disk, config.name, config.cluster_token, chunks, index, lineage, start_revision
+            )
+        except BaseException:
+            for name in (ORIGIN_NAME, *_UNFINISHED):
+                (folder / name).unlink(missing_ok=True)
+            if not existed:
+                folder.rmdir()
+            raise
+
+
+def write_seed(
+    disk: Disk,
+    name: str,
+    token: str,
+    chunks: Iterable[bytes],
+    index: int,
+    lineage: int,
+    start_revision: int,
+) -> None:
+    """Store the snapshot, and then the origin that makes it valid; see restore_member."""
+    forget_seed(disk)
+    with contextlib.closing(disk.create(SEED_NAME)) as file:
+        disk.sync_directory()
+        writer = SnapshotWriter(file, 0, SnapshotMeta(index, _TERM, Membership(())))
+        for chunk in chunks:
+            writer.add(chunk)
+        _, digest = writer.finish()
+    origin = Origin(
+        disk.token(), name, token, seed=digest.hex(), lineage=lineage, start_revision=start_revision
+    )
+    write_origin(disk, origin)
 
 
 def begin_log(disk: Disk, origin: Origin) -> None:
@@ -97,11 +118,15 @@ def begin_log(disk: Disk, origin: Origin) -> None:
     wal = Wal.open(disk, identity_of(origin))
     seed = disk.open(SEED_NAME)
     try:
-        meta = SnapshotMeta(
-            read_head(seed).meta.index, _TERM, Membership(voters, directory=origin.members)
-        )
+        index, chunks = read_head(seed).meta.index, read_chunks(seed)
+        if origin.start_revision:
+            # Ids of leases come from the index. If it went on from the backup, programs that still
+            # run would renew the leases of others, and believe that they hold their locks.
+            index = _INDEX_SPREAD + origin.cluster % _INDEX_SPREAD
+            chunks = renumbered(chunks, origin.start_revision, index)
+        meta = SnapshotMeta(index, _TERM, Membership(voters, directory=origin.members))
         wal.log.append([Write(ticket=1, hard_state=HardState(_TERM, 0, 0), entries=())])
-        for chunk in read_chunks(seed):
+        for chunk in chunks:
             wal.snapshot_files.save_chunk(meta, chunk, last=False)
         mark = wal.snapshot_files.save_chunk(meta, b"", last=True)
         if not isinstance(mark, SnapshotMark):

@@ -10,7 +10,7 @@ from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Member
 from coord.wal.disk import Disk
 from coord.wal.identity import IDENTITY_NAME, Identity, read_identity
-from coord.wal.origin import ORIGIN_NAME, Origin, read_origin, write_origin
+from coord.wal.origin import ORIGIN_NAME, SEED_NAME, Origin, read_origin, write_origin
 from coord.wal.wal import is_log_file
 from coord.wal.watermark import WATERMARK_NAME
 
@@ -40,6 +40,11 @@ def take_folder(
     origin, stored = read_origin(disk), read_identity(disk)
     check_not_rescued(disk, origin)
     if origin is None:
+        if SEED_NAME in disk.list():
+            raise Misuse(
+                "the restore into this data folder did not finish: run it again",
+                ErrorCode.INVALID_OPTION,
+            )
         if not any(map(is_log_file, disk.list())):
             origin = Origin(disk.token(), name, token)
         elif WATERMARK_NAME in disk.list() and (stored is None or stored[0] != derived):

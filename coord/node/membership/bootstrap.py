@@ -31,6 +31,7 @@ from coord.node.peers import (
 from coord.node.report import Report
 from coord.process.clock import Clock
 from coord.raft.messages import Member
+from coord.store.restart import clock_revision
 from coord.transport.base import PeerTransport, TransportError
 from coord.wal.origin import Origin
 
@@ -62,6 +63,8 @@ class JoinOptions:
     """How long the first member by name listens before it creates a cluster: if the cluster has
     grown since, its other members still contact this address.
     """
+    unix_ms: int = 0
+    """The wall clock at its start, for the first revision of a restored cluster."""
 
 
 class Bootstrap:
@@ -94,6 +97,10 @@ class Bootstrap:
         """What it is waiting for, as of the last attempt; for messages."""
         self._me = newcomer
         self._drawn = origin
+        # Another cluster may have run since the folder was restored.
+        self._lowest_revision = origin.start_revision and max(
+            origin.start_revision, clock_revision(newcomer.unix_ms)
+        )
         self._peers = peers
         self._clock = clock
         self._draw = draw
@@ -177,7 +184,9 @@ class Bootstrap:
             self._was_answered = True
             self._doubt_ms = None
         if reply.verdict == JoinDecision.WELCOME:
-            self._begin(reply.cluster, reply.is_founder, reply.members, reply.lineage)
+            self._begin(
+                reply.cluster, reply.is_founder, reply.members, reply.lineage, reply.start_revision
+            )
         elif reply.verdict == JoinDecision.REFUSED:
             self.refusal = reply.detail
         elif reply.verdict == JoinDecision.DOUBTED:
@@ -251,7 +260,9 @@ class Bootstrap:
         members = [Member(request.sender, request.name, request.address) for request in requests]
         members.append(Member(self._drawn.node, self._me.name, self._me.address))
         in_order = tuple(sorted(members, key=lambda member: member.name))
-        self._begin(self._draw(1, _CLUSTER_MAX), True, in_order, self._drawn.lineage)
+        lowest = [self._lowest_revision, *(request.start_revision for request in requests)]
+        revision = max(lowest) if all(lowest) else 0  # older versions cannot change that of a seed
+        self._begin(self._draw(1, _CLUSTER_MAX), True, in_order, self._drawn.lineage, revision)
 
     def _may_have_grown(self) -> bool:
         """Whether the cluster exists already with other members, or these may still call."""
@@ -261,7 +272,12 @@ class Bootstrap:
         return bool(self._later_member) or (is_listening and not self._drawn.seed)
 
     def _begin(
-        self, cluster: int, is_founder: bool, members: tuple[Member, ...], lineage: int
+        self,
+        cluster: int,
+        is_founder: bool,
+        members: tuple[Member, ...],
+        lineage: int,
+        start_revision: int = 0,
     ) -> None:
         self.refusal = ""
         self.origin = Origin(
@@ -273,6 +289,7 @@ class Bootstrap:
             members=members,
             seed=self._drawn.seed if is_founder else "",
             lineage=lineage,
+            start_revision=start_revision,
         )
 
     # --- knocking ---------------------------------------------------------------------------
@@ -303,6 +320,7 @@ class Bootstrap:
             heard=tuple(sorted(each.sender for each in heard)),
             is_observer=me.is_observer,
             seed=self._drawn.seed,
+            start_revision=self._lowest_revision,
         )
         payload = peer_frames.encode(request)
         for link in self._links:

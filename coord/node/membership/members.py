@@ -489,6 +489,7 @@ class Members:
             is_founder=is_founder,
             members=tuple(configured),
             lineage=self._settings.lineage,
+            start_revision=self._settings.start_revision,
         )
         self._answer(request.sender, request.address, reply, now_ms)
 

@@ -2,6 +2,8 @@
 
 import json
 import os
+from contextlib import closing
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -9,11 +11,11 @@ import pytest
 from msgspec.structs import replace
 
 from coord.config import cluster_id
-from coord.errors import ErrorCode, error_from
+from coord.errors import ErrorCode, Misuse, error_from
 from coord.node.data_folder.restore import begin_log
-from coord.node.data_folder.startup import identity_of
+from coord.node.data_folder.startup import identity_of, take_folder
 from coord.protocol.frames import Batch, WriteFrame
-from coord.protocol.requests import MemberStatus, Put, SnapshotPartReply, StatusReply
+from coord.protocol.requests import LeaseGrant, MemberStatus, Put, SnapshotPartReply, StatusReply
 from coord.raft.messages import Member
 from coord.store.machine import Store
 from coord.store.restore import SnapshotLoader
@@ -92,14 +94,42 @@ def test_a_lost_part_leaves_no_file_and_an_older_one_as_it_was(
 def test_a_snapshot_never_takes_the_place_of_what_is_no_file(
     coord_command: Any, tmp_path: Path
 ) -> None:
-    pipe = tmp_path / "pipe"
-    os.mkfifo(pipe)
-    result = coord_command(
-        "snapshot", "save", str(pipe), status=STATUS, snapshot_part=answers(parts())
-    )
+    device = tmp_path / "device"
+    device.symlink_to("/dev/zero")
+    result = save(coord_command, device)
     assert result.exit_code == 1
     assert "it exists and is not a regular file" in result.stderr
-    assert pipe.is_fifo()
+    assert device.is_char_device()
+
+
+def save(coord_command: Any, file: Path | str, *more: str) -> Any:
+    replies = answers(parts())
+    return coord_command("snapshot", "save", str(file), *more, status=STATUS, snapshot_part=replies)
+
+
+def test_a_backup_is_private_whatever_was_there(coord_command: Any, tmp_path: Path) -> None:
+    for name in ("backup.snap", "backup.snap.part"):
+        (tmp_path / name).touch()
+        (tmp_path / name).chmod(0o666)
+    save(coord_command, tmp_path / "backup.snap")
+    assert [file.stat().st_mode & 0o777 for file in tmp_path.iterdir()] == [0o600]
+
+
+@pytest.mark.parametrize("form", ["simple", "json", "table"])
+def test_the_standard_output_gets_nothing_but_the_backup(coord_command: Any, form: str) -> None:
+    result = save(coord_command, "-", "-w", form)
+    assert result.stdout_bytes == b"".join(parts())
+    assert "51" in result.stderr
+
+
+def test_a_backup_passes_through_a_pipe(coord_command: Any, tmp_path: Path) -> None:
+    out, into = os.pipe()
+    with open(out, "rb"):
+        with open(into, "wb"):
+            assert save(coord_command, f"/dev/fd/{into}").exit_code == 0
+        restore(coord_command, Path(f"/dev/fd/{out}"), tmp_path / "n1")
+    assert started(tmp_path / "n1").key_count == 50
+    assert os.listdir(tmp_path) == ["n1"]
 
 
 def test_a_node_that_refuses_leaves_no_file(coord_command: Any, tmp_path: Path) -> None:
@@ -176,6 +206,60 @@ def test_restore_makes_a_folder_whose_log_begins_with_the_snapshot(
     finally:
         wal.close()
     assert os.listdir(folder.parent) == ["n1"]
+
+
+def started(folder: Path, cluster: int = 7) -> Store:
+    """Return the store with which a restored member begins."""
+    disk = RealDisk(str(folder))
+    drawn = take_folder(disk, "n1", "coord", None, {})
+    origin = replace(drawn, cluster=cluster, members=(Member(drawn.node, "n1", "a"),))
+    begin_log(disk, origin)
+    with closing(Wal.open(disk, identity_of(origin))) as wal:
+        assert wal.log.mark is not None
+        loader = SnapshotLoader()
+        for chunk in open_chunks(disk, wal.log.mark):
+            loader.feed(chunk)
+        return loader.finish()
+
+
+def test_no_order_of_restores_repeats_a_revision_or_a_lease(
+    coord_command: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coord.cli.snapshot.unix_ms", count(1_800_000_000_000, 1_000).__next__)
+    backups, reached, leases = [b"".join(parts())], 51, set()
+    for number, source in enumerate([0, 0, 2, 1, 0]):
+        (tmp_path / "backup").write_bytes(backups[source])
+        assert not restore(coord_command, tmp_path / "backup", tmp_path / str(number)).stderr
+        store = started(tmp_path / str(number), cluster=1_000 * (number + 1))
+        assert reached < store.compact_revision < 2**53, "every watch is told"
+        frame = WriteFrame(1, 0, 0, (LeaseGrant(ttl_ms=1_000), Put(b"a", b"")))
+        leases.add(store.apply(store.applied_index + 1, Batch(0, (frame,))).replies[0][0])
+        reached = store.revision
+        backups.append(b"".join(store.snapshot()))
+    assert len(leases) == 5
+
+
+def test_a_clock_behind_the_backup_is_not_trusted(
+    coord_command: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coord.cli.snapshot.unix_ms", lambda: 0)
+    save(coord_command, tmp_path / "backup")
+    assert "clock is behind" in restore(coord_command, tmp_path / "backup", tmp_path / "n1").stderr
+    assert started(tmp_path / "n1").revision == 1_000_000_051
+
+
+def test_a_volume_is_restored_in_place_also_after_a_crash(
+    coord_command: Any, tmp_path: Path
+) -> None:
+    volume = tmp_path / "volume"
+    (volume / "lost+found").mkdir(parents=True)
+    (volume / "seed").write_bytes(b"half")
+    inode = volume.stat().st_ino
+    with closing(RealDisk(str(volume))) as disk, pytest.raises(Misuse, match="did not finish"):
+        take_folder(disk, "n1", "coord", None, {})
+    save(coord_command, tmp_path / "backup")
+    restore(coord_command, tmp_path / "backup", volume)
+    assert (started(volume).key_count, volume.stat().st_ino) == (50, inode)
 
 
 def test_restore_never_touches_a_folder_in_use(coord_command: Any, tmp_path: Path) -> None:

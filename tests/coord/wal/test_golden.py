@@ -2,9 +2,9 @@
 
 A change here means that data directories in the field cannot be opened: a new format needs a new
 version number and new golden files beside these. Member lists have grown by a directory at their
-end, and origins by a lineage, which older builds pass over: files of both kinds are kept, those
-without as `-1`, what is written now as `-1-directory` and `-1-lineage`. To write files that do not
-exist yet, run this module: `python tests/coord/wal/test_golden.py`.
+end, and origins by a lineage and a revision, which older builds pass over: files of all kinds are
+kept, the first as `-1`, what is written now as `-1-directory` and `-1-revision`. To write files
+that do not exist yet, run this module: `python tests/coord/wal/test_golden.py`.
 """
 
 from collections.abc import Callable
@@ -45,7 +45,7 @@ ENTRIES = (Entry(1, 4, EntryKind.NOOP, b""), Entry(2, 5, EntryKind.NORMAL, b"a p
 AT = SnapshotMeta(2, 5, Membership((22, 33), (44,)))
 ORIGIN = Origin(
     22, "n1", "coord", 11, True, (Member(22, "n1", "tcp://a:1"), Member(33, "n2", "tcp://b:1")),
-    True, "", False, "", 77,
+    True, "", False, "", 77, 1_798_370_580_123_000,
 )  # fmt: skip
 WATERMARK = Watermark(LINK.log, segment=2, sequence=3, last_index=4)
 PACKED_CONTENT = b"coordsnp\x02 and the blocks"
@@ -102,7 +102,7 @@ MAKERS: dict[str, Callable[[], bytes]] = {
 
 
 WITH_MEMBERS = ("segment", "snapshot")
-EDITIONS = [("record", "-1"), ("identity", "-1"), ("origin", "-1-lineage"), ("watermark", "-1")]
+EDITIONS = [("record", "-1"), ("identity", "-1"), ("origin", "-1-revision"), ("watermark", "-1")]
 EDITIONS += [("packed-snapshot", "-2")]
 EDITIONS += [(name, "-1-directory") for name in WITH_MEMBERS]
 
@@ -182,8 +182,9 @@ def test_the_golden_identity_is_read() -> None:
 
 
 def test_the_golden_origin_is_read() -> None:
-    assert decode_origin(golden("origin", "-1-lineage")) == ORIGIN
-    assert decode_origin(golden("origin")) == replace(ORIGIN, lineage=0)
+    assert decode_origin(golden("origin", "-1-revision")) == ORIGIN
+    assert decode_origin(golden("origin", "-1-lineage")) == replace(ORIGIN, start_revision=0)
+    assert decode_origin(golden("origin")) == replace(ORIGIN, lineage=0, start_revision=0)
 
 
 def test_the_golden_watermark_is_read() -> None:

@@ -34,6 +34,7 @@ class Street:
             first_members=first,
             join=told.pop("join", ()),
             listen_ms=told.pop("listen_ms", 0.0),
+            unix_ms=told.pop("unix_ms", 0),
         )
         origin = Origin(next(self.numbers), name, "t", **told)
         peers = self.houses[address] = _Peers(self)
@@ -261,3 +262,15 @@ def test_restored_members_make_their_cluster_even_if_a_later_member_still_runs()
     street.say("a1", Introduce(9, 1, 5, 3, "n4", "c4", "a4", FEATURE_LEVEL))
     street.pass_ms(1_000)
     assert founder.origin is not None
+
+
+@pytest.mark.parametrize(("of_third", "agreed"), [(5, 9_000), (20_000, 20_000), (0, 0)])
+def test_restored_members_agree_on_the_highest_revision(of_third: int, agreed: int) -> None:
+    street = Street()
+    founder = street.come("n1", seed="s", start_revision=5, unix_ms=2)
+    other = street.come("n2", seed="s", start_revision=5, unix_ms=9)
+    street.come("n3", seed="s", start_revision=of_third)
+    street.pass_ms(2_000)
+    street.say("a2", reply(101, JoinDecision.WELCOME, is_founder=True, start_revision=agreed))
+    street.pass_ms(10)
+    assert [each.origin and each.origin.start_revision for each in (founder, other)] == [agreed] * 2
