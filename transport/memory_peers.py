@@ -95,6 +95,8 @@ class MemoryPeers:
     def receive(self, max_messages: int) -> list[bytes]:
         """Return up to `max_messages` received messages."""
         inbox = self._inbox
+        if not inbox:
+            return []
         return [inbox.popleft() for _ in range(min(max_messages, len(inbox)))]
 
     def set_peers(self, addresses: dict[int, str]) -> None:

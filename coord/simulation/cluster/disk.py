@@ -43,8 +43,12 @@ class _Content:
         """Make all changes since the last attempt durable."""
         if self.resized:
             _resize(self.durable, len(self.now))
-        for sector in sorted(self.dirty):
-            self._persist(sector)
+        sectors = sorted(self.dirty)
+        if sectors and sectors[-1] - sectors[0] < len(sectors):  # without gaps, as most writes are
+            self._persist(sectors[0], len(sectors))
+        else:
+            for sector in sectors:
+                self._persist(sector)
         self.forget_changes()
 
     def forget_changes(self) -> None:
@@ -66,9 +70,9 @@ class _Content:
         self.forget_changes()
         return kept, lost
 
-    def _persist(self, sector: int) -> None:
+    def _persist(self, sector: int, count: int = 1) -> None:
         start = sector * SECTOR_BYTES
-        stop = min(start + SECTOR_BYTES, len(self.now))
+        stop = min(start + count * SECTOR_BYTES, len(self.now))
         if stop > len(self.durable):
             _resize(self.durable, stop)
         self.durable[start:stop] = self.now[start:stop]

@@ -264,7 +264,7 @@ class Host(Generic[P, M]):
         self._turn_at(self._schedule.now_ms)
 
     def _turn_at(self, due_ms: float) -> None:
-        if not self.can_turn:
+        if self._links is None or self.paused:
             return
         due_ms = max(due_ms, self._last_turn_ms + _TURN_MS)
         if self._alarm is not None and self._alarm.pending:

@@ -362,17 +362,18 @@ class RaftChecks:
     def turned(self, node: int, core: CoreView) -> None:
         """Check a node after an iteration."""
         member = self._members[node]
-        if core.term < member.term:
-            raise Violation(f"node {node}: term went from {member.term} to {core.term}")
-        if core.commit < member.commit:
-            raise Violation(f"node {node}: commit went from {member.commit} to {core.commit}")
+        term, role, commit = core.term, core.role, core.commit
+        if term < member.term:
+            raise Violation(f"node {node}: term went from {member.term} to {term}")
+        if commit < member.commit:
+            raise Violation(f"node {node}: commit went from {member.commit} to {commit}")
         if core.last_index != member.log.last:
             raise Violation(f"node {node}: log ends at {core.last_index}, disk {member.log.last}")
-        if core.commit > member.commit:
-            self._check_commit(node, member, core.commit, core.term)
-        if core.role is Role.LEADER and (member.role is not Role.LEADER or core.term > member.term):
-            self._check_leader(node, member, core.term)
-        member.term, member.role, member.commit = core.term, core.role, core.commit
+        if commit > member.commit:
+            self._check_commit(node, member, commit, term)
+        if (role is not member.role or term > member.term) and role is Role.LEADER:
+            self._check_leader(node, member, term)
+        member.term, member.role, member.commit = term, role, commit
         member.was_in_force = member.in_force
 
     def applied(self, node: int, index: int, state: int | bytes) -> None:

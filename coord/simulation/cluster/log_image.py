@@ -5,6 +5,7 @@ one number. One image follows the writes passed to the disk, another the confirm
 """
 
 from collections.abc import Iterable
+from functools import lru_cache
 from hashlib import blake2b
 
 from coord.raft.messages import Entry
@@ -13,6 +14,7 @@ EMPTY = 0
 """The prefix hash before the first entry."""
 
 
+@lru_cache(1024)  # each member needs it twice: when it writes the entry, and when that is durable
 def chain(before: int, entry: Entry) -> int:
     """Return the prefix hash of `entry` after a log whose hash is `before`."""
     head = b"%d %d %d %d " % (before, entry.index, entry.term, entry.kind)

@@ -7,9 +7,9 @@ not change the behaviour of the clients.
 The trace is a running hash of all lines; with `keep`, it also stores the lines.
 """
 
-import heapq
 from collections.abc import Callable
 from hashlib import blake2b
+from heapq import heappop, heappush
 from random import Random
 
 
@@ -38,26 +38,23 @@ class Trace:
 class Alarm:
     """A scheduled action; it can be cancelled before it runs."""
 
-    __slots__ = ("_action", "due_ms")
+    __slots__ = ("_action", "due_ms", "pending")
 
     def __init__(self, due_ms: float, action: Callable[[], None]) -> None:
         self.due_ms = due_ms
-        self._action: Callable[[], None] | None = action
+        self.pending = True
+        """Whether it is still scheduled."""
+        self._action = action
 
     def cancel(self) -> None:
         """Cancel it; no effect if already cancelled or run."""
-        self._action = None
-
-    @property
-    def pending(self) -> bool:
-        """Whether it is still scheduled."""
-        return self._action is not None
+        self.pending = False
 
     def fire(self) -> None:
         """Run it now, once."""
-        action, self._action = self._action, None
-        if action is not None:
-            action()
+        if self.pending:
+            self.pending = False
+            self._action()
 
 
 class Schedule:
@@ -77,9 +74,11 @@ class Schedule:
 
     def at(self, due_ms: float, action: Callable[[], None]) -> Alarm:
         """Schedule `action` for `due_ms`; if that has passed, it runs after all actions due now."""
-        alarm = Alarm(max(due_ms, self.now_ms), action)
+        if due_ms < self.now_ms:
+            due_ms = self.now_ms
+        alarm = Alarm(due_ms, action)
         self._made += 1
-        heapq.heappush(self._heap, (alarm.due_ms, self._made, alarm))
+        heappush(self._heap, (due_ms, self._made, alarm))
         return alarm
 
     def after(self, delay_ms: float, action: Callable[[], None]) -> Alarm:
@@ -93,11 +92,9 @@ class Schedule:
         Returns:
             False if no action is due by then; the time is then `until_ms`.
         """
-        while self._heap:
-            due_ms, _, alarm = self._heap[0]
-            if due_ms > until_ms:
-                break
-            heapq.heappop(self._heap)
+        heap = self._heap
+        while heap and heap[0][0] <= until_ms:
+            due_ms, _, alarm = heappop(heap)
             if not alarm.pending:
                 continue
             self.now_ms = due_ms

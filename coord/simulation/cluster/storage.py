@@ -109,6 +109,8 @@ class SimulatedStorage:
 
     def poll(self) -> list[Completion]:
         """Return the available answers."""
+        if not self._answers:
+            return []
         answers = list(self._answers)
         self._answers.clear()
         return answers

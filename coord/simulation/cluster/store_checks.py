@@ -26,7 +26,7 @@ class StoreChecks:
 
     def observe(self, number: int, store: Store, now_ms: float) -> None:
         """Check a node's store after an iteration."""
-        index = int(store.applied_index)
+        index = store.applied_index
         seen_store, seen_index = self._seen.get(number, (None, -1))
         self._count_packing(number, store, is_new=seen_store is not store)
         if seen_store is store and seen_index == index:
@@ -47,10 +47,11 @@ class StoreChecks:
             self.compare(number, store)
 
     def _count_packing(self, number: int, store: Store, is_new: bool) -> None:
-        more = store.packed_count - self._packed.get(number, 0)
-        self._packed[number] = store.packed_count
+        packed = store.packed_count
+        more = packed - self._packed.get(number, 0)
+        self._packed[number] = packed
         if is_new:
-            self.packing["stores loaded with packed keys"] += store.packed_count > 0
+            self.packing["stores loaded with packed keys"] += packed > 0
         elif more:
             self.packing["keys packed" if more > 0 else "keys unpacked"] += abs(more)
 

@@ -6,6 +6,7 @@ several groups.
 """
 
 from collections.abc import Callable
+from itertools import accumulate
 from random import Random
 
 import attrs
@@ -98,7 +99,7 @@ class Workload:
             (0.7, self._compact),
             (0.5, self._transfer),
         )
-        self._weights = [weight for weight, _ in kinds]
+        self._weights = list(accumulate(weight for weight, _ in kinds))
         self._kinds = [draw for _, draw in kinds]
 
     def next(self) -> Wish:
@@ -106,7 +107,7 @@ class Workload:
         if self._must_look:
             self._must_look = False
             return self._get()
-        return self._luck.choices(self._kinds, self._weights)[0]()
+        return self._luck.choices(self._kinds, cum_weights=self._weights)[0]()
 
     def told(self, wish: Wish, reply: Reply) -> None:
         """Learn from an answer."""
