@@ -76,6 +76,8 @@ APPEND_INFLIGHT_BYTES_MAX = 16 * MIB  # the same limit in bytes
 ENTRY_BYTES_MAX = 12 * MIB  # size of one log entry
 LOG_BYTES_IN_MEMORY = 32 * MIB  # applied entries kept for slow followers; then a snapshot
 SNAPSHOT_CHUNK_BYTES = 1 * MIB
+SNAPSHOT_CHUNK_BYTES_MIN = 8 * KIB  # while the speed of a link is unknown
+SNAPSHOT_WINDOW_BYTES = 8 * MIB  # sent to one peer and not yet stored there
 LEARNERS_MAX = 4
 
 # --- disk -------------------------------------------------------------------------------------

@@ -368,11 +368,9 @@ class Leader(Behaviour):
             self._replication.snapshots.on_chunk_read(event, progress)
 
     def compact_limit(self, index: int) -> int:
-        """Keep the entries after a snapshot that is being sent, which the follower will need."""
-        for progress in self._replication.followers.values():
-            if progress.shipment is not None:
-                index = min(index, progress.shipment.meta.index)
-        return index
+        """Keep the entries that followers need after their snapshots."""
+        snapshots = self._replication.snapshots
+        return min([snapshots.compact_limit(each, index) for each in self.followers], default=index)
 
 
 def is_caught_up(learner: Progress, commit: int) -> bool:

@@ -10,6 +10,7 @@ import msgspec
 
 from coord.old_names.renamed import add_old_names
 from coord.protocol.ids import LogIndex, NodeId, Term
+from coord.protocol.limits import SNAPSHOT_CHUNK_BYTES
 
 
 class EntryKind(IntEnum):
@@ -155,7 +156,7 @@ class HeartbeatReply(RaftMessage, frozen=True, array_like=True, tag=8):
 
 
 class InstallSnapshot(RaftMessage, frozen=True, array_like=True, tag=9):
-    """One chunk of a snapshot; stop-and-wait, `offset` bytes were before it."""
+    """One chunk of a snapshot; `offset` bytes were before it."""
 
     meta: SnapshotMeta
     total_bytes: int
@@ -170,6 +171,8 @@ class SnapshotReply(RaftMessage, frozen=True, array_like=True, tag=10):
     next_offset: int
     done: bool = False
     rejected: bool = False
+    window_bytes: int = 0
+    """How much may be sent beyond `next_offset`; 0: one chunk at a time."""
 
 
 class ReadIndex(RaftMessage, frozen=True, array_like=True, tag=11):
@@ -380,6 +383,7 @@ class ChunkWanted(msgspec.Struct, frozen=True):
     to: NodeId
     meta: SnapshotMeta
     offset: int
+    size_bytes_max: int = SNAPSHOT_CHUNK_BYTES
 
 
 class ChunkReceived(msgspec.Struct, frozen=True):

@@ -13,7 +13,11 @@ from enum import IntEnum
 import attrs
 
 from coord.old_names.renamed import add_old_names
+from coord.protocol import limits
 from coord.raft.messages import SnapshotMeta
+
+_WINDOW_CHUNKS = 8
+_RETRY_TIMEOUTS_MAX = 4
 
 
 class ProgressState(IntEnum):
@@ -88,18 +92,57 @@ class Inflights:
 
 @attrs.define
 class SnapshotTransfer:
-    """A snapshot being sent to a follower, one chunk at a time."""
+    """A snapshot being sent to a follower, as fast as the link has lately carried it.
+
+    The window is twice what arrived in one election timeout, so it grows until the link is full. A
+    chunk then takes a quarter of a timeout, and stands in for the heartbeats queued behind it.
+    """
 
     meta: SnapshotMeta
     total_bytes: int
-    offset: int = 0
+    offset: int = 0  #: bytes that the follower has stored
     idle_ticks: int = 0  #: since the last progress of the follower
+    ticks: int = 0  #: since the start
+    retry_timeouts: int = 1  #: election timeouts without progress before chunks are repeated
+    next_offset: int = 0  #: first byte not yet sent
+    reading: int | None = None  #: offset of the chunk that the disk was asked for
+    peer_window_bytes: int | None = None  #: see SnapshotReply; None: waiting for a sign of progress
+    period_bytes: int = 0  #: stored in this election timeout
+    last_period_bytes: int = 0
+
+    def acknowledge(self, offset: int, window_bytes: int) -> None:
+        """Note that the follower has stored more."""
+        self.period_bytes += offset - self.offset
+        self.offset, self.next_offset = offset, max(self.next_offset, offset)
+        self.peer_window_bytes = window_bytes
+        self.idle_ticks = 0
+
+    def rewind(self) -> None:
+        """Go back to the first missing byte, with one small chunk: the link may just be slow."""
+        self.next_offset = self.offset
+        self.reading = self.peer_window_bytes = None
+        self.retry_timeouts = min(2 * self.retry_timeouts, _RETRY_TIMEOUTS_MAX)
+
+    def next_chunk_bytes(self) -> int:
+        """Return the size of the chunk to read now; 0 for none."""
+        if self.reading == self.next_offset or 0 < self.total_bytes <= self.next_offset:
+            return 0
+        least, in_flight = limits.SNAPSHOT_CHUNK_BYTES_MIN, self.next_offset - self.offset
+        if self.peer_window_bytes is None:
+            return 0 if in_flight else least
+        if self.peer_window_bytes == 0:
+            return 0 if in_flight else limits.SNAPSHOT_CHUNK_BYTES
+        wanted = max(2 * self.period_bytes, 2 * self.last_period_bytes, _WINDOW_CHUNKS * least)
+        window = min(wanted, self.peer_window_bytes)
+        size = window // _WINDOW_CHUNKS
+        return size if in_flight + size <= window else 0
 
 
 class Progress:
     """The leader's state of one follower."""
 
     __slots__ = (
+        "catch_up_bytes",
         "commit_sent",
         "has_answered",
         "is_active",
@@ -127,6 +170,7 @@ class Progress:
         self.is_spared = False  #: it gets heartbeats only; see coord.raft.messages.PauseReplication
         self.commit_sent = 0  #: highest commit index told in an Append
         self.shipment: SnapshotTransfer | None = None
+        self.catch_up_bytes = 0  #: how much log may be kept for it during and after a snapshot
 
     def change(self, event: ProgressEvent) -> None:
         """Change the state according to the table."""

@@ -12,6 +12,7 @@ from coord.raft.state import State
 
 _PROBE = ProgressState.PROBE
 _REPLICATE = ProgressState.REPLICATE
+_CATCH_UP_APPEND_BYTES = 128 * 1024  # on a slow link, longer messages would look like silence
 
 
 class Replication:
@@ -121,7 +122,10 @@ class Replication:
         if log.term_at(progress.next - 1) == NO_TERM:
             self.snapshots.begin(progress)
             return False
-        entries, size_bytes = log.batch(progress.next, self._state.settings.append_bytes_max)
+        bytes_max = self._state.settings.append_bytes_max
+        if progress.catch_up_bytes:
+            bytes_max = min(bytes_max, _CATCH_UP_APPEND_BYTES)
+        entries, size_bytes = log.batch(progress.next, bytes_max)
         if not self._send_append(progress, entries):
             return False
         if progress.state is _REPLICATE:

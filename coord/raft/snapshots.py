@@ -1,13 +1,15 @@
-"""Sends snapshots from the leader to followers, one chunk at a time (section 7).
+"""Sends snapshots from the leader to followers, in a window of chunks (section 7).
 
-The leader sends a chunk, the follower stores it and reports how much it has. The follower keeps its
+The leader sends chunks, the follower stores them and reports how much it has. It keeps its
 old state until the whole snapshot is verified and durable. Entries already in the log are never
 replaced: a snapshot that ends at or before the commit index, or at an entry in the log, is
 acknowledged at once.
 """
 
 import attrs
+from msgspec.structs import replace
 
+from coord.protocol import limits
 from coord.protocol.ids import LogIndex, NodeId
 from coord.raft.messages import (
     ChunkRead,
@@ -24,6 +26,8 @@ from coord.raft.messages import (
 )
 from coord.raft.progress import Progress, ProgressEvent, ProgressState, SnapshotTransfer
 from coord.raft.state import State
+
+_STALLED_TIMEOUTS = 50  # a transfer outlasts so much silence: half a minute
 
 
 class SnapshotSender:
@@ -54,7 +58,7 @@ class SnapshotSender:
             self._state.snapshot_wanted = SnapshotWanted(LogIndex(self._state.log.base_index))
             return
         progress.shipment = SnapshotTransfer(meta, self._size_bytes)
-        self._want(progress.node, progress.shipment)
+        self._fill_window(progress.node, progress.shipment)
 
     def on_available(self, event: SnapshotAvailable, followers: list[Progress]) -> None:
         """Start sending to all followers that wait for a snapshot."""
@@ -67,7 +71,7 @@ class SnapshotSender:
     def on_chunk_read(self, event: ChunkRead, progress: Progress) -> None:
         """Send the chunk, unless it is no longer needed."""
         shipment = progress.shipment
-        if shipment is None or shipment.meta != event.meta or shipment.offset != event.offset:
+        if shipment is None or shipment.meta != event.meta or shipment.next_offset != event.offset:
             return
         if event.total_bytes == 0:
             if self._available == event.meta:
@@ -77,8 +81,13 @@ class SnapshotSender:
             return
         shipment.total_bytes = event.total_bytes
         state = self._state
+        # While the snapshot travels, the log grows by less than its size, unless the link is too
+        # slow for the writes themselves.
+        progress.catch_up_bytes = event.total_bytes + state.settings.append_inflight_bytes_max
         head = (state.settings.cluster, progress.node, state.node, state.term)
         state.send(InstallSnapshot(*head, event.meta, event.total_bytes, event.offset, event.chunk))
+        shipment.next_offset += len(event.chunk)
+        self._fill_window(progress.node, shipment)
 
     def on_reply(self, message: SnapshotReply, progress: Progress) -> bool:
         """Continue with the next chunk, or finish.
@@ -97,36 +106,63 @@ class SnapshotSender:
         if message.rejected:
             self.abandon(progress)
             return False
-        # Only forwards, or back to the start: a late reply must not cause duplicate chunks.
+        # A lower offset is a late reply, unless the follower has nothing, or answers a repeat.
         offset = message.next_offset
-        is_forward = shipment.offset < offset < shipment.total_bytes
-        if is_forward or (offset == 0 and shipment.offset != 0):
-            shipment.offset = offset
-            shipment.idle_ticks = 0
-            self._want(progress.node, shipment)
+        if shipment.offset < offset < shipment.total_bytes:
+            shipment.acknowledge(offset, message.window_bytes)
+            self._fill_window(progress.node, shipment)
+        elif offset < shipment.offset and (offset == 0 or shipment.peer_window_bytes is None):
+            progress.shipment = None
+            self.ship(progress)
         return False
 
     def on_tick(self, progress: Progress) -> None:
-        """Repeat a chunk that was not answered for an election timeout."""
+        """Repeat a chunk that was not answered for an election timeout, and later for several."""
         shipment = progress.shipment
         if shipment is None:
             return
         shipment.idle_ticks += 1
-        if shipment.idle_ticks >= self._state.settings.election_ticks:
-            shipment.idle_ticks = 0
-            self._want(progress.node, shipment)
+        shipment.ticks += 1
+        if (
+            shipment.idle_ticks % (shipment.retry_timeouts * self._state.settings.election_ticks)
+            == 0
+        ):
+            shipment.rewind()
+            self._fill_window(progress.node, shipment)
 
     def on_period(self, progress: Progress) -> None:
-        """Stop sending to a follower that was silent for an election timeout.
+        """Stop sending to a silent follower: at once, or if it has a part, after a long wait.
 
         For others, repeat a request that may have been missed.
         """
         if progress.state is not ProgressState.SNAPSHOT:
             return
+        shipment = progress.shipment
+        if shipment is not None and shipment.offset:
+            shipment.last_period_bytes, shipment.period_bytes = shipment.period_bytes, 0
+            if shipment.idle_ticks < _STALLED_TIMEOUTS * self._state.settings.election_ticks:
+                return
         if not progress.is_active:
             self.abandon(progress)
-        elif progress.shipment is None:
+        elif shipment is None:
             self.ship(progress)
+
+    def compact_limit(self, progress: Progress, index: int) -> int:
+        """Return how far up to `index` the log may be compacted for a follower.
+
+        Without the entries after its snapshot it would need another one, and so on for ever.
+        """
+        log, shipment = self._state.log, progress.shipment
+        needed = progress.match if shipment is None else shipment.meta.index
+        if log.base_index <= needed < index and (shipment or progress.catch_up_bytes):
+            allowed_bytes = (
+                progress.catch_up_bytes or self._state.settings.append_inflight_bytes_max
+            )
+            if log.payload_bytes(needed + 1, index) <= allowed_bytes:
+                return needed
+        if shipment is None:
+            progress.catch_up_bytes = 0
+        return index
 
     def abandon(self, progress: Progress) -> None:
         """Stop sending; begin again after the follower's next heartbeat reply."""
@@ -134,8 +170,11 @@ class SnapshotSender:
         progress.next = progress.match + 1
         progress.is_probing = True  # wait for its next heartbeat reply, to avoid a busy loop
 
-    def _want(self, node: int, shipment: SnapshotTransfer) -> None:
-        self._state.chunks_wanted.append(ChunkWanted(NodeId(node), shipment.meta, shipment.offset))
+    def _fill_window(self, node: int, shipment: SnapshotTransfer) -> None:
+        if size_bytes := shipment.next_chunk_bytes():
+            offset = shipment.reading = shipment.next_offset
+            wanted = ChunkWanted(NodeId(node), shipment.meta, offset, size_bytes)
+            self._state.chunks_wanted.append(wanted)
 
 
 @attrs.define
@@ -147,6 +186,24 @@ class _Incoming:
     meta: SnapshotMeta
     total_bytes: int
     next_offset: int = 0
+    waiting: dict[int, InstallSnapshot] = attrs.Factory(dict)  #: chunks not yet stored, by offset
+
+    def add(self, message: InstallSnapshot) -> None:
+        """Keep a chunk until it is its turn, unless the window is full."""
+        waiting_bytes = sum(len(each.chunk) for each in self.waiting.values())
+        has_room = waiting_bytes < limits.SNAPSHOT_WINDOW_BYTES
+        if has_room or message.offset <= self.next_offset:
+            self.waiting.setdefault(message.offset, message)
+
+    def take(self) -> InstallSnapshot | None:
+        """Remove and return the bytes at `next_offset`. Repeated chunks may overlap others."""
+        for offset in sorted(self.waiting):
+            if offset > self.next_offset:
+                break
+            message = self.waiting.pop(offset)
+            if chunk := message.chunk[self.next_offset - offset :]:
+                return replace(message, offset=self.next_offset, chunk=chunk)
+        return None
 
     def is_of(self, message: InstallSnapshot) -> bool:
         return (
@@ -169,7 +226,7 @@ class SnapshotReceiver:
         self._held: InstallSnapshot | None = None
 
     def on_chunk(self, message: InstallSnapshot) -> None:
-        """Store the chunk if it is the next one, else tell the leader which one is."""
+        """Store the chunk if it is the next one, else keep it and tell the leader which one is."""
         state = self._state
         meta = message.meta
         if state.is_installing:
@@ -181,16 +238,21 @@ class SnapshotReceiver:
             state.send_when_durable(reply, meta.index)
             return
         if self._is_storing:
+            if self._incoming is not None and self._incoming.is_of(message):
+                self._incoming.add(message)
             return  # its answer will report our progress
         if self._incoming is None or not self._incoming.is_of(message):
             self._incoming = None
             if message.offset == 0:
                 self._incoming = _Incoming(message.sender, message.term, meta, message.total_bytes)
-        next_offset = self._incoming.next_offset if self._incoming else 0
-        if self._incoming is None or message.offset != next_offset:
-            state.send(self._reply(message.sender, meta.index, next_offset))
+        if self._incoming is None:
+            state.send(self._reply(message.sender, meta.index, 0))
             return
-        self._store(message)
+        self._incoming.add(message)
+        if (following := self._incoming.take()) is not None:
+            self._store(following)
+        else:
+            state.send(self._reply(message.sender, meta.index, self._incoming.next_offset))
 
     def on_durable(self) -> None:
         """Continue with a last chunk that had to wait for the log."""
@@ -198,6 +260,10 @@ class SnapshotReceiver:
         if message is None or self._state.log.is_writing:
             return
         self._held = None
+        self._resume(message)
+
+    def _resume(self, message: InstallSnapshot) -> None:
+        """Handle a chunk that has waited, with all checks: the log may have changed since."""
         state = self._state
         if message.term == state.term and message.sender == state.leader:
             self.on_chunk(message)
@@ -212,6 +278,8 @@ class SnapshotReceiver:
         self._send_reply(
             incoming, self._reply(incoming.sender, event.meta.index, event.next_offset)
         )
+        if (following := incoming.take()) is not None:
+            self._resume(following)
 
     def on_installed(self, event: SnapshotInstalled) -> None:
         """Use the installed snapshot, or keep the old state if it was damaged."""
@@ -274,4 +342,6 @@ class SnapshotReceiver:
     ) -> SnapshotReply:
         state = self._state
         head = (state.settings.cluster, to, state.node, state.term)
-        return SnapshotReply(*head, index, next_offset, done, rejected)
+        return SnapshotReply(
+            *head, index, next_offset, done, rejected, limits.SNAPSHOT_WINDOW_BYTES
+        )

@@ -97,6 +97,7 @@ def do_file_job(wal: Wal, job: FileJob) -> PutMark | Completion | None:
         wal.regain_reserve()
     elif isinstance(job, CheckFolder):
         wal.check()
+        wal.snapshot_files.expire_pins()
     else:
         wal.snapshot_files.abandon_save()
     return None

@@ -34,6 +34,7 @@ from coord.wal.snapshot import (
 
 SNAPSHOT_SUFFIX = ".snap"
 _PREFIX = "snapshot-"
+_PIN_CHECKS = 60  # about a minute, which is longer than a leader waits for a silent follower
 
 
 def is_snapshot_name(name: str) -> bool:
@@ -72,6 +73,7 @@ class SnapshotFiles:
         self._current = current
         self._newest_index = current.meta.index if current is not None else 0
         self._readable: list[tuple[SnapshotMark, File]] = []
+        self._pins: dict[int, tuple[str, int]] = {}  # by peer: the file it reads, and checks left
         self._saving: _Saving | None = None
         self._spoilt_save: SnapshotMeta | None = None
         self._receiving: _Receiving | None = None
@@ -183,18 +185,34 @@ class SnapshotFiles:
         """Read raw bytes of a snapshot file for a peer; total_bytes 0: it no longer exists."""
         for mark, file in self._readable:
             if mark.meta == wanted.meta and 0 <= wanted.offset <= mark.size_bytes:
-                chunk = file.read(wanted.offset, limits.SNAPSHOT_CHUNK_BYTES)
+                self._pins[wanted.to] = (mark.name, _PIN_CHECKS)
+                size_bytes = min(wanted.size_bytes_max, limits.SNAPSHOT_CHUNK_BYTES)
+                chunk = file.read(wanted.offset, size_bytes)
                 return ChunkRead(wanted.to, mark.meta, mark.size_bytes, wanted.offset, chunk)
         return ChunkRead(wanted.to, wanted.meta, 0, wanted.offset, b"")
 
     def adopt(self, mark: SnapshotMark) -> None:
         """`mark` is now durable in the log: remove the previous file."""
         old, self._current = self._current, mark
-        for _, file in self._readable[:-1]:
-            file.close()
-        self._readable = [*self._readable[-1:], (mark, self._disk.open(mark.name))]
+        self._readable.append((mark, self._disk.open(mark.name)))
+        self._close_unused()
         if old is not None:
             self._disk.remove(old.name)
+
+    def expire_pins(self) -> None:
+        """Free the space of files that no peer has read for a while; called once a second."""
+        self._pins = {peer: (name, left - 1) for peer, (name, left) in self._pins.items() if left}
+        self._close_unused()
+
+    def _close_unused(self) -> None:
+        # The leader may still ask for the previous file, until it learns of the current one.
+        for mark, file in self._readable[:-2]:
+            if not self._is_pinned(mark):
+                self._readable.remove((mark, file))
+                file.close()
+
+    def _is_pinned(self, mark: SnapshotMark) -> bool:
+        return any(name == mark.name for name, _ in self._pins.values())
 
     def close(self) -> None:
         """Discard unfinished files and close all files."""

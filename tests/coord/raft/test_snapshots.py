@@ -1,6 +1,11 @@
 """Snapshots in chunks: both sides, what is kept, what is thrown away, what is repeated."""
 
+from collections import deque
+
+import pytest
+
 from coord.protocol.ids import LogIndex, NodeId
+from coord.protocol.limits import MIB, SNAPSHOT_CHUNK_BYTES_MIN, SNAPSHOT_WINDOW_BYTES
 from coord.raft.messages import (
     Append,
     AppendReply,
@@ -59,7 +64,7 @@ def shipping() -> LoneCore:
     lone = leader_without_log()
     lone.receive(AppendReply, 6, 0, True, 0, 0)
     effects = lone.step(SnapshotAvailable(META, 30))
-    assert effects.chunks_wanted == (ChunkWanted(NodeId(2), META, 0),)
+    assert effects.chunks_wanted == (ChunkWanted(NodeId(2), META, 0, SNAPSHOT_CHUNK_BYTES_MIN),)
     return lone
 
 
@@ -67,7 +72,7 @@ def chunk(lone: LoneCore, offset: int, total: int = 30) -> Effects:
     return lone.step(ChunkRead(NodeId(2), META, total, offset, b"x" * 10))
 
 
-def test_chunks_go_one_at_a_time_each_after_the_answer_to_the_last() -> None:
+def test_a_follower_without_a_window_gets_one_chunk_at_a_time() -> None:
     lone = shipping()
     assert chunk(lone, 0).messages == (InstallSnapshot(CLUSTER, 2, 1, 3, META, 30, 0, b"x" * 10),)
     assert lone.receive(SnapshotReply, 5, 10).chunks_wanted == (ChunkWanted(NodeId(2), META, 10),)
@@ -99,13 +104,17 @@ def test_a_lost_chunk_is_read_again_after_a_timeout() -> None:
         assert lone.effects.chunks_wanted == ()
         lone.receive(HeartbeatReply, 0)
     lone.tick()
-    assert lone.effects.chunks_wanted == (ChunkWanted(NodeId(2), META, 0),)
+    assert lone.effects.chunks_wanted == (
+        ChunkWanted(NodeId(2), META, 0, SNAPSHOT_CHUNK_BYTES_MIN),
+    )
 
 
 def test_a_follower_that_forgot_its_part_starts_over() -> None:
     lone = shipping()
     lone.receive(SnapshotReply, 5, 10)
-    assert lone.receive(SnapshotReply, 5, 0).chunks_wanted == (ChunkWanted(NodeId(2), META, 0),)
+    assert lone.receive(SnapshotReply, 5, 0).chunks_wanted == (
+        ChunkWanted(NodeId(2), META, 0, SNAPSHOT_CHUNK_BYTES_MIN),
+    )
 
 
 def test_a_late_answer_does_not_begin_a_second_conversation() -> None:
@@ -122,7 +131,7 @@ def test_a_snapshot_that_is_gone_is_replaced_by_a_newer_one() -> None:
     assert effects.snapshot_wanted == SnapshotWanted(LogIndex(5))
     newer = SnapshotMeta(6, 2, MEMBERS)
     assert lone.step(SnapshotAvailable(newer, 40)).chunks_wanted == (
-        ChunkWanted(NodeId(2), newer, 0),
+        ChunkWanted(NodeId(2), newer, 0, SNAPSHOT_CHUNK_BYTES_MIN),
     )
 
 
@@ -137,7 +146,9 @@ def test_a_refused_snapshot_is_tried_again_only_when_the_follower_shows_life() -
     assert lone.receive(SnapshotReply, 5, 0, False, True).chunks_wanted == ()
     assert lone.core.followers[0].state is ProgressState.PROBE
     lone.tick(2 * HEARTBEAT_TICKS)
-    assert lone.receive(HeartbeatReply, 0).chunks_wanted == (ChunkWanted(NodeId(2), META, 0),)
+    assert lone.receive(HeartbeatReply, 0).chunks_wanted == (
+        ChunkWanted(NodeId(2), META, 0, SNAPSHOT_CHUNK_BYTES_MIN),
+    )
 
 
 def test_nothing_is_read_for_a_follower_that_fell_silent() -> None:
@@ -197,6 +208,7 @@ def test_done_without_a_shipment_still_counts_for_what_it_says() -> None:
 
 def test_entries_behind_a_snapshot_under_way_are_not_compacted() -> None:
     lone = shipping()
+    chunk(lone, 0)
     lone.write()
     lone.receive(AppendReply, 6, 7, sender=3)
     assert lone.core.commit == 7
@@ -204,7 +216,20 @@ def test_entries_behind_a_snapshot_under_way_are_not_compacted() -> None:
     assert lone.core.first_index == 6
     lone.receive(SnapshotReply, 5, 30, True)
     lone.step(Compacted(LogIndex(7)))
+    assert lone.core.first_index == 6, "it has not caught up yet"
+    lone.receive(AppendReply, 5, 7)
+    lone.step(Compacted(LogIndex(7)))
     assert lone.core.first_index == 8
+
+
+def test_the_log_that_is_kept_for_a_transfer_is_bounded() -> None:
+    lone = shipping()
+    chunk(lone, 0)
+    lone.step(Propose((bytes(MIB),) * 17))
+    lone.write()
+    lone.receive(AppendReply, 6, 24, sender=3)
+    lone.step(Compacted(LogIndex(24)))
+    assert lone.core.first_index == 25
 
 
 def test_heartbeats_go_on_while_a_snapshot_is_sent() -> None:
@@ -228,7 +253,7 @@ def stored(lone: LoneCore, next_offset: int) -> Effects:
 
 
 def reply(next_offset: int, done: bool = False, rejected: bool = False) -> SnapshotReply:
-    return SnapshotReply(CLUSTER, 2, 1, 3, 5, next_offset, done, rejected)
+    return SnapshotReply(CLUSTER, 2, 1, 3, 5, next_offset, done, rejected, SNAPSHOT_WINDOW_BYTES)
 
 
 def test_chunks_are_stored_in_order_and_answered_when_stored() -> None:
@@ -375,3 +400,64 @@ def test_members_of_the_snapshot_are_in_force() -> None:
     install(lone, 0, total=10, meta=meta)
     effects = lone.step(SnapshotInstalled(meta))
     assert effects.membership == Membership((1, 2), (9,))
+
+
+def test_early_and_overlapping_chunks_are_stored_once_and_in_order() -> None:
+    lone, content = LoneCore(term=3), bytes(range(30))
+    for start, end in [(0, 10), (20, 30), (0, 4), (4, 22)]:
+        lone.receive(InstallSnapshot, META, 30, start, content[start:end])
+    assert [stored(lone, offset).chunk_received for offset in (10, 22)] == [
+        ChunkReceived(META, 30, 10, content[10:22], False, False),
+        ChunkReceived(META, 30, 22, content[22:], True, False),
+    ]
+
+
+# --- both sides ---------------------------------------------------------------------------------
+
+
+def transfer_ticks(bytes_per_tick: int, delay_ticks: int, outage: range = range(0)) -> int:
+    """Return how long a snapshot takes that the link could carry in 500 ticks."""
+    total = 500 * bytes_per_tick
+    leader, follower = shipping(), LoneCore(term=3)
+    link: deque[tuple[float, InstallSnapshot]] = deque()
+    free_at = 0.0
+
+    def send(effects: Effects, now: int) -> None:
+        nonlocal free_at
+        for wanted in effects.chunks_wanted:
+            data = bytes(min(wanted.size_bytes_max, total - wanted.offset))
+            read = leader.step(ChunkRead(wanted.to, META, total, wanted.offset, data))
+            assert isinstance(read.messages[0], InstallSnapshot)
+            assert len(data) < ELECTION_TICKS * bytes_per_tick, "that would look like silence"
+            free_at = max(free_at, now) + len(data) / bytes_per_tick
+            if now not in outage:
+                link.append((free_at + delay_ticks, read.messages[0]))
+            send(read, now)
+
+    send(leader.effects, 0)
+    for now in range(2_000):
+        leader.receive(HeartbeatReply, 0, sender=3)
+        leader.tick()
+        send(leader.effects, now)
+        while link and link[0][0] <= now:
+            message = link.popleft()[1]
+            effects = follower.receive(InstallSnapshot, META, total, message.offset, message.chunk)
+            while received := effects.chunk_received:
+                if received.last:
+                    return now
+                end = received.offset + len(received.chunk)
+                effects = stored(follower, end)
+                send(
+                    leader.receive(SnapshotReply, 5, end, False, False, SNAPSHOT_WINDOW_BYTES), now
+                )
+    raise AssertionError("the transfer did not end")
+
+
+@pytest.mark.parametrize("bytes_per_tick", [2_000, 15_000, 400_000])
+@pytest.mark.parametrize("delay_ticks", [1, ELECTION_TICKS // 2])
+def test_a_transfer_fills_a_slow_or_distant_link(bytes_per_tick: int, delay_ticks: int) -> None:
+    assert transfer_ticks(bytes_per_tick, delay_ticks) < 570
+
+
+def test_a_transfer_goes_on_after_an_outage() -> None:
+    assert transfer_ticks(15_000, 3, outage=range(300, 400)) < 670

@@ -184,3 +184,17 @@ def test_a_transfer_without_space_is_refused(error: int) -> None:
     result = snapshot_files.store_chunk(received(meta(4), raw, 0, 50))
     assert result == SnapshotInstalled(meta(4), accepted=False)
     assert disk.list() == []
+
+
+def test_a_snapshot_stays_readable_for_as_long_as_a_peer_reads_it() -> None:
+    wal = Wal.open(SimulatedDisk(), OWNER, TINY_FILES)
+    wal.log.append([write(1, *map(entry, range(1, 6)), term=1)])
+    files, wanted = wal.snapshot_files, ChunkWanted(NodeId(3), meta(1), 10, 4)
+    for index in range(1, 6):
+        save_snapshot(wal, meta(index), b"state %d" % index)
+        assert len(files.read_chunk(wanted).chunk) == 4
+        for _ in range(40):
+            files.expire_pins()
+    for _ in range(40):
+        files.expire_pins()
+    assert files.read_chunk(wanted).total_bytes == 0
