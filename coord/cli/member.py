@@ -218,4 +218,6 @@ def _as_json(each: MemberState) -> dict[str, object]:
         "version": each.version,
         "sinceMs": each.since_ms,
         "receivesSnapshot": each.receives_snapshot,
+        "snapshotBytes": each.snapshot_bytes,
+        "snapshotSentBytes": each.snapshot_sent_bytes,
     }

@@ -15,7 +15,7 @@ from coord.diagnostics.members import Member, leader_text, statuses_of
 from coord.diagnostics.network_findings import is_cut_off, misses_leader, network_findings
 from coord.durations import span_text
 from coord.protocol.limits import SLOW_SYNC_MS as SLOW_SYNC_MS
-from coord.protocol.member_warnings import is_held_up, member_warnings
+from coord.protocol.member_warnings import is_held_up, lacks_cpu, member_warnings
 from coord.protocol.requests import Caller, MemberState, MemberStatus, StatusReply
 from coord.version import VERSION
 
@@ -49,11 +49,12 @@ def cluster_findings(members: Sequence[Member], facts: ClusterFacts) -> Iterator
     yield from _silent(members, ours, facts.listed, strangers, links)
     if not ours:
         return
-    yield from network_findings(links)
+    yield from network_findings(links, [each.node for each in ours if lacks_cpu(each.machine)])
     together = [status for status in ours if not misses_leader(links, status.node)]
     yield from _agreement(members, together)
     yield from _tolerance(ours, facts.listed)
     yield from _progress(answers, together, facts)
+    yield from map(_transfer, (state for state in facts.listed if state.snapshot_bytes))
     yield from _newcomers(ours, facts.listed)
     yield from _contents(ours, facts)
     yield from _disks(ours)
@@ -223,8 +224,8 @@ def _newcomers(ours: Sequence[StatusReply], listed: Sequence[MemberState]) -> It
             helps = f"start it, or remove it: coord member remove {state.name}"
             refusal = _turned_away(ours, state.name)
             yield warning(about, f"has not started in {since}: {helps}{refusal}")
-        elif state.observer or not 0 <= state.silent_ms < SILENT_MS:
-            continue  # it needs no vote, or is reported as silent
+        elif state.observer or state.snapshot_bytes or not 0 <= state.silent_ms < SILENT_MS:
+            continue  # it needs no vote, or is reported as receiving or silent
         elif state.behind or state.receives_snapshot:
             what = "installing a snapshot" if state.receives_snapshot else "catching up"
             text = (
@@ -269,17 +270,22 @@ def _progress(
     committed = max(status.commit_index for status in ours)
     now = max(latest, key=lambda status: status.commit_index)
     receiving = {state.name for state in facts.listed if state.receives_snapshot}
+    reported = {state.name for state in facts.listed if state.snapshot_bytes}
     for endpoint, status in before.items():
         if status not in ours or (facts.later and endpoint not in later):
             continue
         last = later.get(endpoint, status)
         behind = now.commit_index - last.applied_index
         about, entries = f"member {status.name}", f"{behind} log entries behind"
-        if last.applied_index >= committed or behind <= 0:
+        if last.applied_index >= committed or behind <= 0 or status.name in reported:
             continue
         if last.installs_snapshot or status.name in receiving:
             yield note(about, f"is installing a snapshot from the leader, {entries}")
-        elif facts.later and last.applied_index == status.applied_index and not is_held_up(last):
+        elif (
+            facts.later
+            and last.applied_index == status.applied_index
+            and not (is_held_up(last) or lacks_cpu(last.machine))
+        ):
             text = f"is stuck, {entries}: it answers, and applies nothing. Restart it; if that does"
             helps = f"not help, stop it, run coord member replace {status.name}, empty its data"
             yield error(about, f"{text} {helps} folder and start it again")
@@ -288,6 +294,16 @@ def _progress(
             if behind > LAG_ENTRIES or late_ms > LAG_MS:
                 by = f", about {span_text(late_ms)}" if late_ms > 0 else ""
                 yield warning(about, f"is {entries}{by}")
+
+
+def _transfer(state: MemberState) -> Finding:
+    """Return the progress of the snapshot that a member receives."""
+    sent, total, took_ms = state.snapshot_sent_bytes, state.snapshot_bytes, state.snapshot_ms
+    text = f"is receiving a snapshot: {100 * sent // total}% of {total / 2**20:,.1f} MiB"
+    if sent and took_ms:
+        left = span_text(took_ms * (total - sent) // sent)
+        text += f" at {sent / took_ms / 125:,.1f} Mbit/s, about {left} left"
+    return (note if took_ms < WAITS_MS else warning)(f"member {state.name}", text)
 
 
 def _contents(ours: Sequence[StatusReply], facts: ClusterFacts) -> Iterator[Finding]:

@@ -1,21 +1,22 @@
 """Detects broken and lossy links between members. Pure functions."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
+from urllib.parse import urlsplit
 
 from coord.client.links import Link, Links, joined
 from coord.diagnostics.finding import Finding, error, warning
 from coord.durations import span_text
-from coord.protocol.member_warnings import LOSS_SHARE
+from coord.protocol.member_warnings import LOSS_SHARE, MORE_CPU
 
 
-def network_findings(links: Links) -> Iterator[Finding]:
-    """Yield all findings about the network between the members."""
+def network_findings(links: Links, starved: Collection[int] = ()) -> Iterator[Finding]:
+    """Yield all findings about the network between the members; `starved` lack CPU time."""
     for group in links.groups[1:]:
         yield _cut_off(links, group)
     for link in links.broken:
         if any(link.one in group and link.other in group for group in links.groups):
             yield _broken(links, link)
-    yield from _lossy(links)
+    yield from _lossy(links, starved)
 
 
 def is_cut_off(links: Links, node: int) -> bool:
@@ -74,19 +75,30 @@ def _why(links: list[Link]) -> str:
     return f" ({fault})" if fault else ""
 
 
-def _lossy(links: Links) -> Iterator[Finding]:
+def _lossy(links: Links, starved: Collection[int]) -> Iterator[Finding]:
+    late: set[int] = set()
     shares: dict[tuple[str, str], float] = {}
     broken = {frozenset((link.one, link.other)) for link in links.broken}
     for node, row in links.rows.items():
         for peer in row.values():
             is_reported = frozenset((node, peer.node)) in broken
             if peer.resent_share >= LOSS_SHARE and peer.node in links.members and not is_reported:
+                if causes := {node, peer.node}.intersection(starved):
+                    late |= causes
+                    continue
                 first, second = sorted((links.name(node), links.name(peer.node)))
                 shares[first, second] = max(peer.resent_share, shares.get((first, second), 0.0))
+    for name in sorted(map(links.name, late)):
+        text = "lacks CPU time, and answers so late that packets are sent again"
+        yield warning(f"member {name}", f"{text}: {MORE_CPU}")
     if shares:
         listed = ", ".join(
             f"{first} and {second} ({share:.0%})"
             for (first, second), share in sorted(shares.items())
         )
         text = f"packets are lost between {listed}: writes wait until they are sent again"
-        yield warning("network", f"{text}. Look at cables, switches and their load")
+        hosts = {urlsplit(member.peer).hostname or node for node, member in links.members.items()}
+        where = (
+            "the load of their machine" if len(hosts) == 1 else "cables, switches and their load"
+        )
+        yield warning("network", f"{text}. Look at {where}")

@@ -36,6 +36,7 @@ from coord.node.server.round_trips import RoundTrips
 from coord.node.settings import NodeSettings
 from coord.process.clock import SystemClock, unix_ms
 from coord.process.file_sync import NO_SYNC_WARNING
+from coord.process.usage import cpu_wait_ms
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import SnapshotMeta
 from coord.store.packer import PackingSettings
@@ -273,6 +274,7 @@ class _Process:
         node.accepts = lambda: clients.accepts
         vitals = node.parts.vitals
         vitals.unix_ms = unix_ms
+        vitals.cpu_wait_ms = cpu_wait_ms
         vitals.syncs = storage.sync_times
         vitals.syncing_ms = storage.syncing_ms
         vitals.report = report

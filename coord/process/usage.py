@@ -37,3 +37,19 @@ def open_files() -> int:
         return len(os.listdir("/proc/self/fd" if sys.platform == "linux" else "/dev/fd"))
     except OSError:
         return 0
+
+
+def cpu_wait_ms() -> float:
+    """Return how long the threads of this process have waited for a processor; only on Linux.
+
+    Their own running time is subtracted, because they may have waited for each other.
+    """
+    waited_ns = 0
+    try:
+        for thread in os.listdir("/proc/self/task"):
+            with open(f"/proc/self/task/{thread}/schedstat", "rb") as file:
+                running, waiting = file.read().split()[:2]
+            waited_ns += int(waiting) - int(running)
+    except (OSError, ValueError):
+        return 0.0
+    return waited_ns / 1e6

@@ -7,6 +7,8 @@ from coord.protocol.requests import MachineStatus, StatusReply
 FILES_SHARE = 0.9
 MEMORY_SHARE = 0.1
 LOSS_SHARE = 0.05  # packets sent again; a healthy network stays far below
+CPU_WAIT_SHARE = 0.5
+MORE_CPU = "raise its CPU limit, or move other work off its machine"
 _FORESIGHT_S = 86_400
 MORE_FILES = "raise its limit of open files (LimitNOFILE of systemd, ulimit -n)"
 
@@ -22,6 +24,11 @@ def is_held_up(status: StatusReply) -> bool:
     return "no_space" in troubles or "slow_disk" in troubles or status.sync_ms > SLOW_SYNC_MS
 
 
+def lacks_cpu(machine: MachineStatus) -> bool:
+    """Whether a member waits so long for a processor that its disk and links seem slow."""
+    return machine.cpu_wait_share >= CPU_WAIT_SHARE
+
+
 def machine_warnings(machine: MachineStatus, sync_ms: float) -> list[str]:
     """See member_warnings; `sync_ms` is that of the status."""
     troubles = dict(machine.troubles)
@@ -30,7 +37,11 @@ def machine_warnings(machine: MachineStatus, sync_ms: float) -> list[str]:
     if "no_space" in troubles:
         text = f"has had no disk space{where} for {span_text(troubles['no_space'])}"
         found.append(f"{text}: free some or enlarge the disk, and it catches up by itself")
-    if sync_ms > SLOW_SYNC_MS:
+    is_delayed = sync_ms > SLOW_SYNC_MS or "slow_disk" in troubles or "lossy_links" in troubles
+    if is_delayed and lacks_cpu(machine):
+        text = f"lacks CPU time: it has waited for a processor {machine.cpu_wait_share:.0%} of the"
+        found.append(f"{text} time, which delays its writes and messages; {MORE_CPU}")
+    elif sync_ms > SLOW_SYNC_MS:
         since_ms = machine.slow_disk_ms
         text = f"has had a slow disk for {span_text(since_ms)}" if since_ms else "has a slow disk"
         took = f"take {sync_ms / 2:.0f} ms or more; iostat -x 1 shows its load"
@@ -38,7 +49,7 @@ def machine_warnings(machine: MachineStatus, sync_ms: float) -> list[str]:
     elif "slow_disk" in troubles:
         text = f"has had stalls of its disk{where} for {span_text(troubles['slow_disk'])}"
         found.append(f"{text}: iostat -x 1 shows its load")
-    if "lossy_links" in troubles:
+    if "lossy_links" in troubles and not lacks_cpu(machine):
         text = f"has been losing packets to other members for {span_text(troubles['lossy_links'])}"
         found.append(f"{text}: ip -s link shows the errors of its interfaces")
     if "crowded" in troubles:

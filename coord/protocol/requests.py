@@ -510,6 +510,8 @@ class MachineStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """How fast the memory of its keys has grown in the last ten minutes; 0: not, or unknown."""
     unpacked_keys: int = 0
     """Keys that are not compressed."""
+    cpu_wait_share: float = 0.0
+    """Share of the time that it waited for a processor, at worst in the last minute; 0: unknown."""
 
 
 class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22):
@@ -609,6 +611,12 @@ class MemberState(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Whether the leader is sending it a snapshot, because the entries it needs were compacted."""
     etcd_urls: tuple[str, ...] = ()
     """Where clients of etcd reach the gateways beside it."""
+    snapshot_bytes: int = 0
+    """Size of the snapshot that it receives; 0: none, or not known yet."""
+    snapshot_sent_bytes: int = 0
+    """How much of that it has stored."""
+    snapshot_ms: int = 0
+    """How long that has taken."""
 
 
 class MembersReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=26):

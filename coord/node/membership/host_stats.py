@@ -1,4 +1,4 @@
-"""The state of a node's machine: wall clock, disk, memory, open files.
+"""The state of a node's machine: wall clock, processor, disk, memory, open files.
 
 coord.node.serve provides the sources. A simulated node has no wall clock and no real disk, and does
 not report them.
@@ -20,6 +20,8 @@ from coord.store.machine import Store
 _SAMPLE_MS = 60_000.0
 _SAMPLES = 11  # ten minutes, to average out the growth and truncation of the log between snapshots
 _TREND_MS = 5 * _SAMPLE_MS  # minimum period for an estimate
+_CPU_SAMPLE_MS = 3_000.0
+_CPU_SAMPLES = 20  # a minute: longer than the troubles last that a lack of CPU time causes
 _SYNC_MS = 10_000.0  # log writes of this time tell how fast the disk is now
 
 
@@ -33,6 +35,8 @@ class HostStats:
         """Durations of log writes in seconds."""
         self.syncing_ms: Callable[[], float] = lambda: 0.0
         """How long the log write in progress has taken; 0 without one."""
+        self.cpu_wait_ms: Callable[[], float] = lambda: 0.0
+        """How long the process has waited for a processor in all; 0: unknown."""
         self.machine: Callable[[], MachineStatus] = MachineStatus
         """The resources of the process, as far as the system tells them."""
         self.report: Callable[[str, Mapping[str, object]], None] = lambda _event, _fields: None
@@ -47,6 +51,8 @@ class HostStats:
         """When each present trouble began."""
         self._free: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
         self._key_sizes: deque[tuple[float, int]] = deque(maxlen=_SAMPLES)
+        self._cpu_waits: deque[tuple[float, float]] = deque(maxlen=_CPU_SAMPLES)
+        self._cpu_wait_share = 0.0
         self._store = (0, 0)  # its size in memory, and its unpacked keys
         self._counts: deque[tuple[float, list[int]]] = deque()
 
@@ -56,11 +62,21 @@ class HostStats:
         if not self._free or now_ms - self._free[-1][0] >= _SAMPLE_MS:
             self._free.append((now_ms, free_bytes))
         self.links.sample(now_ms)
+        self._sample_cpu(now_ms)
         if self.syncs is not None:
             self._counts.append((now_ms, list(self.syncs.counts)))
             while now_ms - self._counts[0][0] > _SYNC_MS:
                 self._counts.popleft()
         self._record_disk_speed(now_ms)
+
+    def _sample_cpu(self, now_ms: float) -> None:
+        waits = self._cpu_waits
+        if waits and now_ms - waits[-1][0] < _CPU_SAMPLE_MS:
+            return
+        if waited_ms := self.cpu_wait_ms():
+            waits.append((now_ms, waited_ms))
+            shares = [(now - was) / (ms - then) for (then, was), (ms, now) in pairwise(waits)]
+            self._cpu_wait_share = min(1.0, max([0.0, *shares]))
 
     def record_store(self, store: Store, now_ms: float) -> None:
         """Record the memory of the store. Its history has a limit, and is no part of the trend."""
@@ -83,6 +99,7 @@ class HostStats:
             self.machine(),
             slow_disk_ms=round(slow_ms),
             troubles=troubles,
+            cpu_wait_share=round(self._cpu_wait_share, 2),
             store_bytes=self._store[0],
             keys_grow_bytes_s=round(self._keys_grow_bytes_s(), 3),
             unpacked_keys=self._store[1],

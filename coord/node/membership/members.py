@@ -270,6 +270,7 @@ class Members:
         for member in configured:
             node = member.node
             role, behind, silent_ms, receives_snapshot = "expected", 0, -1, False
+            transfer = None
             if node == self._settings.node:
                 role, silent_ms = "leader", 0
             elif node:
@@ -279,6 +280,7 @@ class Members:
                 if follower := progress.get(node):  # not one whose removal is under way
                     behind = int(core.last_index) - follower.match
                     receives_snapshot = follower.state is ProgressState.SNAPSHOT
+                    transfer = follower.shipment
             since_ms = self._since_ms.get(_identity_and_vote(member, members))
             states.append(
                 MemberState(
@@ -293,6 +295,9 @@ class Members:
                     version=directory.version(node),
                     since_ms=-1 if since_ms is None else int(now_ms - since_ms),
                     receives_snapshot=receives_snapshot,
+                    snapshot_bytes=transfer.total_bytes if transfer else 0,
+                    snapshot_sent_bytes=transfer.offset if transfer else 0,
+                    snapshot_ms=transfer.ticks * self._settings.tick_ms if transfer else 0,
                     etcd_urls=directory.etcd_urls(node),
                 )
             )

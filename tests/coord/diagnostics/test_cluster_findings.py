@@ -7,7 +7,15 @@ import pytest
 from coord.diagnostics.cluster_facts import ClockReading, ClusterFacts
 from coord.diagnostics.cluster_findings import cluster_findings
 from coord.diagnostics.members import Member
-from coord.protocol.requests import Caller, HashReply, MemberState, MemberStatus, StatusReply
+from coord.protocol.requests import (
+    Caller,
+    HashReply,
+    MachineStatus,
+    MemberState,
+    MemberStatus,
+    PeerStatus,
+    StatusReply,
+)
 from coord.simulation.jobs.harness.samples import status
 from coord.version import VERSION
 
@@ -265,3 +273,19 @@ def test_what_may_be_lost_is_told_in_a_sentence(
     members = _voters(voters)
     answers = [status(node, members=members) for node in range(1, answering + 1)]
     assert _told(*answers) == expected
+
+
+def test_a_snapshot_transfer_shows_its_progress() -> None:
+    sizes = {"snapshot_bytes": 30_000_000, "snapshot_sent_bytes": 7_500_000, "snapshot_ms": 10_000}
+    listed = _listed("n3", "learner", receives_snapshot=True, since_ms=HOUR_MS, **sizes)
+    assert _told(*_three(applied_index=60), later=_later(60), listed=listed) == [
+        "note member n3: is receiving a snapshot: 25% of 28.6 MiB at 6.0 Mbit/s, about 30 s left"
+    ]
+
+
+@pytest.mark.parametrize(
+    "symptom", [{"sync_ms": 512.0}, {"peers": (PeerStatus(1, 5, resent_share=0.2),)}]
+)
+def test_a_lack_of_cpu_is_not_blamed_on_disks_or_cables(symptom: dict[str, Any]) -> None:
+    (told,) = _told(*_three(machine=MachineStatus(cpu_wait_share=0.8), **symptom))
+    assert told.startswith("warning member n3: lacks CPU time")

@@ -101,3 +101,13 @@ def test_a_lack_of_memory_is_told_before_it_is_there() -> None:
     assert "would need 1,400 MiB to load a snapshot" in told(200)
     assert "--unpacked-keys (900,000 keys" in told(200, 0, 900_000)
     assert "the system ends it" in told(50)
+
+
+def test_a_wait_for_the_processor_is_remembered_for_a_minute() -> None:
+    vitals = HostStats()
+    vitals.cpu_wait_ms = iter([1.0] + [2_401.0] * 30).__next__
+    shares = []
+    for now_ms in range(0, 90_000, 3_000):
+        vitals.sample(now_ms, 0)
+        shares.append(vitals.describe(now_ms).cpu_wait_share)
+    assert (shares[1], shares[15], shares[25]) == (0.8, 0.8, 0.0)
