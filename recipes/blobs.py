@@ -8,6 +8,7 @@ What breaks it: whoever stores a blob must also delete it; the cluster only keep
 Cost: every method waits for a disk or a network, so coroutines call them in a thread.
 """
 
+import errno
 import hashlib
 import os
 import secrets
@@ -21,11 +22,13 @@ from attrs import frozen
 from coord.errors import ErrorCode, Misuse
 from coord.process.file_sync import sync_file
 from coord.protocol.limits import MIB
-from coord.recipes.errors import StorageUnavailable, Undecodable
+from coord.recipes.errors import StorageMisconfigured, StorageUnavailable, Undecodable
 
 CHUNK_BYTES = 4 * MIB
 _THERE = "coord-values"
 """A file beside the blobs. Without it, a missing blob means that the storage is not mounted."""
+_PERMANENT = (PermissionError, TypeError, ValueError, NotImplementedError)
+_PERMANENT_NAMES = ("NoCredentialsError", "PartialCredentialsError", "ParamValidationError")
 
 
 @frozen
@@ -40,19 +43,41 @@ class Blob:
 class BlobStore:
     """A folder that all programs see, or a place in an object store."""
 
-    def __init__(self, place: str | os.PathLike[str], **options: Any) -> None:
+    def __init__(
+        self,
+        place: str | os.PathLike[str],
+        *,
+        create: bool = False,
+        file_mode: int | None = None,
+        **options: Any,
+    ) -> None:
         """Prepare; nothing is opened.
 
         Args:
-            place: an existing folder, or a URL for fsspec, such as "s3://bucket/jobs".
+            place: a folder that is set up, or a URL for fsspec, such as "s3://bucket/jobs".
+            create: set a folder up at the first write. Not for a mount point: while nothing is
+                mounted there, values would be lost.
+            file_mode: the permissions of files in a folder. By default 0o600, and readable for the
+                group or others if they may write to the folder.
             options: for the file system of fsspec, such as `endpoint_url`.
 
         Raises:
             Misuse: a URL needs a package that is not installed.
         """
         self._place = os.fspath(place)
-        self._objects = _Remote(self._place, options) if "://" in self._place else _Folder(place)
-        self._is_marked = False
+        folder = self._place.removeprefix("file://")
+        self._is_remote = "://" in folder
+        self._objects = _Remote(folder, options) if self._is_remote else _Folder(folder, file_mode)
+        self._creates = create or self._is_remote  # a bucket cannot be unmounted
+
+    def set_up(self) -> None:
+        """Mark an existing folder as the storage. Do this once, not at each start of a program.
+
+        Raises:
+            StorageUnavailable: it cannot be written.
+        """
+        with self._reaching(), self._objects.create(_THERE):
+            pass
 
     def location(self, name: str) -> str:
         """Return the path or URL of a blob."""
@@ -77,13 +102,13 @@ class BlobStore:
         Raises:
             StorageUnavailable: it may be stored or not. An error of `chunks` is its cause.
         """
+        if self._creates:
+            self.set_up()
+            self._creates = False
         with self._reaching():
-            if not self._is_marked:
-                with self._objects.create(_THERE):
-                    pass
-                self._is_marked = True
-            elif not self._objects.has(_THERE):
-                raise FileNotFoundError(f"{_THERE} is gone from it")
+            if not (self._is_remote or self._objects.has(_THERE)):
+                set_up = f"if it is new, set it up once: touch {self.location(_THERE)}"
+                raise FileNotFoundError(f"it seems not to be mounted; {set_up}")
             with self._objects.create(name) as file:
                 for chunk in chunks:
                     file.write(chunk)
@@ -161,20 +186,29 @@ class BlobStore:
         except Undecodable:
             raise
         except Exception as error:  # each file system has errors of its own
-            raise StorageUnavailable(f"{self._place} cannot be used: {error}") from error
+            kind = StorageMisconfigured if self._is_permanent(error) else StorageUnavailable
+            raise kind(f"{self._place} cannot be used: {error}") from error
+
+    def _is_permanent(self, error: Exception) -> bool:
+        """Tell whether an error is known not to pass; any other is taken for an outage."""
+        if isinstance(error, FileNotFoundError):
+            return self._is_remote  # a folder may be mounted later
+        return (
+            isinstance(error, _PERMANENT)
+            or type(error).__name__ in _PERMANENT_NAMES
+            or getattr(error, "errno", None) in (errno.EINVAL, errno.ENOTDIR)
+        )
 
 
 @contextmanager
-def replacing(path: Path) -> Iterator[BinaryIO]:
+def replacing(path: Path, mode: int | None = None) -> Iterator[BinaryIO]:
     """Open a draft that durably replaces `path` at the end of the block, unless that raises.
 
-    A file that is replaced keeps its mode.
+    A file that is replaced keeps its mode; a new one gets `mode`, else that of the umask.
     """
     draft = path.with_name(f"{path.name}.{secrets.token_hex(4)}")
-    try:
+    with suppress(FileNotFoundError):
         mode = path.stat().st_mode & 0o777
-    except FileNotFoundError:
-        mode = None
     try:
         # Private at first, because whoever opens the draft keeps access after a chmod.
         with open(draft, "xb", opener=None if mode is None else _open_private) as file:
@@ -206,7 +240,8 @@ def _open_private(path: str, flags: int) -> int:
 class _Folder:
     """Files that appear whole and durably."""
 
-    def __init__(self, path: str | os.PathLike[str]) -> None:
+    def __init__(self, path: str, file_mode: int | None) -> None:
+        self._file_mode = file_mode
         self._path = Path(path).expanduser().absolute()  # jobs may change the current folder
 
     def has(self, name: str) -> bool:
@@ -216,7 +251,8 @@ class _Folder:
         return (self._path / name).open("rb")
 
     def create(self, name: str) -> AbstractContextManager[BinaryIO]:
-        return replacing(self._path / name)
+        writers = self._path.stat().st_mode & 0o022
+        return replacing(self._path / name, self._file_mode or 0o600 | writers << 1)
 
     def names(self) -> Iterator[str]:
         with os.scandir(self._path) as entries:
@@ -233,13 +269,24 @@ class _Remote:
     """Objects behind fsspec."""
 
     def __init__(self, url: str, options: dict[str, Any]) -> None:
+        self._url, self._options = url, {"use_listings_cache": False} | options
         try:
-            import fsspec
-
-            self._system, self._root = fsspec.url_to_fs(url, use_listings_cache=False, **options)
+            self._open_system()
         except (ImportError, ValueError) as error:
             detail = f"{url}: {error}; URLs need fsspec, and s3:// also s3fs"
             raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+
+    def _open_system(self) -> None:
+        import fsspec
+
+        self._opened, self._root = fsspec.url_to_fs(self._url, **self._options)
+        self._pid = os.getpid()
+
+    @property
+    def _system(self) -> Any:
+        if self._pid != os.getpid():  # its thread and connections have stayed with the parent
+            self._open_system()
+        return self._opened
 
     def has(self, name: str) -> bool:
         return bool(self._system.exists(f"{self._root}/{name}"))

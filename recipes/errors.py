@@ -66,6 +66,13 @@ class StorageUnavailable(Unavailable):
     """
 
 
+class StorageMisconfigured(StorageUnavailable):
+    """The storage denies access, lacks the bucket, or refuses its options; waiting will not help.
+
+    Nothing was enqueued or published; the attempt of a job fails.
+    """
+
+
 class _Session(Protocol):
     """As much of a session as its errors need."""
 

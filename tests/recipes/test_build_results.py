@@ -101,10 +101,9 @@ async def test_followers_wait_for_the_next_version_which_is_computed_once() -> N
 async def test_a_large_result_reaches_followers_and_is_deleted_when_superseded(
     tmp_path, place
 ) -> None:
-    if place == "url":
-        pytest.importorskip("fsspec")
     kind = LargeValues if place == "codec" else BlobStore
     cluster, blobs = LocalCluster(), kind(f"file://{tmp_path}" if place == "url" else tmp_path)
+    blobs.set_up()
     other, build = (Build(cluster.client(), prefix, blobs=blobs) for prefix in ("a/", "b/"))
     await publish(cluster, other, LARGE)
     following = asyncio.create_task(build.wait())
@@ -123,7 +122,7 @@ async def test_files_are_handed_over_in_constant_memory(tmp_path) -> None:
     cluster, source, copy = LocalCluster(), tmp_path / "source", tmp_path / "copy"
     with source.open("wb") as file:
         file.writelines([LARGE] * 16)
-    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path))
+    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path, create=True))
     tracemalloc.start()
     try:
         built = await publish(cluster, build, source, into=copy)
@@ -138,7 +137,7 @@ async def test_files_are_handed_over_in_constant_memory(tmp_path) -> None:
 @in_loop
 async def test_a_damaged_or_missing_result_is_an_error_and_replaces_no_file(tmp_path) -> None:
     cluster, copy = LocalCluster(), tmp_path / "copy"
-    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path))
+    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path, create=True))
     await publish(cluster, build, LARGE)
     copy.write_bytes(b"old")
     (blob,) = blobs_in(tmp_path)
@@ -162,7 +161,9 @@ async def test_without_a_blob_store_a_large_result_is_refused_by_name(tmp_path) 
     bare = Build(cluster.client(), "b/")
     with pytest.raises(Misuse, match="BlobStore"):
         await publish(cluster, bare, LARGE)
-    await publish(cluster, Build(cluster.client(), "b/", blobs=BlobStore(tmp_path)), LARGE)
+    await publish(
+        cluster, Build(cluster.client(), "b/", blobs=BlobStore(tmp_path, create=True)), LARGE
+    )
     with pytest.raises(Misuse, match="blob store"):
         await bare.wait()
 
@@ -171,7 +172,7 @@ async def test_without_a_blob_store_a_large_result_is_refused_by_name(tmp_path) 
 async def test_the_blob_of_a_leader_that_could_not_publish_is_deleted(tmp_path) -> None:
     cluster = LocalCluster()
     client = cluster.client()
-    build = Build(client, "b/", blobs=BlobStore(tmp_path))
+    build = Build(client, "b/", blobs=BlobStore(tmp_path, create=True))
     found: list[int] = []
 
     async def compute(leadership: Leadership) -> bytes:
@@ -190,7 +191,7 @@ async def test_the_blob_of_a_leader_that_could_not_publish_is_deleted(tmp_path) 
 @in_loop
 async def test_the_next_leader_deletes_what_dead_leaders_left_but_not_later_ones(tmp_path) -> None:
     cluster = LocalCluster()
-    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path))
+    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path, create=True))
     first = await publish(cluster, build, LARGE)
     (blob,) = blobs_in(tmp_path)
     stem = blob.name.rsplit("-", 2)[0]
@@ -215,7 +216,9 @@ async def test_a_lost_answer_does_not_cost_the_published_blob(tmp_path) -> None:
         return LARGE
 
     async with client.session() as session:
-        built = await Build(client, "b/", blobs=BlobStore(tmp_path)).take_part(session, compute)
+        built = await Build(client, "b/", blobs=BlobStore(tmp_path, create=True)).take_part(
+            session, compute
+        )
     assert (built.version, built.value) == (1, LARGE)
 
 
@@ -229,7 +232,7 @@ async def test_a_slow_follower_gets_the_version_that_superseded_its_own(tmp_path
             let.wait(WAIT_S)
             return super().read(blob)
 
-    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path))
+    build = Build(cluster.client(), "b/", blobs=BlobStore(tmp_path, create=True))
     first = await publish(cluster, build, LARGE)
     following = asyncio.create_task(Build(cluster.client(), "b/", blobs=Slow(tmp_path)).wait())
     await asyncio.to_thread(reading.wait, WAIT_S)
@@ -243,7 +246,7 @@ async def test_a_stored_reference_of_the_first_format_is_read(tmp_path) -> None:
     client, reference = LocalCluster().client(), GOLDEN.read_bytes()
     (tmp_path / json.loads(reference)["name"]).write_bytes(b"the index")
     await client.txn(success=[ops.put("b/result", "its location"), ops.put("b/blob", reference)])
-    build = Build(client, "b/", blobs=BlobStore(tmp_path))
+    build = Build(client, "b/", blobs=BlobStore(tmp_path, create=True))
     assert (await build.wait()).value == b"the index"
     await client.put("b/result", "by hand")
     assert (await build.wait()).value == b"by hand"

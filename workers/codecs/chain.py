@@ -10,8 +10,10 @@ from typing import TypeVar
 import msgspec
 
 from coord.errors import ErrorCode, Misuse
+from coord.recipes.blobs import BlobStore
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.codecs.codec import Codec, Undecodable
+from coord.workers.codecs.compression import Compression
 from coord.workers.jobs.bad_arguments import not_kept
 from coord.workers.jobs.encoded import (
     ENCODED,
@@ -36,11 +38,12 @@ class Codecs:
         """Take the codecs in the order in which they encode.
 
         Raises:
-            Misuse: one is not a Codec, or its name is invalid or taken.
+            Misuse: one is not a Codec, its name is invalid or taken, or it follows LargeValues.
         """
         self._codecs = tuple(codecs)
         if not all(isinstance(each, Codec) for each in self._codecs):
             raise Misuse(f"codecs {self._codecs!r:.200}: of Codec", ErrorCode.INVALID_OPTION)
+        _check_order(self._codecs)
         decoders = [pair for each in self._codecs for pair in each.decoders.items()]
         self._decoders = dict(decoders)
         self.names = tuple(sorted(self._decoders))
@@ -141,6 +144,16 @@ class Codecs:
 async def unblocking(codecs: Codecs | None, work: Callable[[], R]) -> R:
     """Do work that uses codecs, without letting them block the event loop."""
     return await asyncio.to_thread(work) if codecs is not None and codecs.blocks else work()
+
+
+def _check_order(codecs: Iterable[Codec]) -> None:
+    """Refuse a codec that would see only the reference to a large value, unless that is safe."""
+    is_stored = False
+    for each in codecs:
+        if is_stored and not isinstance(each, Compression):
+            detail = f"large values would be stored without {type(each).__name__}"
+            raise Misuse(f"codecs: {detail}; give LargeValues last", ErrorCode.INVALID_OPTION)
+        is_stored |= isinstance(each, BlobStore)
 
 
 def _argument(name: str) -> str:

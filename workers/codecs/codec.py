@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping
 
+from coord.recipes.errors import StorageMisconfigured as StorageMisconfigured
 from coord.recipes.errors import StorageUnavailable as StorageUnavailable
 from coord.recipes.errors import Undecodable as Undecodable
 

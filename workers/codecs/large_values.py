@@ -25,10 +25,10 @@ class LargeValues(BlobStore, Codec):
         """Prepare; nothing is opened.
 
         Args:
-            place: an existing folder that all programs and workers see, or a URL for fsspec, such
-                as "s3://bucket/jobs".
+            place: a folder that all programs and workers see and that is set up (`set_up`), or a
+                URL for fsspec, such as "s3://bucket/jobs".
             above_bytes: smaller values stay in the cluster.
-            options: for the file system of fsspec, such as `endpoint_url`.
+            options: `create`, `file_mode` and those for fsspec, as for `BlobStore`.
 
         Raises:
             Misuse: a URL needs a package that is not installed.

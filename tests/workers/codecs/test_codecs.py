@@ -186,7 +186,7 @@ def test_a_small_value_that_unpacks_to_very_much_is_refused_early():
 def test_a_large_value_stays_outside_and_its_job_outlasts_the_storage(tmp_path, is_async):
     folder, value = tmp_path / "values", os.urandom(20_000_000 if is_async else 300_000)
     folder.mkdir()
-    app, seen = App(codecs=[Encryption({1: ONE}), LargeValues(folder)]), []
+    app, seen = App(codecs=[Encryption({1: ONE}), LargeValues(folder, create=True)]), []
 
     def take(ctx: Context, data: bytes) -> bytes:
         seen.append(data == value)
@@ -215,9 +215,7 @@ def test_a_large_value_stays_outside_and_its_job_outlasts_the_storage(tmp_path, 
 
 @pytest.mark.parametrize("is_url", [False, True])
 def test_old_values_are_deleted_and_damaged_ones_are_named(tmp_path, is_url):
-    if is_url:
-        pytest.importorskip("fsspec")
-    codec = LargeValues(f"file://{tmp_path}" if is_url else tmp_path, above_bytes=0)
+    codec = LargeValues(f"file://{tmp_path}" if is_url else tmp_path, above_bytes=0, create=True)
     old, new = codec.encode(b"old", b""), codec.encode(b"new", b"")
     assert old
     assert new
@@ -230,6 +228,32 @@ def test_old_values_are_deleted_and_damaged_ones_are_named(tmp_path, is_url):
     (tmp_path / new[:32].hex()).write_bytes(b"neu")
     with pytest.raises(Undecodable, match="is damaged"):
         codec.decode(new, b"")
+
+
+@pytest.mark.parametrize("scheme", ["", "file://"])
+def test_nothing_is_written_into_a_folder_that_is_not_set_up(tmp_path, scheme):
+    codec = LargeValues(f"{scheme}{tmp_path}", above_bytes=0)
+    with pytest.raises(StorageUnavailable, match="not to be mounted"):
+        codec.encode(b"value", b"")
+    assert not list(tmp_path.iterdir())
+    LargeValues(tmp_path).set_up()
+    assert codec.decode(codec.encode(b"value", b""), b"") == b"value"
+
+
+@pytest.mark.parametrize(
+    ("folder", "given", "mode"), [(0o755, None, 0o600), (0o775, None, 0o640), (0o700, 0o644, 0o644)]
+)
+def test_only_those_who_may_write_to_the_folder_can_read_its_values(tmp_path, folder, given, mode):
+    tmp_path.chmod(folder)
+    LargeValues(tmp_path, above_bytes=0, create=True, file_mode=given).encode(b"value", b"")
+    assert {each.stat().st_mode & 0o777 for each in tmp_path.iterdir()} == {mode}
+
+
+@pytest.mark.parametrize("between", [[], [Compression()]])
+def test_encryption_after_large_values_is_refused(tmp_path, between):
+    App(codecs=[LargeValues(tmp_path), *between])
+    with pytest.raises(Misuse, match="stored without Encryption"):
+        App(codecs=[LargeValues(tmp_path), *between, Encryption({1: ONE})])
 
 
 def test_a_pipeline_passes_on_only_results_that_are_declared_plain():

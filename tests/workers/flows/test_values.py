@@ -125,7 +125,7 @@ def test_a_release_without_the_class_of_a_failure_waits(releases: Releases) -> N
 def test_codecs_cover_the_journal(tmp_path: Path) -> None:
     key = base64.b64encode(bytes(range(32))).decode()
     app, secret = (
-        App(codecs=[Encryption({1: key}, covers_output=True), LargeValues(tmp_path)]),
+        App(codecs=[Encryption({1: key}, covers_output=True), LargeValues(tmp_path, create=True)]),
         "IBAN-DE00",
     )
 

@@ -88,7 +88,7 @@ def test_each_item_gets_one_job_in_order(found: Any) -> None:
 
 
 def test_codecs_leave_the_list_to_the_steward(tmp_path: Path) -> None:
-    files = _Files(LONG, codecs=[Compression(), LargeValues(tmp_path)])
+    files = _Files(LONG, codecs=[Compression(), LargeValues(tmp_path, create=True)])
     with Kit(files.app) as kit:
         made = files.run(kit)
         assert list(files.app.pipelines.results(made, "scan")) == [LONG]

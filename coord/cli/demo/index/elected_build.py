@@ -33,7 +33,7 @@ log = structlog.get_logger("builder")
 
 def index_build(client: KeyStore, directory: Path) -> Build:
     """Return the build whose versions are the indexes; it keeps them in the shared `directory`."""
-    return Build(client, keys.OFFICE, blobs=BlobStore(directory))
+    return Build(client, keys.OFFICE, blobs=BlobStore(directory, create=True))
 
 
 async def request_merge(client: KeyStore, request: MergeRequest) -> int:
