@@ -42,6 +42,7 @@ from coord.workers.jobs.wakeup import act, resuming
 _POLICIES = tuple(WhenTaken)
 CHUNK_BYTES = 1_000_000  # per transaction; REQUEST_BYTES_MAX leaves room for the rest
 BUILT_AT_ONCE = 32  # jobs built before other tasks of the event loop get a turn
+_TRIES_WITH_RECEIPTS = 3  # the usual obstacle is the receipt of somebody faster, and that stays
 _OP_BYTES = 120  # size of an index entry
 
 
@@ -151,11 +152,12 @@ def placing(places: KeyLayout, new: NewJob, now_unix_ms: int) -> Move:
     move = enqueue_step(places, new.queue, new.priority, job, now_unix_ms)
     if new.origin is not None:
         return _from_origin(places, new, move)
-    if not new.note:
+    if not (new.note or new.receipts):
         return move
-    note = new.note + f"{new.queue}:{rank(new.priority)}".encode()
-    noting = ops.put(note, lease=new.note_lease, same_sequence=True)
-    return Move((*move.compare, *new.guards), (*move.ops, noting))
+    stem = f"{new.queue}:{rank(new.priority)}".encode()
+    notes = filter(None, (new.note, *new.receipts))
+    noting = (ops.put(each + stem, lease=new.note_lease, same_sequence=True) for each in notes)
+    return Move((*move.compare, *new.guards), (*move.ops, *noting))
 
 
 def _from_origin(places: KeyLayout, new: NewJob, move: Move) -> Move:
@@ -257,13 +259,16 @@ async def _debounce(site: Site, new: NewJob, taken: KeyValue, found: JobStatus) 
         return await _replace(site, msgspec.structs.replace(new, job=job), taken, found)
     move = join(site.places, found.id, found.kv, found.job, job, site.timer.now_unix_ms())
     move = _from_origin(site.places, new, move)
+    if new.receipts:
+        noting = (ops.put(each + found.id.encode(), lease=new.note_lease) for each in new.receipts)
+        move = Move((*move.compare, *new.guards), (*move.ops, *noting))
     reply = await send(site.client, site.places, move.compare, move.ops, [ops.get(found.kv.key)])
     if reply.succeeded:
         return found.id
     # If another call has joined in between, this one counts as made just before it. So any number
-    # of concurrent calls need one attempt each.
+    # of concurrent calls need one attempt each. But the rows of an outbox have an order already.
     kv = only(reply.replies[0])
-    if kv is None or kv.create_revision != found.kv.create_revision:
+    if new.receipts or kv is None or kv.create_revision != found.kv.create_revision:
         return None
     is_covered = kv.value != found.kv.value or job.args == found.job.args
     return found.id if is_covered else None
@@ -352,10 +357,11 @@ async def enqueue_many(site: Site, news: Iterable[NewJob]) -> list[JobId]:
     await _require_features(site, (new for _, new in batch.pending))
     count = len(batch.pending)
     failed = 0
+    tries_max = _TRIES_WITH_RECEIPTS if any(new.receipts for _, new in batch.pending) else TRIES_MAX
     try:
         while len(batch.ids) < count:
             failed = 0 if await batch.send_some() else failed + 1
-            if failed == TRIES_MAX:
+            if failed == tries_max:
                 raise Contended
     except CoordError as error:
         if batch.ids:  # the error is about the others only

@@ -51,6 +51,8 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     awaited/ID                 the jobs that a durable function has last waited for
     cancel/undo/ID             a request to cancel one, and to undo its work   value: Act
     outbox/ROW/ID              the receipt for a row of an outbox, under a lease for its time
+    outbox/ahead/HASH/TIME/ID  a row with this unique key was enqueued ahead of the relay
+    outbox/relay/NAME          the last report of the relays of a table   value: RelayReport
     log/activity/SEQ           a change by a person, under a lease for its time   value: Activity
     log/event/SEQ              an event that has yet to reach its handlers  value: LifecycleEvent
     subscription/TYPE/HANDLER  a handler of events of this type           value: Subscription

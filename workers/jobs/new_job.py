@@ -46,8 +46,9 @@ class NewJob(msgspec.Struct, frozen=True):
     Attributes:
         note: a prefix under which its transaction also writes its id; b"" for none.
         guards: further conditions of that transaction.
-        note_lease: the lease of the note; 0 for none.
+        note_lease: the lease of the note and the receipts; 0 for none.
         origin: for a pending spawn, where it comes from; not for `enqueue_many`.
+        receipts: prefixes like `note`, which are also written if it joins a debounced job.
     """
 
     queue: str
@@ -59,6 +60,7 @@ class NewJob(msgspec.Struct, frozen=True):
     guards: tuple[Compare, ...] = ()
     note_lease: int = 0
     origin: Origin | None = None
+    receipts: tuple[bytes, ...] = ()
 
 
 def check_debounce(policy: WhenTaken, wait_max_ms: int, *, has_window: bool) -> None:
