@@ -1,5 +1,6 @@
 """Takes models and other types of Pydantic 2 apart, and validates them. It is optional."""
 
+import dataclasses
 import functools
 import inspect
 import sys
@@ -33,7 +34,10 @@ class Validator:
             msgspec.ValidationError: the value does not match; the message names the fields.
         """
         try:
-            return self._adapter.validate_python(plain, **self._options)
+            found = self._adapter.validate_python(plain, **self._options)
+            if "sqlmodel" in sys.modules:
+                _validate_tables(found)
+            return found
         except ValueError as error:
             faults: Any = getattr(error, "errors", tuple)()
             raise msgspec.ValidationError(
@@ -43,6 +47,26 @@ class Validator:
     def schema(self) -> object:
         """Return the JSON schema of the type; raises if it has none."""
         return self._adapter.json_schema()
+
+
+def _validate_tables(found: Any) -> None:
+    """Validate the table models of SQLModel within a value, whose constructors do not."""
+    kind = type(found)
+    if hasattr(kind, "model_validate"):
+        if kind.model_config.get("table"):
+            fields = kind.model_fields
+            given = fields.keys() & found.model_fields_set
+            valid = kind.model_validate(
+                {_given_name(name, fields[name]): getattr(found, name) for name in given}
+            )
+            for name in given:
+                setattr(found, name, getattr(valid, name))
+        found = [getattr(found, name, None) for name in kind.model_fields]
+    elif dataclasses.is_dataclass(kind):
+        found = [getattr(found, each.name, None) for each in dataclasses.fields(kind)]
+    if isinstance(found, dict | list | tuple):
+        for each in found.values() if isinstance(found, dict) else found:
+            _validate_tables(each)
 
 
 def validator_of(hint: Any) -> Validator | None:
