@@ -11,6 +11,7 @@ from coord.workers.app.context import current_job as current_job
 from coord.workers.app.handle import AsyncJobHandle as AsyncJobHandle
 from coord.workers.app.handle import JobHandle as JobHandle
 from coord.workers.app.handle import JobResult as JobResult
+from coord.workers.app.hooks import EndedJob as EndedJob
 from coord.workers.app.hooks import Hooks as Hooks
 from coord.workers.app.hooks import Loss as Loss
 from coord.workers.app.json_form import as_json as as_json
@@ -18,6 +19,7 @@ from coord.workers.app.log_fields import JobLogFields as JobLogFields
 from coord.workers.app.stages import listed as listed
 from coord.workers.app.stages import template as template
 from coord.workers.codecs.codec import Codec as Codec
+from coord.workers.codecs.codec import StorageMisconfigured as StorageMisconfigured
 from coord.workers.codecs.codec import StorageUnavailable as StorageUnavailable
 from coord.workers.codecs.codec import Undecodable as Undecodable
 from coord.workers.codecs.compression import Compression as Compression

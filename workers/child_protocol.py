@@ -16,6 +16,7 @@ from coord.old_names.renamed import add_old_names
 from coord.workers.events.subscription import Subscription
 from coord.workers.jobs.functions import Batching, Parameters
 from coord.workers.jobs.new_job import WhenTaken
+from coord.workers.jobs.states import State
 
 MESSAGE_BYTES_MAX = 64 * 1024 * 1024
 LOG_BYTES_MAX = 16 * 1024
@@ -111,6 +112,18 @@ class Lost(msgspec.Struct, frozen=True, array_like=True, tag=10):
     is_fatal: bool
 
 
+class OutcomeStored(msgspec.Struct, frozen=True, array_like=True, tag=47):
+    """Tell the hooks of a stored outcome; see `EndedJob`."""
+
+    id: str
+    value: bytes
+    state: State
+    attempt: int
+    cause: str
+    took_ms: int
+    reported_by: frozenset[str]
+
+
 # --- from the child -----------------------------------------------------------------------------
 
 
@@ -128,6 +141,8 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
         covers_output: whether the output of jobs may only be stored encoded.
         batches: when a call starts, for each batch function.
         subscriptions: those of its event handlers.
+        handles_outcomes: whether a hook wants to be told of stored outcomes.
+        not_restartable: the functions that are declared with `restartable=False`.
     """
 
     functions: dict[str, str]
@@ -140,6 +155,8 @@ class Loaded(msgspec.Struct, frozen=True, array_like=True, tag=11):
     covers_output: bool = False
     batches: dict[str, Batching] = {}
     subscriptions: tuple[Subscription, ...] = ()
+    handles_outcomes: bool = False
+    not_restartable: frozenset[str] = frozenset()
 
 
 class NotLoaded(msgspec.Struct, frozen=True, array_like=True, tag=18):
@@ -207,6 +224,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
         is_lost: whether it ended with its process, so that no hook has seen its end.
         had_company: for a call, whether its process crashed with more than one job in it.
         has_crashed: whether its process died of itself, and no other job can be the cause.
+        reported_by: see `Context.reported_by`.
     """
 
     run: int
@@ -221,6 +239,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     is_lost: bool = False
     had_company: bool = False
     has_crashed: bool = False
+    reported_by: frozenset[str] = frozenset()
 
 
 class Snoozed(msgspec.Struct, frozen=True, array_like=True, tag=15):
@@ -288,7 +307,17 @@ class LogChunk(msgspec.Struct, frozen=True, array_like=True, tag=17):
 
 
 ToChild = (
-    Configure | RunJob | Cancel | Recall | RequestLog | Stopping | Interrupt | Probe | ToFlow | Lost
+    Configure
+    | RunJob
+    | Cancel
+    | Recall
+    | RequestLog
+    | Stopping
+    | Interrupt
+    | Probe
+    | ToFlow
+    | Lost
+    | OutcomeStored
 )
 Outcome = Finished | Failed | Snoozed | Stopped
 JobEvent = Started | ProgressReport | Checkpoint | LogChunk | FromFlow

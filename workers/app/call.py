@@ -110,6 +110,7 @@ class Call(Generic[R_co]):
         returns: the annotated return type of the function.
         checked: whether the arguments were checked against the function.
         codecs: those of its application, if that has any.
+        created_unix_ms: the time from which its job counts as enqueued; 0 for when it is.
     """
 
     name: str
@@ -118,6 +119,7 @@ class Call(Generic[R_co]):
     returns: Any = Any
     checked: bool = False
     codecs: Codecs | None = attrs.field(default=None, eq=False, repr=False)
+    created_unix_ms: int = attrs.field(default=0, repr=False)
 
     def with_headers(self, headers: Mapping[str, str]) -> "Call[R_co]":
         """Return the call with further headers, which replace those of the same names."""
@@ -135,7 +137,7 @@ class Call(Generic[R_co]):
             self.name,
             self.options,
             self.args,
-            now_unix_ms,
+            self.created_unix_ms or now_unix_ms,
             checked=self.checked,
             codecs=self.codecs,
         )

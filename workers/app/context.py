@@ -196,6 +196,11 @@ class Running(Protocol):
         ...
 
     @property
+    def reported_by(self) -> set[str]:
+        """The hooks that have reported the failure of this attempt."""
+        ...
+
+    @property
     def unhooked(self) -> Job | None:
         """The job, if `before_enqueue` has yet to see it."""
         ...
@@ -243,7 +248,7 @@ class Context(HidesPlumbing):
         cancelled: true once the job is asked to end; check it regularly in long loops.
     """
 
-    _plumbing: ClassVar[tuple[str, ...]] = ("is_coroutine", "say")
+    _plumbing: ClassVar[tuple[str, ...]] = ("age_ms", "is_coroutine", "reported_by", "say")
     is_coroutine = False
     """Whether the function is an `async def`."""
 
@@ -314,6 +319,16 @@ class Context(HidesPlumbing):
     def is_fatal(self, error: BaseException | None) -> bool:
         """Tell whether the job is dead after this exception."""
         return error is not None and self.is_failure(error) and self._running.is_fatal(error)
+
+    @property
+    def reported_by(self) -> set[str]:
+        """A hook that reports a failure adds its name here, and finds it in `after_outcome`."""
+        return self._running.reported_by
+
+    @property
+    def age_ms(self) -> int:
+        """The time since the job was enqueued, by the clock of the application or the test kit."""
+        return self._timer.now_unix_ms() - self.job.created_unix_ms
 
     def is_expected(self, error: BaseException) -> bool:
         """Tell whether an exception is NoRetry, or one of the function's `no_retry_for`."""

@@ -22,6 +22,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.app.call import Call, Sending
 from coord.workers.app.context import Context
 from coord.workers.jobs.job import Job, JobId
+from coord.workers.jobs.states import State
 
 
 @frozen
@@ -41,6 +42,30 @@ class Loss:
     attempt: int
     cause: str
     is_fatal: bool
+
+
+@frozen
+class EndedJob:
+    """A job whose outcome a worker has stored.
+
+    Attributes:
+        id: the id of the job.
+        job: the job as it was claimed.
+        state: done, dead, cancelled or expired.
+        attempt: the number of its last attempt.
+        cause: why it did not succeed, as stored.
+        took_ms: the duration of its last attempt; 0 if that is unknown.
+        reported_by: the names that hooks have added to `Context.reported_by` in that attempt, if it
+            failed.
+    """
+
+    id: JobId
+    job: Job
+    state: State
+    attempt: int
+    cause: str
+    took_ms: int
+    reported_by: frozenset[str]
 
 
 class Hooks:
@@ -104,6 +129,14 @@ class Hooks:
         be `async`. An exception goes to the worker's log.
         """
         return None
+
+    def after_outcome(self, ended: EndedJob) -> None:
+        """Called once a worker has stored the outcome of a job, whatever has led to it.
+
+        Runs in any process and thread of that worker, unless the worker is killed first; handlers
+        of `App.on_event` have no such gap. It must not block or be `async`. An exception goes to
+        the worker's log.
+        """
 
 
 def enter_process(
@@ -185,15 +218,22 @@ def handles_losses(hooks: Iterable[Hooks]) -> bool:
     return any(type(each).after_loss is not Hooks.after_loss for each in hooks)
 
 
+def handles_outcomes(hooks: Iterable[Hooks]) -> bool:
+    """Tell whether any hook overrides `after_outcome`."""
+    unchanged = Hooks.after_outcome
+    return any(getattr(type(each), "after_outcome", unchanged) is not unchanged for each in hooks)
+
+
 def checked_hooks(hooks: Iterable[Hooks]) -> tuple[Hooks, ...]:
     """Return hooks as a tuple.
 
     Raises:
-        Misuse: `before_enqueue` of one is async; `spawn` and blocking calls could not await it.
+        Misuse: `before_enqueue` or `after_outcome` of one is async; nothing would await it.
     """
     given = tuple(hooks)
     for each in given:
-        if inspect.iscoroutinefunction(getattr(each, "before_enqueue", None)):
-            detail = f"{type(each).__name__}.before_enqueue cannot be async"
-            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        for method in ("before_enqueue", "after_outcome"):
+            if inspect.iscoroutinefunction(getattr(each, method, None)):
+                detail = f"{type(each).__name__}.{method} cannot be async"
+                raise Misuse(detail, ErrorCode.INVALID_OPTION)
     return given

@@ -7,7 +7,13 @@ import inspect
 import logging
 import re
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
+from contextlib import (
+    AbstractContextManager,
+    AsyncExitStack,
+    ExitStack,
+    contextmanager,
+    nullcontext,
+)
 from functools import partial
 from typing import Any
 
@@ -34,7 +40,7 @@ from coord.workers.app.hooks import Hooks, as_blocking, seeing_calls
 from coord.workers.app.published import with_declaration
 from coord.workers.app.pydantic_types import validator_of
 from coord.workers.codecs.chain import RESULT, Codecs, unblocking
-from coord.workers.codecs.codec import StorageUnavailable, Undecodable
+from coord.workers.codecs.codec import StorageMisconfigured, StorageUnavailable, Undecodable
 from coord.workers.codecs.failures import decode_failure_args
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import JOURNAL_FORMAT, Job, JobId, own_args
@@ -59,6 +65,7 @@ class Runnable:
         codecs: those of its application; with `plain_result`, only for its arguments.
         batch: what a batch function has beside. Then `call` runs one of its jobs.
         options: the options it is declared with.
+        restartable: see `App.job`.
     """
 
     run_in: str
@@ -75,6 +82,7 @@ class Runnable:
     _wait: Callable[[Coroutine[Any, Any, Any]], Any] = asyncio.run
     batch: BatchFunction | None = None
     options: JobOptions | None = None
+    restartable: bool = True
 
     @property
     def parameters(self) -> Parameters:
@@ -105,7 +113,8 @@ class Runnable:
             return self._steps(running, args)
         if self.codecs is None:
             return self._call(running, args)
-        coding = _Coding(self.codecs, running.name, self.plain_result)
+        may_repeat = self.restartable or running.job.attempts_max > 1
+        coding = _Coding(self.codecs, running.name, self.plain_result, may_repeat)
         if self.is_async:
             return coding.around(partial(self._call, running), args)
         result = self._call(running, coding.decoded(args))
@@ -226,6 +235,7 @@ class _Coding:
     _codecs: Codecs
     _job: str
     _plain_result: bool
+    _may_repeat: bool = True
 
     def decoded(self, args: Mapping[str, object]) -> Mapping[str, object]:
         with _waiting_for_storage():
@@ -238,7 +248,7 @@ class _Coding:
     def encoded(self, result: object) -> object:
         if self._plain_result or result is None:
             return result
-        with _waiting_for_storage():
+        with _waiting_for_storage() if self._may_repeat else nullcontext():
             try:
                 return self._codecs.encode(self._job, RESULT, to_plain(result))
             except (Misuse, TypeError, ValueError, OverflowError, RecursionError) as error:
@@ -258,6 +268,8 @@ def _waiting_for_storage() -> Iterator[None]:
     """Let the job run again later, without counting this attempt, if the storage is down."""
     try:
         yield
+    except StorageMisconfigured:
+        raise
     except StorageUnavailable as error:
         logging.getLogger(LOGGER).warning("%s; the job runs again later", error)
         raise Snooze(STORAGE_AGAIN_MS) from None

@@ -24,7 +24,7 @@ from coord.old_names.renamed import add_old_names
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.batch_function import BatchFunction
 from coord.workers.app.context import NoRetry, Retry, Snooze
-from coord.workers.app.hooks import handles_losses
+from coord.workers.app.hooks import handles_losses, handles_outcomes
 from coord.workers.child.capture import current
 from coord.workers.child.exception_text import (
     ANSWER_S,
@@ -261,6 +261,11 @@ class JobContext:
         trace = {"trace_id": found} if (found := trace_id_of(self.job.headers)) else {}
         return {**fields, "attempt": self.attempt, **trace}
 
+    @cached_property
+    def reported_by(self) -> set[str]:
+        """See Running."""
+        return set()
+
     def get_log_fields(self) -> dict[str, object]:
         """Return `log_fields`, which few jobs need."""
         return self.log_fields
@@ -445,6 +450,10 @@ def loaded(functions: Functions) -> Loaded:
         {name: function.run_in for name, function in found.items()},
         {name: function.parameters for name, function in found.items()},
         hears_losses=handles_losses(getattr(functions, "hooks", ())),
+        handles_outcomes=handles_outcomes(getattr(functions, "hooks", ())),
+        not_restartable=frozenset(
+            name for name, each in found.items() if not getattr(each, "restartable", True)
+        ),
         subscriptions=getattr(functions, "subscriptions", ()),
         batches={name: batch.batching for name, each in found.items() if (batch := batch_of(each))},
     )
@@ -616,6 +625,7 @@ class Execution:
             replace,
             is_misfit,
             is_lost,
+            reported_by=frozenset(self.context.reported_by),
         )
 
     def put_off(self, after_ms: int) -> Snoozed:

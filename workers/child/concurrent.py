@@ -30,7 +30,7 @@ from coord.workers.child.batch import begin_any
 from coord.workers.child.capture import JobLogs, current
 from coord.workers.child.channel import Channel
 from coord.workers.child.loop_probe import LoopProbe, blocking_line, context_of
-from coord.workers.child.losses import await_loss_hooks, report_loss
+from coord.workers.child.losses import await_loss_hooks, report_loss, report_outcome
 from coord.workers.child.process import ProcessState
 from coord.workers.child.programs import ending_programs
 from coord.workers.child_protocol import (
@@ -39,6 +39,7 @@ from coord.workers.child_protocol import (
     Interrupt,
     Lost,
     Outcome,
+    OutcomeStored,
     Probe,
     Probed,
     Recall,
@@ -136,6 +137,8 @@ class ConcurrentRunner:
                 )
                 self._telling.add(telling)
                 telling.add_done_callback(self._telling.discard)
+            elif isinstance(message, OutcomeStored):
+                report_outcome(self._functions, message)
             elif isinstance(message, Recall):
                 self._channel.send(Recalled((), tuple(self._running), self._last))
 

@@ -1,10 +1,10 @@
-"""Tells an application's hooks of attempts that ended with their process."""
+"""Tells hooks of attempts that ended with their process, and of stored outcomes."""
 
 import logging
 from collections.abc import Awaitable
 
-from coord.workers.app.hooks import Loss
-from coord.workers.child_protocol import Lost
+from coord.workers.app.hooks import EndedJob, Loss
+from coord.workers.child_protocol import Lost, OutcomeStored
 from coord.workers.jobs.job import JobId, decode_job
 
 log = logging.getLogger("coord.workers")
@@ -22,6 +22,21 @@ def report_loss(functions: object, lost: Lost) -> list[Awaitable[None]]:
         except Exception:
             log.exception("hook %s failed after a loss", type(each).__name__)
     return [each for each in returned if isinstance(each, Awaitable)]
+
+
+def report_outcome(functions: object, stored: OutcomeStored) -> None:
+    """Call `after_outcome` of all hooks. Exceptions are logged."""
+    job = decode_job(stored.value)
+    assert job is not None, "the worker has decoded it"
+    ended = EndedJob(
+        JobId.parse(stored.id), job, stored.state, stored.attempt, stored.cause, stored.took_ms,
+        stored.reported_by,
+    )  # fmt: skip
+    for each in reversed(getattr(functions, "hooks", ())):
+        try:
+            each.after_outcome(ended)
+        except Exception:
+            log.exception("hook %s failed after an outcome", type(each).__name__)
 
 
 async def await_loss_hooks(returned: list[Awaitable[None]]) -> None:

@@ -30,7 +30,7 @@ from coord.workers.child.attempt import (
 from coord.workers.child.batch import begin_any
 from coord.workers.child.capture import current
 from coord.workers.child.channel import Channel, Listener
-from coord.workers.child.losses import await_loss_hooks, report_loss
+from coord.workers.child.losses import await_loss_hooks, report_loss, report_outcome
 from coord.workers.child.process import INTERRUPT, ProcessState
 from coord.workers.child.programs import ending_programs
 from coord.workers.child_protocol import (
@@ -39,6 +39,7 @@ from coord.workers.child_protocol import (
     Interrupt,
     Lost,
     Outcome,
+    OutcomeStored,
     Recall,
     Recalled,
     RequestLog,
@@ -134,17 +135,23 @@ class SequentialRunner:
                 elif isinstance(message, RequestLog):
                     self._request_log(message)
                 elif isinstance(message, Recall):
-                    in_hand = self._in_hand  # the main thread clears it without the lock
-                    left = () if in_hand is None else (in_hand.run,)
-                    returned = tuple(run.run for run in self._waiting)
-                    answers.append(Recalled(returned, left, self._last))
-                    for run in self._waiting:
-                        _taken(self._asked, run)
-                        _taken(self._log_asked, run)
-                    self._waiting.clear()
-                    self._arrivals_s.clear()
+                    answers.append(self._recall())
         for answer in answers:
             self._channel.send(answer)
+        # At once, because the running job may take hours.
+        for stored in (each for each in messages or () if isinstance(each, OutcomeStored)):
+            contextvars.Context().run(report_outcome, self._functions, stored)
+
+    def _recall(self) -> Recalled:
+        in_hand = self._in_hand  # the main thread clears it without the lock
+        left = () if in_hand is None else (in_hand.run,)
+        returned = tuple(run.run for run in self._waiting)
+        for run in self._waiting:
+            _taken(self._asked, run)
+            _taken(self._log_asked, run)
+        self._waiting.clear()
+        self._arrivals_s.clear()
+        return Recalled(returned, left, self._last)
 
     def _deliver_to_flow(self, message: ToFlow) -> None:
         running = self._running

@@ -58,7 +58,7 @@ def _is_called_by_coord() -> bool:
 class AppBase(HidesPlumbing):
     """The state of `App`, and its life cycle."""
 
-    _plumbing = ("before_start", "borrowed", "find", "new_jobs", "new_jobs_async")
+    _plumbing = ("before_start", "borrowed", "find", "is_borrowed", "new_jobs", "new_jobs_async")
     outer_hooks: ClassVar[tuple[Hooks, ...]] = ()
     """Hooks of all applications of this process, outside their own; for instrumentation."""
 
@@ -186,6 +186,11 @@ class AppBase(HidesPlumbing):
             yield self
         finally:
             self._connections, self.timer = own
+
+    @property
+    def is_borrowed(self) -> bool:
+        """Whether it is in a test kit."""
+        return self._connections is not self._own_connections
 
     def close(self) -> None:
         """Close the connections of the blocking methods, which can be used again afterwards."""

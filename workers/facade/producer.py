@@ -237,7 +237,7 @@ class Producer(AppBase):
 
     async def new_jobs_async(self, calls: Sequence[Call[Any]]) -> list[NewJob]:
         """Like `new_jobs`, without letting codecs block the event loop."""
-        if self._connections is not self._own_connections:
+        if self.is_borrowed:
             return self.new_jobs(calls)  # the test kit waits for no thread
         return await unblocking(self.codecs, functools.partial(self.new_jobs, calls))
 

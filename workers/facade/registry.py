@@ -117,6 +117,7 @@ class Registry(Producer):
         suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
         plain_result: bool = False,
+        restartable: bool = True,
         **options: Unpack[OptionChanges],
     ) -> Declaring: ...
 
@@ -131,6 +132,7 @@ class Registry(Producer):
         suspend_for: Iterable[type[BaseException]] = (),
         version: int | None = None,
         plain_result: bool = False,
+        restartable: bool = True,
         **options: Any,
     ) -> Any:
         """Declare a job function: `@app.job` or `@app.job(queue="mail")`.
@@ -148,6 +150,8 @@ class Registry(Producer):
                 function: it keeps its work and waits for a fixed release.
             version: the version of a durable function, from 1; see `Flow.version`.
             plain_result: keep codecs from its result, so that pipelines can pass it on.
+            restartable: with False, a job with one attempt and no checkpoint never begins twice:
+                if it is interrupted, as by the stop of its worker, it is dead.
             options: see JobOptions.
 
         Raises:
@@ -186,6 +190,7 @@ class Registry(Producer):
                 codecs=self.codecs,
                 plain_result=plain_result,
                 wait=self.wait,
+                restartable=restartable,
             )
             return self._add(JobType(self, job_name, function, signature, given), runnable)
 

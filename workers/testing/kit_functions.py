@@ -87,6 +87,11 @@ class KitFunction:
         return self._runnable.no_retry_for
 
     @property
+    def restartable(self) -> bool:
+        """See `App.job`."""
+        return self._runnable.restartable
+
+    @property
     def codecs(self) -> Codecs | None:
         """Those of its application."""
         return self._runnable.codecs

@@ -9,6 +9,7 @@ killed. A call of a batch function is given like one job; the owner hears only o
 import asyncio
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Protocol
 
@@ -26,6 +27,7 @@ from coord.workers.child_protocol import (
     LogChunk,
     Lost,
     Outcome,
+    OutcomeStored,
     ProgressReport,
     Recall,
     RequestLog,
@@ -36,9 +38,10 @@ from coord.workers.child_protocol import (
 from coord.workers.errors import AppNotLoaded
 from coord.workers.jobs.functions import KnownFunctions
 from coord.workers.jobs.job import Job
+from coord.workers.jobs.states import State
 from coord.workers.worker.child_process import ChildProcess, last_output
 from coord.workers.worker.held_call import HeldCall, jobs_of, run_of
-from coord.workers.worker.held_job import HeldJob
+from coord.workers.worker.held_job import NO_JOB, NOT_RESTARTED, HeldJob
 from coord.workers.worker.settings import PoolSettings
 
 AHEAD_IN_CHILD_US = 2_000  # of work that waits in a child behind its running job
@@ -52,6 +55,7 @@ RESTART_S = 1.0  # delay after a child that ended before it had done anything
 STUCK_S = 0.05  # from a child that runs one job for so long, the waiting jobs are taken back
 ASK_S = 5.0  # interval of checks whether a busy child still has its jobs
 LOSSES_MAX = 10_000  # that wait for a child; then the oldest are not told
+REPORT_S = 10.0  # how long a stopping worker waits for a child to tell its hooks
 _STOPPED = "the worker stopped"
 
 log = structlog.get_logger("workers")
@@ -150,7 +154,8 @@ class ChildPool:
         self._is_started = False
         self._not_loaded = ""
         self._memory_warning = ""
-        self._losses: deque[Lost] = deque(maxlen=LOSSES_MAX)
+        self._reports: deque[Lost | OutcomeStored] = deque(maxlen=LOSSES_MAX)
+        self._reports_sent = asyncio.Event()
 
     # --- lifetime ---
 
@@ -183,6 +188,10 @@ class ChildPool:
 
     async def let_exit(self, within_s: float) -> None:
         """Let idle children run their hooks and exit; wait at most so long. Then call `stop`."""
+        if self._reports:  # the last child was killed, and its replacement is starting
+            self._reports_sent.clear()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._reports_sent.wait(), REPORT_S)
         self._stopping = True
         started = [child for child in self._children if child.functions is not None]
         for child in started:
@@ -332,16 +341,29 @@ class ChildPool:
     def report_loss(self, held: HeldJob, attempt: int, cause: str, *, is_fatal: bool) -> None:
         """Tell the application's hooks of a lost attempt, as soon as a child is ready."""
         if self.application.hears_losses:
-            self._losses.append(Lost(str(held.id), held.kv.value, attempt, cause, is_fatal))
-            self._report_losses()
+            self._reports.append(Lost(str(held.id), held.kv.value, attempt, cause, is_fatal))
+            self._send_reports()
 
-    def _report_losses(self) -> None:
+    def report_outcome(self, held: HeldJob, state: State, cause: str) -> None:
+        """Tell the application's hooks of a stored outcome, as soon as a child is ready."""
+        if self.application.handles_outcomes and held.job.name != NO_JOB:
+            took_ms = held.started_unix_ms and self._timer.now_unix_ms() - held.started_unix_ms
+            attempt = min(held.attempt, held.job.attempts_max)
+            self._reports.append(
+                OutcomeStored(
+                    str(held.id), held.kv.value, state, attempt, cause, took_ms, held.reported_by
+                )
+            )
+            self._send_reports()
+
+    def _send_reports(self) -> None:
         ready = [child for child in self._children if child.is_ready]
         if ready:  # one that runs a job at a time tells them after that job
             min(ready, key=lambda each: not each.concurrent and bool(each.assigned)).send(
-                self._losses
+                self._reports
             )
-            self._losses.clear()
+            self._reports.clear()
+            self._reports_sent.set()
 
     def kill_for(self, held: HeldJob, cause: str) -> None:
         """Kill the child that runs a job; `owner.on_outcome` is called, others are returned."""
@@ -417,6 +439,7 @@ class ChildPool:
     def _assign(self, held: HeldJob, child: ChildProcess) -> RunJob:
         self._runs += 1
         held.run = self._runs
+        held.is_restartable = held.job.name not in child.application.not_restartable
         if child.concurrent or not child.assigned:
             child.busy_since_s = asyncio.get_running_loop().time()
             self._start_clock(held)
@@ -478,6 +501,11 @@ class ChildPool:
         others = [other for other in child.assigned.values() if other is not held]
         child.assigned = {held.run: held}
         child.kill(cause)
+        for other in [each for each in others if each.started_unix_ms and not each.may_restart]:
+            others.remove(other)
+            other.stop_clocks()
+            why = NOT_RESTARTED.format(f"its process was killed for {held.id}")
+            self._notify_ended(other, Failed(other.run, 0, why, is_lost=True))
         self._return(others)
 
     def _child_of(self, held: HeldJob) -> ChildProcess | None:
@@ -503,8 +531,8 @@ class ChildPool:
             child.concurrent = True not in kinds
         child.begin(self._begin(child.concurrent))
         self._check_memory(child.application.rss_bytes)
-        if self._losses:
-            self._report_losses()
+        if self._reports:
+            self._send_reports()
         if first:
             self._is_loaded.set()
             sequences = self._settings.slots if True in kinds else 0

@@ -29,6 +29,7 @@ Draw = Callable[[], float]
 """Returns a random number from 0 to 1."""
 LOST = "its worker was lost"
 INTERRUPTED = "interrupted, because its worker stopped; not counted"
+NOT_RESTARTED = "interrupted, because {}; it is not restartable"
 SNOOZE_LOG_CHARS_MAX = 4_000  # every member keeps it for as long as the job sleeps
 SKEW_MS_MAX = 1_000
 _NOTHING = msgspec.Raw(b"null")
@@ -62,6 +63,8 @@ class HeldJob:
         flow: what the worker knows about it as a durable function; None for other jobs.
         was_aborted: whether a run under this claim was given up for reasons unrelated to it.
         lost_before: how many workers it had lost before the steward parked it again.
+        is_restartable: what its function is declared with; see `App.job`.
+        reported_by: the hooks that have reported its failure.
     """
 
     id: JobId
@@ -81,6 +84,8 @@ class HeldJob:
     flow: Conduct | None = None
     was_aborted: bool = False
     lost_before: int = 0
+    is_restartable: bool = True
+    reported_by: frozenset[str] = frozenset()
 
     def record_progress(self) -> None:
         """Put its first start and last checkpoint into a job that may run again.
@@ -132,6 +137,12 @@ class HeldJob:
     def losses(self) -> int:
         """How many workers were lost while they held the job, since its last recorded attempt."""
         return min(self.kv.claims + self.lost_before, self.attempt) - 1
+
+    @property
+    def may_restart(self) -> bool:
+        """Whether it may run again after an interruption."""
+        can_resume = bool(self.position or self.job.position) or self.flow is not None
+        return self.is_restartable or self.job.attempts_max > 1 or can_resume
 
     @property
     def needs_token(self) -> bool:
@@ -214,6 +225,8 @@ def judge(held: HeldJob, outcome: Outcome, worker: str, now_unix_ms: int, draw: 
         return End(ending, spawned=outcome.spawned, pages=pages)
     if held.cancel_reason is not None:
         return cancelled(held, worker, now_unix_ms, outcome.log)
+    if isinstance(outcome, Stopped) and not (outcome.took_us or held.may_restart):
+        return PutBack()  # its function was not called
     if isinstance(outcome, Stopped) or (held.is_interrupted and isinstance(outcome, Failed)):
         return interrupted(held, worker, now_unix_ms, outcome.log)
     if held.flow is not None and (sleep := held.flow.left.sleep) and not held.is_overdue:
@@ -249,10 +262,13 @@ def _end_of_sleep(held: HeldJob, due_unix_ms: int, now_unix_ms: int) -> int:
     return due_unix_ms
 
 
-def interrupted(held: HeldJob, worker: str, now_unix_ms: int, log: str = "") -> PutBack:
+def interrupted(held: HeldJob, worker: str, now_unix_ms: int, log: str = "") -> PutBack | End:
     """Return the verdict on a job that has not ended when its worker stops."""
     if not held.started_unix_ms:
         return PutBack()
+    if not held.may_restart:
+        cause = NOT_RESTARTED.format("its worker stopped")
+        return _dead(held, _came_to_nothing(held, cause, worker, now_unix_ms, log))
     return PutBack(_came_to_nothing(held, INTERRUPTED, worker, now_unix_ms, log))
 
 

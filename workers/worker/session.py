@@ -420,6 +420,7 @@ class WorkerSession:
         self._counters.time(held, now_unix_ms)
         if not isinstance(outcome, Finished):
             held.record_progress()
+            held.reported_by = outcome.reported_by if isinstance(outcome, Failed) else frozenset()
             if isinstance(outcome, Snoozed):
                 held.record_output(outcome, self._name, now_unix_ms)
             if held.flow is not None and isinstance(outcome, Failed) and outcome.has_crashed:
@@ -482,6 +483,10 @@ class WorkerSession:
         self._counters.count(job, verdict, how, is_leaving=not self._claiming)
         if how is Settled.DONE and self._statistics is not None:
             count_attempt(self._statistics, held, verdict)
+        if how is Settled.CANCELLED:
+            self._pool.report_outcome(held, State.CANCELLED, held.cancel_reason or "cancelled")
+        elif how is Settled.DONE and isinstance(verdict, End):
+            self._pool.report_outcome(held, verdict.ending.state, verdict.ending.cause)
         if not self._held:
             self._idle.set()
 
