@@ -10,7 +10,7 @@ TESTERS ?= 2
 PYTEST = $(BIN)/python -m pytest -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
 LONG := tests/coord/simulation tests/coord/testing tests/workers/testing tests/integration
 LONG += tests/workers/worker tests/workers/console tests/coord/gateway tests/celery tests/examples
-LONG += tests/platforms tests/web
+LONG += tests/platforms tests/web tests/docs
 TESTS = $(addprefix --ignore=,$(LONG) tests/house)
 PLANTED := tests/coord/simulation/cluster/test_planted_bugs.py tests/coord/simulation/cluster/test_planted_member_bugs.py
 PLANTED += tests/coord/simulation/recipes/test_planted_bugs.py
@@ -47,6 +47,14 @@ $(NODE_BIN)/.stamp: .ci/console/package-lock.json
 	npm ci --prefix .ci/console --no-audit --no-fund --loglevel error
 	@touch $@
 
+$(VENV)/.docs-stamp: $(VENV)/.stamp
+	$(INSTALL) --group docs
+	@touch $@
+
+build/mermaid/node_modules:
+	@command -v npm >/dev/null || { echo "the site's diagrams need Node.js with npm" >&2; exit 1; }
+	npm install --prefix build/mermaid --ignore-scripts --no-audit --no-fund --loglevel error @mermaid-js/tiny@11.17.2
+
 ##@ Every day
 
 # Its processes compile the modules that they import, and must be allowed to keep the result.
@@ -74,6 +82,21 @@ examples: bytecode ## run all examples on a temporary cluster
 
 clean: ## delete build results and the environment
 	rm -rf $(VENV) build dist .ci/console/node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis
+
+##@ Documentation
+
+docs: $(VENV)/.docs-stamp build/mermaid/node_modules ## build the site in build/site, and fail on any warning; needs npm
+	NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs build
+
+docs-serve: docs ## build the site, and serve it at http://127.0.0.1:8000
+	$(BIN)/python -m http.server --bind 127.0.0.1 --directory build/site
+
+screenshots: bytecode ## follow the tutorials, and take their pictures of the console; needs Chromium
+	$(BIN)/python -m tests.docs.screenshots
+
+figures: bytecode ## measure and rewrite the figures of the README and docs/performance.md
+	$(INSTALL) --group bench
+	$(BIN)/python -m benchmarks.figures
 
 ##@ More tests
 
@@ -245,7 +268,7 @@ wheel: $(VENV)/.stamp ## build the sdist, and the wheel from it, and check their
 image: ## build the container image with buildah, and check it; OFFLINE=1 needs no registry
 	.ci/image
 
-api: $(VENV)/.stamp ## update the list of public names and the type stubs of blocking recipes
+api: $(VENV)/.stamp ## update the list of public names, the type stubs, and generated parts of the docs
 	$(BIN)/python -m tests.house.test_public_api
 
 proto: $(VENV)/.stamp ## generate the etcd gateway's messages from the .proto files

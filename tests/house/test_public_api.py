@@ -23,6 +23,7 @@ from coord.wal import identity, origin, segment, snapshot, watermark
 from coord.workers.console.application import API
 from tests.house.blocking_types import ROOT, tidied, write_stubs
 from tests.house.test_job_options import write_options
+from tests.house.test_state_diagram import write_diagram
 
 FACES = (
     "coord",
@@ -199,6 +200,7 @@ def test_the_client_does_not_bring_the_server_along() -> None:
 
 if __name__ == "__main__":
     write_options()
+    write_diagram()
     write_stubs()
     for name in LAZY:
         stub_path(name).write_text(lazy_stub(name))
