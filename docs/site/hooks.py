@@ -1,0 +1,108 @@
+"""Makes a site of the repository's Markdown files, which stay readable without it.
+
+The site has the layout of the repository, so that the same links work in both. The navigation is
+made from the tables of docs/README.md and of the READMEs that it lists. A link to a source file or
+a folder leads to a page that shows it.
+"""
+
+import posixpath
+import re
+from pathlib import Path
+
+from mkdocs.config.defaults import MkDocsConfig
+from mkdocs.exceptions import PluginError
+from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
+from mkdocs.utils import get_relative_url
+
+from docs.site.reference import reference_pages
+
+ROOT = Path(__file__).resolve().parents[2]
+CONTENTS = "docs/README.md"
+API = "docs/api/README.md"
+MERMAID = ROOT / "build/mermaid/node_modules/@mermaid-js/tiny/dist/mermaid.tiny.js"
+_ROW = re.compile(r"^\| \[([^\]]+)\]\(([^)#]+\.md)\)", re.MULTILINE)
+_LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
+
+Navigation = list["str | dict[str, str | Navigation]"]
+
+
+def on_files(files: Files, config: MkDocsConfig) -> Files:
+    """Add all pages with what they link to, and set the navigation."""
+    pages = {path: (ROOT / path).read_text() for path in ("README.md", CONTENTS)}
+    reference: Navigation = []
+    for title, name, markdown in reference_pages(config):
+        path = _resolve(API, name)
+        pages[path] = markdown
+        reference.append({title: path})
+
+    def entries(index: str, table: str, within: str = "") -> Navigation:
+        found: Navigation = []
+        for title, target in _ROW.findall(table):
+            path = _resolve(index, target)
+            if path not in pages and path.startswith(within):
+                pages[path] = (ROOT / path).read_text()
+                below = reference if path == API else []
+                if path.endswith("/README.md") and not below:
+                    below = entries(path, pages[path], posixpath.dirname(path))
+                found.append({title: [path, *below] if below else path})
+        return found
+
+    config.nav = [{"Home": ["README.md", {"All pages": CONTENTS}]}]
+    for section in pages[CONTENTS].split("\n## ")[1:]:
+        config.nav.append({section.partition("\n")[0]: entries(CONTENTS, section)})
+    for each in ROOT.glob("docs/**/*.md"):
+        if each.relative_to(ROOT).as_posix() not in pages:
+            raise PluginError(f"{each} needs a row in the table of its folder's README.md")
+
+    for path, markdown in pages.items():
+        _add_page(files, config, path, markdown)
+    files.append(File.generated(config, "mermaid.js", abs_src_path=str(MERMAID)))
+    return files
+
+
+def on_page_content(html: str, page: Page, **_: object) -> str:
+    """Load the site's own copy of Mermaid where it is needed; the theme would fetch one."""
+    if 'class="mermaid"' not in html:
+        return html
+    return f'{html}<script src="{get_relative_url("mermaid.js", page.url)}"></script>'
+
+
+def _resolve(page: str, target: str) -> str:
+    return posixpath.normpath(posixpath.join(posixpath.dirname(page), target))
+
+
+def _add_page(files: Files, config: MkDocsConfig, path: str, markdown: str) -> None:
+    if path in files.src_uris:
+        return
+    file = File.generated(config, path, content="")
+    files.append(file)
+
+    def follow(link: re.Match[str]) -> str:
+        added = _add_target(files, config, _resolve(path, link[0]))
+        return posixpath.relpath(added, posixpath.dirname(path) or ".") if added else link[0]
+
+    file.content_string = _LINK.sub(follow, markdown)
+
+
+def _add_target(files: Files, config: MkDocsConfig, path: str) -> str | None:
+    """Add what a link leads to, and return its path in the site. MkDocs reports a missing one."""
+    source = ROOT / path
+    if not source.exists():
+        return None
+    if source.suffix == ".png":
+        if path not in files.src_uris:
+            files.append(File.generated(config, path, abs_src_path=str(source)))
+        return path
+    if (source / "README.md").exists():
+        return _add_target(files, config, f"{path}/README.md")
+    head = f"---\nsearch: {{exclude: true}}\n---\n# `{path}`\n\n"
+    if source.suffix == ".md":
+        markdown = source.read_text()
+    elif source.is_dir():
+        names = sorted(each.name for each in source.glob("[!._]*"))
+        path, markdown = f"{path}/README.md", head + "".join(f"- [{n}]({n})\n" for n in names)
+    else:
+        path, markdown = f"{path}.md", f"{head}````{source.suffix[1:]}\n{source.read_text()}\n````"
+    _add_page(files, config, path, markdown)
+    return path

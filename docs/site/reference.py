@@ -1,0 +1,64 @@
+"""The API reference: an entry from the docstrings for each name in docs/public.txt."""
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import griffe
+from mkdocs.config.defaults import MkDocsConfig
+
+PUBLIC = Path(__file__).resolve().parents[1] / "public.txt"
+# Programs get these from public calls and never import them, but need their methods.
+RETURNED = {
+    "coord.workers.app.function.JobType": "coord.workers",
+    "coord.workers.flows.flow.Steps": "coord.workers",
+    "coord.client.auth.Auth": "coord.aio",
+}
+# coord.workers is too large for one page, so the part that defines a name chooses its page.
+TOPICS = {
+    "applications": ("facade", "app"),
+    "durable functions": ("flows",),
+    "stored jobs": ("jobs",),
+    "schedules": ("schedules",),
+    "pipelines": ("pipelines",),
+    "gates and limits": ("gates", "limits"),
+    "workers": ("worker", "steward"),
+    "test kit": ("testing",),
+}
+
+
+class HidePlumbing(griffe.Extension):
+    """Leaves out the methods that `dir` and `help` hide."""
+
+    def on_class(self, *, cls: griffe.Class, **_: object) -> None:
+        """Delete the members that the class, or a base of it, lists in `_plumbing`."""
+        for each in (cls, *cls.mro()):
+            if listed := each.members.get("_plumbing"):
+                for name in ast.literal_eval(str(listed.value)):
+                    cls.members.pop(name, None)
+
+
+def reference_pages(config: MkDocsConfig) -> Iterator[tuple[str, str, str]]:
+    """Yield the title, the file name and the Markdown of each page."""
+    handler = config.plugins["mkdocstrings"].get_handler("python")
+    options = handler.get_options({})
+    names = re.findall(r"^name ((\S+)\.\w+)$", PUBLIC.read_text(), re.MULTILINE)
+    modules = {module for _, module in names}
+    pages: dict[str, list[str]] = {}
+    for name, module in [*names, *RETURNED.items()]:
+        if name in modules:
+            continue
+        found = handler.collect(name, options)
+        title = name if found.is_module else _title(module, found.canonical_path)
+        pages.setdefault(title, []).append(f"::: {name}\n")
+    for title, entries in sorted(pages.items()):
+        yield title, re.sub(r"\W+", "-", title) + ".md", "\n".join([f"# {title}\n", *entries])
+
+
+def _title(module: str, defined_as: str) -> str:
+    if module != "coord.workers":
+        return module
+    part = defined_as.split(".")[2]
+    topic = next((topic for topic, parts in TOPICS.items() if part in parts), "other names")
+    return f"{module}: {topic}"
