@@ -116,13 +116,6 @@ def test_every_module_named_on_a_page_exists(project_files: list[str]) -> None:
     assert gone == []
 
 
-def test_the_readme_opens_with_a_program_that_is_run() -> None:
-    readme = (ROOT / "README.md").read_text()
-    shown = readme.split("```python\n")[1].split("```")[0]
-    example = (ROOT / "examples" / "01_put_get.py").read_text()
-    assert example.endswith(f"\n{shown}")
-
-
 @pytest.mark.parametrize(
     "page", sorted((ROOT / "docs" / "jobs").glob("*.md")), ids=lambda p: p.stem
 )

@@ -1,0 +1,105 @@
+"""Follows a tutorial as its reader does, in one shell.
+
+A `python` block begins with `# NAME.py` or `# add to NAME.py`, and is saved. Every command of an
+`sh` block must succeed. A `text` block is the output of the commands before it; `...` in it stands
+for any text.
+"""
+
+import contextlib
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+
+from tests.docs.pages import blocks
+
+_PROMPT = "-- ready --\n"
+_CONSOLE = "127.0.0.1:7480"
+
+
+class Terminal:
+    """A running bash."""
+
+    def __init__(self, shell: "subprocess.Popen[str]") -> None:
+        self._shell = shell
+        with socket.create_server(("127.0.0.1", 0)) as free:
+            self.console = f"127.0.0.1:{free.getsockname()[1]}"
+            """Where a console listens, because its usual port may be taken."""
+
+    def run(self, commands: str) -> str:
+        """Run commands, and return their standard output."""
+        assert self._shell.stdin is not None
+        assert self._shell.stdout is not None
+        commands = commands.replace(_CONSOLE, self.console)
+        self._shell.stdin.write(f"{{ {commands}\n}} </dev/null; echo {_PROMPT}")
+        self._shell.stdin.flush()
+        output = ""
+        for line in self._shell.stdout:
+            output += line
+            if line.endswith(_PROMPT):
+                return output.removesuffix(_PROMPT)
+            if line.endswith("-- exited --\n"):
+                break
+        raise AssertionError(f"a command has failed:\n{commands}\n{output}")
+
+    def follow(self, markdown: str) -> None:
+        """Do what a page says, and check the output that it shows."""
+        output = ""
+        for block in blocks(markdown):
+            if block.language == "python":
+                self._save(block.text)
+            elif block.language == "sh":
+                output = self.run(block.text)
+            elif block.language == "text":
+                pattern = ".*".join(
+                    map(re.escape, re.split(r"^\.{3}\n|\.{3}", block.text, flags=re.M))
+                )
+                assert re.fullmatch(pattern, output, re.DOTALL), f"line {block.line}:\n{output}"
+
+    def wait_for_console(self) -> str:
+        """Return the URL of the console once it answers."""
+        url = f"http://{self.console}"
+        with httpx.Client(transport=httpx.HTTPTransport(retries=7), timeout=60) as http:
+            http.get(url).raise_for_status()
+        return url
+
+    def _save(self, program: str) -> None:
+        named = re.match(r"# (add to )?(\w+\.py)\n", program)
+        assert named, f"the reader cannot tell where this goes:\n{program}"
+        path = Path(self.run("pwd").strip(), named[2])
+        with path.open("a" if named[1] else "w") as file:
+            file.write(program)
+
+
+@contextlib.contextmanager
+def terminal(home: Path) -> Iterator[Terminal]:
+    """Open a shell for a user with this home folder, and afterwards end all that it started."""
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    ignored = ("COORD_", "XDG_", "PYTHONUNBUFFERED")
+    environment = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}
+    environment |= {"HOME": str(home), "PATH": path}
+    with subprocess.Popen(
+        ["bash", "-e"],
+        cwd=home,
+        env=environment,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    ) as shell:
+        try:
+            opened = Terminal(shell)
+            opened.run("trap 'echo -- exited --' EXIT")  # background jobs keep the pipe open
+            yield opened
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(shell.pid, signal.SIGKILL)
+            for log in home.rglob("node.log"):
+                store = environment | {"COORD_HOME": str(log.parent)}
+                subprocess.run(["coord", "embedded", "stop"], env=store, check=True)

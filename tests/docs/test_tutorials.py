@@ -1,0 +1,35 @@
+"""The README and the tutorials work word for word."""
+
+from pathlib import Path
+
+import httpx
+import pytest
+
+from tests.docs.pages import TUTORIALS
+from tests.docs.terminal import terminal
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.mark.parametrize("page", TUTORIALS, ids=lambda page: page.stem)
+def test_a_tutorial_prints_what_it_shows(page: Path, tmp_path: Path) -> None:
+    steps, _, clean_up = page.read_text().partition("## Clean up")
+    with terminal(tmp_path) as shell:
+        shell.follow(steps)
+        if "\ncoord console " in steps:
+            assert (
+                "fulfil" in httpx.get(f"{shell.wait_for_console()}/api/jobs", trust_env=False).text
+            )
+        shell.follow(clean_up)
+
+
+@pytest.mark.parametrize(
+    ("page", "error"),
+    [
+        ("```sh\nfalse\ntrue\n```\n", "a command has failed"),
+        ("```sh\necho 41\n```\n```text\n...\n42\n```\n", "line 4"),
+    ],
+)
+def test_a_wrong_tutorial_is_noticed(page: str, error: str, tmp_path: Path) -> None:
+    with terminal(tmp_path) as shell, pytest.raises(AssertionError, match=error):
+        shell.follow(page)
