@@ -77,7 +77,7 @@ class Folder:
             return Membership(tuple(sorted(self._members())))
         if not origin.is_founder:
             return Membership(())
-        voters = tuple(sorted(member.node for member in origin.members))
+        voters = tuple(sorted(member.node for member in origin.members if member.node))
         return Membership(voters, directory=origin.members)
 
     def identify(self, settings: NodeSettings) -> NodeSettings:

@@ -114,7 +114,7 @@ def begin_log(disk: Disk, origin: Origin) -> None:
     for name in disk.list():
         if is_log_file(name):
             disk.remove(name)
-    voters = tuple(sorted(member.node for member in origin.members))
+    voters = tuple(sorted(member.node for member in origin.members if member.node))
     wal = Wal.open(disk, identity_of(origin))
     seed = disk.open(SEED_NAME)
     try:

@@ -8,6 +8,8 @@ vote with an empty folder. It contacts the others and waits for one of these:
   becomes a learner) or not (then it exits with a message that says what to do).
 - All initial members are present, and none has ever belonged to a cluster: the first of them by
   name creates the cluster with a random identity, and tells the others.
+- The same, but exactly one of them was restored from a snapshot: that one creates the cluster
+  alone, and expects the others, which then join it.
 
 A majority of the initial members is not enough, because the missing one may be the only one that
 still has acknowledged writes. Neither are all of them, if a member that joined later is heard of.
@@ -242,25 +244,29 @@ class Bootstrap:
     # --- a new cluster ----------------------------------------------------------------------
 
     def _found(self) -> None:
-        """Create the cluster, if this is the first member by name and all others are present."""
+        """Create the cluster, if that falls to this member and all others are present."""
         names = self._me.first_members
-        if not names or self._me.name != min(names) or self._may_have_grown():
+        if not names or self._may_have_grown():
             return
         requests = [self._heard[name] for name in names if name in self._heard]
         if len(requests) != len(names) - 1:
             return
+        alone_has_data = bool(self._drawn.seed) and not any(each.seed for each in requests)
+        if not alone_has_data and self._me.name != min(names):
+            return
+        seed = "" if alone_has_data else self._drawn.seed
         for request in requests:
-            if (
-                _differences(request, names, self._drawn.seed)
-                or self._drawn.node not in request.heard
-            ):
+            if _differences(request, names, seed) or self._drawn.node not in request.heard:
                 # It has other settings, or this is an old message of a node that
                 # has joined since.
                 return
-        members = [Member(request.sender, request.name, request.address) for request in requests]
+        members = [
+            Member(0 if alone_has_data else each.sender, each.name, each.address)
+            for each in requests
+        ]
         members.append(Member(self._drawn.node, self._me.name, self._me.address))
         in_order = tuple(sorted(members, key=lambda member: member.name))
-        lowest = [self._lowest_revision, *(request.start_revision for request in requests)]
+        lowest = [self._lowest_revision, *(request.start_revision for request in requests if request.seed)]
         revision = max(lowest) if all(lowest) else 0  # older versions cannot change that of a seed
         self._begin(self._draw(1, _CLUSTER_MAX), True, in_order, self._drawn.lineage, revision)
 

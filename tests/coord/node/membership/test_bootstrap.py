@@ -274,3 +274,23 @@ def test_restored_members_agree_on_the_highest_revision(of_third: int, agreed: i
     street.say("a2", reply(101, JoinDecision.WELCOME, is_founder=True, start_revision=agreed))
     street.pass_ms(10)
     assert [each.origin and each.origin.start_revision for each in (founder, other)] == [agreed] * 2
+
+
+@pytest.mark.parametrize("restored", ["n1", "n3"])
+def test_the_only_restored_member_creates_the_cluster_and_expects_the_others(restored: str) -> None:
+    street = Street()
+    for name in FIRST:
+        assert all(each.origin is None for each in street.arrivals.values())
+        is_restored = name == restored
+        street.come(name, seed="one" * is_restored, start_revision=5 * is_restored, unix_ms=9)
+        street.pass_ms(2_000)
+    (origin,) = (each.origin for each in street.arrivals.values() if each.origin)
+    assert (origin.name, origin.seed, origin.start_revision) == (restored, "one", 9_000)
+    assert {m.name: bool(m.node) for m in origin.members} == {n: n == restored for n in FIRST}
+
+
+def test_two_restored_members_and_an_empty_one_create_no_cluster() -> None:
+    street = Street()
+    arrivals = [street.come("n1", seed="one"), street.come("n2", seed="one"), street.come("n3")]
+    street.pass_ms(5_000)
+    assert [each.origin for each in arrivals] == [None] * 3
