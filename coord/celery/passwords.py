@@ -1,4 +1,4 @@
-"""Keeps passwords out of `celery inspect` and `celery report`, and so out of Flower.
+"""Keeps passwords out of `Connection.info()`, `celery inspect`, `celery report` and Flower.
 
 Celery hides the password of a URL with one host that kombu has parsed. It shows other URLs as they
 are, or fails on them, and has no hook for transports; so its functions are wrapped.
@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from coord.celery.address import address_of, is_coord_url
+from coord.celery.address import address_of, connection_address, is_coord_url
 from coord.celery.patches import wrap_once
 from coord.errors import Misuse
 
@@ -21,7 +21,9 @@ def hide_passwords() -> None:
     wrap_once(SETTINGS, "filter_hidden_settings", _shown_settings)
     for name in ("maybe_sanitize_url", "sanitize_url"):  # before Celery 5.7, and since
         wrap_once(SETTINGS, name, _shown_url)
-    wrap_once("celery.worker.consumer.connection", "Connection.info", _shown_connection)
+    wrap_once("kombu.connection", "Connection.info", _shown_connection)
+    wrap_once("kombu.connection", "Connection.__reduce__", _copied_connection)
+    wrap_once("celery.worker.consumer.connection", "Connection.info", _shown_broker)
 
 
 def _shown_settings(original: Callable[..., Any], settings: Mapping[Any, Any]) -> Any:
@@ -34,15 +36,27 @@ def _shown_url(original: Callable[..., Any], url: Any, *args: Any, **kwargs: Any
     return _masked(url) if is_coord_url(url) else original(url, *args, **kwargs)
 
 
-def _shown_connection(original: Callable[..., Any], step: Any, consumer: Any) -> Any:
-    connection = consumer.connection
+def _shown_connection(original: Callable[..., Any], connection: Any) -> Any:
+    shown = original(connection)
+    if is_coord_url(connection.hostname):
+        address = connection_address(connection)
+        shown.update(hostname=address.hosts, userid=address.access.get("user"), alternates=[])
+        shown["virtual_host"] = address.space or shown["virtual_host"]
+    return shown
+
+
+def _copied_connection(original: Callable[..., Any], connection: Any) -> Any:
+    """Kombu builds deep copies from `info()`, and they need the whole URL."""
+    if not is_coord_url(connection.hostname):
+        return original(connection)
+    return type(connection), tuple(value for _, value in connection._info()), None
+
+
+def _shown_broker(original: Callable[..., Any], step: Any, consumer: Any) -> Any:
+    shown, connection = original(step, consumer), consumer.connection
     if not connection or not is_coord_url(connection.as_uri()):
-        return original(step, consumer)
-    address = address_of(connection.as_uri())
-    shown = connection.info()
-    shown.update(hostname=address.hosts, userid=address.access.get("user"), alternates=[])
-    del shown["password"]
-    return {"broker": sys.modules[SETTINGS].filter_hidden_settings(shown)}
+        return shown
+    return sys.modules[SETTINGS].filter_hidden_settings(shown)
 
 
 def _masked(urls: Any) -> str:

@@ -25,6 +25,9 @@ from coord.version import VERSION
 LEASE_S = 10.0
 """Default of the option `lease_seconds`."""
 
+# Kombu imports this module for a URL, and creates the transport only inside `Connection.info()`.
+hide_passwords()
+
 
 class Transport(virtual.Transport):  # type: ignore[misc]
     """A connection.
@@ -35,7 +38,8 @@ class Transport(virtual.Transport):  # type: ignore[misc]
       time.
     * `lowest_priority_first`: deliver priority 0 before 9, as Redis does. By default 9 comes first,
       as with AMQP, unless `priority_steps` is set, an option for Redis.
-    * `deadletter_queue`: gets the messages for which a direct exchange has no queue.
+    * `deadletter_queue`: gets the messages for which a direct or topic exchange has no queue,
+      except transient ones of a topic.
     """
 
     Channel = Channel
@@ -63,7 +67,7 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         super().__init__(client, **kwargs)
         enable_worker_features()
         send_groups_at_once()
-        hide_passwords()
+        hide_passwords()  # again, for the parts of Celery that were loaded meanwhile
         # Each connection uses all members. Kombu would try their URLs in turns, and fail to parse
         # those with options.
         client.cycle = None

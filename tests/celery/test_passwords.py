@@ -1,5 +1,6 @@
 """Passwords reach the cluster, and nothing that Celery shows. Nothing here connects."""
 
+import copy
 import traceback
 from types import SimpleNamespace
 from typing import Any
@@ -7,6 +8,7 @@ from typing import Any
 import pytest
 from celery import Celery
 from celery.worker.consumer.connection import Connection as ConnectionStep
+from kombu import Connection
 
 from coord.celery.address import address_of, connection_address
 from coord.celery.scheduler import Scheduler
@@ -59,3 +61,20 @@ def test_urls_with_options_stay_whole_when_kombu_connects_again() -> None:
     assert connection.as_uri() == "coords://one:7412,two:7412"
     connection.maybe_switch_next()
     assert connection_address(connection) == address_of(url)
+
+
+@pytest.mark.parametrize(
+    ("url", "hosts"),
+    [
+        (
+            "coord://shop:sesame@127.0.0.1:1;coord://shop:sesame@127.0.0.2:1",
+            "127.0.0.1:1,127.0.0.2:1",
+        ),
+        ("coords://shop:sesame@localhost/space", "localhost:7412"),
+    ],
+)
+def test_the_info_of_a_connection_has_hosts_and_no_password(url: str, hosts: str) -> None:
+    info = Connection(url).info()
+    assert (info["hostname"], info["userid"]) == (hosts, "shop")
+    assert "sesame" not in repr(info)
+    assert connection_address(copy.deepcopy(Connection(url))) == address_of(url)
