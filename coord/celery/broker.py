@@ -30,7 +30,8 @@ class Publication:
     routing_key: str
     message: OutgoingMessage
     deadletter_queue: str | None = None
-    """Gets the message if a direct exchange has no queue for it."""
+    """Gets the message if a direct or topic exchange has no queue for it."""
+    is_transient: bool = False
 
 
 class Broker:
@@ -131,7 +132,9 @@ class Broker:
         table = tables[publication.exchange]
         check_exchange(publication.exchange, table.type, {})  # older versions stored any type
         queues = table.queues_for(publication.routing_key)
-        if queues or table.type != "direct" or not publication.deadletter_queue:
+        # Celery's events are transient messages of a topic, to which mostly nobody listens.
+        is_kept = table.type == "direct" or (table.type == "topic" and not publication.is_transient)
+        if queues or not is_kept or not publication.deadletter_queue:
             return queues
         dead_letters = await self._queue(publication.deadletter_queue)
         if dead_letters.name not in self._declared:

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from amqp.protocol import queue_declare_ok_t
+from kombu.entity import TRANSIENT_DELIVERY_MODE
 from kombu.exceptions import ChannelError, OperationalError
 from kombu.transport import virtual
 from kombu.transport.base import to_rabbitmq_queue_arguments
@@ -163,8 +164,9 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         rank = rank_of(properties.get("priority"), lowest_first=self._lowest_first)
         value = _encode(message, now_unix_ms + ttl_ms if ttl_ms else 0)
         outgoing = OutgoingMessage(QueueInfo(routing_key), rank, value, ttl_ms, due_unix_ms)
+        is_transient = properties.get("delivery_mode") == TRANSIENT_DELIVERY_MODE
         publication = Publication(
-            exchange or "", routing_key or "", outgoing, self.deadletter_queue
+            exchange or "", routing_key or "", outgoing, self.deadletter_queue, is_transient
         )
         batch, address = current_batch(), self.connection.address
         if not (batch and batch.add(address, self._cluster, self._broker, publication)):

@@ -78,14 +78,15 @@ def test_a_key_prefix_of_redis_needs_a_space(broker_url: str, space_url: str) ->
         connection.connect()
 
 
-def test_what_a_direct_exchange_cannot_route_goes_to_the_deadletter_queue(space_url: str) -> None:
+def test_what_an_exchange_cannot_route_goes_to_the_deadletter_queue(space_url: str) -> None:
     with Connection(space_url, transport_options={"deadletter_queue": "lost"}) as connection:
         orders, events = Exchange("orders"), Exchange("events", "topic")
         new = declared(connection, "new", orders, "new")
         for exchange, key in ((orders, "new"), (orders, "nobody"), (events, "event")):
             connection.Producer(exchange=exchange).publish(key, routing_key=key)
+        connection.Producer(exchange=events).publish("beat", delivery_mode="transient")
         lost = Queue("lost")(connection.default_channel)
-        assert (size(lost), emptied(lost), emptied(new)) == (1, ["nobody"], ["new"])
+        assert (size(lost), emptied(lost), emptied(new)) == (2, ["nobody", "event"], ["new"])
 
 
 def test_priorities_may_be_text_and_above_nine(connection: Any) -> None:
