@@ -80,8 +80,12 @@ class Cluster:
     async def _members(self, reply: MembersReply, caller: Caller) -> list[Message]:
         urls = {each.name: self._urls_of(each) for each in reply.members}
         own = next((each for each in reply.members if each.node == caller.member.node), None)
-        if own is not None and not urls[own.name]:
-            urls[own.name] = [await reached(self._own_url, own.client)]
+        if own is not None:
+            # This gateway also stands for the living members that have none.
+            urls[own.name] = urls[own.name] or [await reached(self._own_url, own.client)]
+            for each in reply.members:
+                if each.node and each.silent_ms < _SILENCE_MS:
+                    urls[each.name] = urls[each.name] or urls[own.name]
         return [
             _Member(
                 ID=_number(member),

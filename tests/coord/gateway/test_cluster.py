@@ -47,6 +47,11 @@ def test_a_gateway_of_its_own_lists_itself_for_its_member() -> None:
     assert listed(Cluster({}, "http://10.0.0.1:2379"), state(1)) == [["http://10.0.0.1:2379"]]
 
 
+def test_a_gateway_stands_for_the_members_that_have_none() -> None:
+    urls = listed(Cluster({}, "http://g:1"), state(1), state(2), state(3, "http://c:1"), state(0))
+    assert urls == [["http://g:1"], ["http://g:1"], ["http://c:1"], []]
+
+
 def test_at_all_addresses_it_lists_the_one_that_reaches_the_cluster() -> None:
     assert listed(Cluster({}, "https://0.0.0.0:2379"), state(1)) == [["https://127.0.0.1:2379"]]
     assert listed(Cluster({}, "http://[::]:2379"), state(1)) == [["http://127.0.0.1:2379"]]
