@@ -32,6 +32,31 @@ def test_the_commands_of_clients(windows, cluster):
     assert "n1" in windows.run("-m", "coord.cli", "status")
 
 
+def test_the_commands_of_jobs(windows, cluster):
+    windows.environment["COORD_ENDPOINTS"] = cluster.endpoints
+    windows.run("-m", "coord.cli", "job", "submit", "send", "to=ann")
+    assert "send" in windows.run("-m", "coord.cli", "job", "list", "default")
+
+
+def test_ctrl_c_cancels_a_command(windows):
+    script = """
+import asyncio, signal, sys
+from coord.cli.recipes.connection import until_signalled
+
+async def work():
+    signal.raise_signal(signal.SIGINT)
+    await asyncio.Event().wait()
+
+sys.exit(asyncio.run(until_signalled(work())))
+"""
+    windows.run("-c", script, code=130)
+
+
+@pytest.mark.parametrize("words", ["lock door", "elect chief ann"])
+def test_commands_that_need_signals_say_so(windows, words):
+    assert "Linux or macOS" in windows.run("-m", "coord.cli", *words.split(), code=2)
+
+
 def test_there_is_no_embedded_store(windows):
     assert "name a cluster" in windows.run("-m", "coord.cli", "get", "a", code=2)
 
@@ -40,12 +65,9 @@ def test_a_loop_that_cannot_wait_for_sockets_is_named(windows):
     script = """
 import asyncio, coord
 
-class Proactor(asyncio.SelectorEventLoop):
-    add_reader = asyncio.AbstractEventLoop.add_reader
-
 async def main():
     await coord.aio.connect("tcp://127.0.0.1:1")
 
-asyncio.Runner(loop_factory=Proactor).run(main())
+asyncio.run(main())
 """
     assert "loop_factory=asyncio.SelectorEventLoop" in windows.run("-c", script, code=1)

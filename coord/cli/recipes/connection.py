@@ -7,8 +7,9 @@ connection through click's context object.
 import asyncio
 import functools
 import signal
+import sys
 from collections.abc import Callable, Coroutine
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, ExitStack
 from typing import Any
 
 import attrs
@@ -22,6 +23,7 @@ from coord.cli.own_store import warn_own_store
 from coord.recipes.parts.interfaces import SessionStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
+_SIGNAL_POLL_S = 0.2 if sys.platform == "win32" else None  # there, no signal wakes the loop
 _ENDED_BY = {signal.SIGINT: ExitCode.INTERRUPTED, signal.SIGTERM: ExitCode.TERMINATED}
 
 
@@ -47,9 +49,15 @@ def with_aio_client(command: Command) -> Callable[..., int]:
             async with connecting(endpoints, timeout_ms) as client:
                 await command(client, *args, **kwargs)
 
-        return asyncio.run(until_signalled(connected()))
+        return _run(until_signalled(connected()))
 
     return run
+
+
+def _run(work: Coroutine[Any, Any, int]) -> int:
+    # The default loop of Unix; that of Windows cannot wait for the sockets of a client.
+    with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+        return runner.run(work)
 
 
 def connecting(endpoints: str | None, timeout_ms: int) -> AbstractAsyncContextManager[SessionStore]:
@@ -68,13 +76,18 @@ async def until_signalled(work: Coroutine[Any, Any, None]) -> int:
         received.append(number)
         running.cancel()
 
-    for number in _ENDED_BY:
-        loop.add_signal_handler(number, end, number)
-    try:
-        await asyncio.wait((running,))
-    finally:
+    def from_handler(number: int, _frame: object) -> None:
+        loop.call_soon_threadsafe(end, signal.Signals(number))
+
+    with ExitStack() as handlers:
         for number in _ENDED_BY:
-            loop.remove_signal_handler(number)
+            if sys.platform == "win32":
+                handlers.callback(signal.signal, number, signal.signal(number, from_handler))
+            else:
+                loop.add_signal_handler(number, end, number)
+                handlers.callback(loop.remove_signal_handler, number)
+        while not running.done():
+            await asyncio.wait((running,), timeout=_SIGNAL_POLL_S)
     if received and running.cancelled():
         return _ENDED_BY[received[0]]
     running.result()

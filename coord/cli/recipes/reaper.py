@@ -22,7 +22,9 @@ PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 NOT_EXECUTABLE = 126
 NOT_FOUND = 127
-HEARD = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
+HEARD: tuple[signal.Signals, ...] = (signal.SIGTERM, signal.SIGINT)
+if sys.platform != "win32":  # there, commands only import this module
+    HEARD += (signal.SIGCHLD, signal.SIGHUP, signal.SIGQUIT)
 SAME_S = 0.5  # a signal from PARENT within this time is the one that the whole group already got
 PATIENCE_S = 1.0  # how long the command may take to stop the others itself
 

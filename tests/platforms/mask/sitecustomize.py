@@ -153,6 +153,15 @@ def as_macos():
 
 
 def as_windows():
+    import asyncio
+
+    for name in ("add_signal_handler", "remove_signal_handler"):
+        setattr(asyncio.SelectorEventLoop, name, getattr(asyncio.AbstractEventLoop, name))
+
+    class Proactor(asyncio.SelectorEventLoop):
+        add_reader = asyncio.AbstractEventLoop.add_reader
+
+    asyncio.new_event_loop = asyncio.events.new_event_loop = Proactor
     for module in LINUX_ONLY:
         mask(module, f"{LINUX_ONLY[module]} {UNIX_ONLY[module]}")
 
