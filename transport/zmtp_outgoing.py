@@ -91,6 +91,8 @@ class Outgoing:
         self._scratch = memoryview(bytearray(scratch_bytes))
         self._connection: Connection | None = None
         self._lookup: Lookup | None = None
+        self._recheck: Lookup | None = None  # made while an address does not answer
+        self._has_switched = False  # this attempt has replaced one at an outdated address
         self._tried = 0  # position in the resolved addresses
         self._pause_ms = settings.reconnect_ms
         self._asked_ms = 0.0  # when the unanswered heartbeat was sent
@@ -161,6 +163,8 @@ class Outgoing:
             self.due_ms = connection.began_ms + patience * settings.handshake_ms
             if now_ms >= self.due_ms:
                 self._end(now_ms, _unanswered(connection, now_ms - connection.began_ms))
+            elif not connection.has_sent and not self._has_switched:
+                self._follow_name(now_ms)
         elif self._is_answering(connection, now_ms):
             self.due_ms = now_ms + settings.heartbeat_ms
             taken_bytes, before_bytes = connection.taken_bytes, connection.queued_bytes
@@ -252,7 +256,26 @@ class Outgoing:
             self._pause(now_ms, reason_of(error))
             return
         self._connection = connection
-        self.due_ms = now_ms + self._settings.handshake_ms
+        self._recheck, self._has_switched = None, False
+        self.due_ms = now_ms + min(self._settings.handshake_ms, self._settings.reconnect_ms_max)
+
+    def _follow_name(self, now_ms: float) -> None:
+        """Give up an unanswered attempt as soon as the name no longer has that address.
+
+        Not twice in a row, or a name with changing answers would never be reached on a slow link.
+        """
+        assert self._lookup is not None
+        recheck = self._recheck = self._recheck or Lookup(self._parsed)
+        if not recheck.is_over:
+            self.due_ms = now_ms + _LOOKUP_MS
+        elif recheck.found and self._lookup.found[self._tried - 1] not in recheck.found:
+            self.close()
+            self._lookup, self._tried = recheck, 0
+            self._connect(now_ms)
+            self._has_switched = True
+        else:
+            self._recheck = None
+            self.due_ms = min(self.due_ms, now_ms + self._settings.reconnect_ms_max)
 
     def _on_ready(self, state: int) -> None:
         connection = self._connection

@@ -256,3 +256,22 @@ def test_an_address_is_taken_apart() -> None:
     assert parse("tcp://h:00080").port == 80
     assert parse("ipc://@name").is_local
     assert parse("ipc:///tmp/x").path == "/tmp/x"
+
+
+def test_an_attempt_at_a_dead_address_ends_when_the_name_has_another(monkeypatch: Any) -> None:
+    patient = LinkSettings(handshake_ms=10**9, reconnect_ms=10, reconnect_ms_max=20)
+    node = open_node_transport("tcp://127.0.0.1:0", "tcp://127.0.0.1:0", peer_settings=patient)
+    with (
+        contextlib.closing(node),
+        contextlib.closing(_node()) as moved,
+        network.create_server(("127.0.0.1", 0), backlog=0) as dead,
+        network.create_connection(dead.getsockname()),  # with a full queue, it ignores others
+    ):
+        stale = iter([dead.getsockname()] * 2)
+        current = ("127.0.0.1", parse(moved.peers.address).port)
+        monkeypatch.setattr(Lookup, "_ask", lambda *_: [(network.AF_INET, next(stale, current))])
+        node.peers.set_peers({2: "tcp://localhost:1"})
+        _settle(
+            lambda: node.peers.are_up[2] or bool(node.peers.links[2].since_ms > 10_000), node, moved
+        )
+        assert node.peers.are_up[2]  # long before the system would give up
