@@ -73,6 +73,13 @@ def secured(text: str) -> str:
     return f"tls://{text.removeprefix('tcp://')}" if text.startswith("tcp://") else text
 
 
+def listening_host(host: str) -> str:
+    """Return the host to bind. `*` becomes `::` where one socket can accept IPv4 and IPv6."""
+    if host != "*":
+        return host
+    return "::" if network.has_dualstack_ipv6() else "0.0.0.0"
+
+
 def listen(address: Address) -> network.socket:
     """Return a socket that listens on `address`.
 

@@ -2,6 +2,7 @@
 
 from coord.config import NodeConfig
 from coord.errors import Misuse
+from coord.transport.addresses import listening_host
 
 _WILDCARDS = ("0.0.0.0", "[::]")
 
@@ -22,7 +23,8 @@ def host_and_port(address: str) -> str:
     host, _, port = given.rpartition(":")
     if not host or not port.isdecimal() or int(port) > 65535:
         raise Misuse(f"--listen-etcd {address!r}; it is HOST:PORT, such as 127.0.0.1:2379")
-    return f"0.0.0.0:{port}" if host == "*" else given
+    host = listening_host(host)
+    return f"[::]:{port}" if host == "::" else f"{host}:{port}"
 
 
 def named_url(text: str) -> tuple[str, str]:

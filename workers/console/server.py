@@ -14,6 +14,7 @@ from coord.certificates.port import PortTls
 from coord.certificates.server_context import serving_context
 from coord.client.channel import allow_many_connections
 from coord.errors import Misuse, NotDone
+from coord.transport.addresses import listening_host
 from coord.workers.console.application import console_application
 from coord.workers.console.sessions import Sessions
 from coord.workers.facade.app import App
@@ -22,7 +23,7 @@ GRACE_S = 2
 
 
 def listen(address: str, *, allow_remote: bool) -> socket.socket:
-    """Return a socket that listens on HOST:PORT.
+    """Return a socket that listens on HOST:PORT; the host `*` is all addresses, IPv4 and IPv6.
 
     Raises:
         Misuse: the address is invalid, or other machines can reach it and `allow_remote` is False.
@@ -39,8 +40,10 @@ def listen(address: str, *, allow_remote: bool) -> socket.socket:
             "front of 127.0.0.1, or add --allow-remote"
         )
     try:
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        return socket.create_server((host, int(port)), family=family)
+        bound = listening_host(host)
+        family = socket.AF_INET6 if ":" in bound else socket.AF_INET
+        is_dual = (host, bound) == ("*", "::")
+        return socket.create_server((bound, int(port)), family=family, dualstack_ipv6=is_dual)
     except OSError as error:
         raise NotDone(f"cannot listen on {address:.200}: {error.strerror}") from None
 
