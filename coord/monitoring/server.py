@@ -24,6 +24,7 @@ from urllib.parse import parse_qs, urlsplit
 import attrs
 
 from coord.monitoring.address import host_and_port
+from coord.transport.addresses import listening_host
 from coord.transport.settings import TlsFiles
 
 if TYPE_CHECKING:
@@ -39,6 +40,8 @@ _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _READ_BYTES = 4096
 _LEFTOVER_BYTES_MAX = 64 * 1024
 _CLOSE_S = 1.0
+_POLL_S = 0.25
+_REST_S_MAX = 2.0  # a long poll has spread its work over its time already
 _HEAD_ENDS = (b"\r\n\r\n", b"\n\n")
 
 Query = Mapping[str, Sequence[str]]
@@ -56,6 +59,8 @@ class Response:
 
 Page = Callable[[Query], Response]
 """Answers a GET request, on a separate thread."""
+LongPoll = Callable[[Query], Response | None]
+"""A page that may have no answer yet. It is then asked again, until the client disconnects."""
 
 
 def version_page(version: str) -> Page:
@@ -67,7 +72,7 @@ class HttpServer:
     """Serves pages by path until closed."""
 
     def __init__(
-        self, address: str, pages: Mapping[str, Page], tls: TlsFiles | None = None
+        self, address: str, pages: Mapping[str, LongPoll], tls: TlsFiles | None = None
     ) -> None:
         """Listen, and answer on separate threads.
 
@@ -93,7 +98,7 @@ class HttpServer:
         self._thread = threading.Thread(target=self._server.serve, name="coord-http", daemon=True)
         self._thread.start()
 
-    def show(self, pages: Mapping[str, Page]) -> None:
+    def show(self, pages: Mapping[str, LongPoll]) -> None:
         """Replace the pages, starting with the next request."""
         self._server.pages = pages
 
@@ -117,17 +122,20 @@ class _Server(ThreadingHTTPServer):
     request_queue_size = 128
 
     def __init__(
-        self, host: str, port: int, pages: Mapping[str, Page], tls: "TlsContext | None"
+        self, host: str, port: int, pages: Mapping[str, LongPoll], tls: "TlsContext | None"
     ) -> None:
         self.pages = pages
         self._tls = tls
+        host = listening_host(host)
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
         self._free = threading.BoundedSemaphore(CONNECTIONS_MAX)
         self._resting = threading.Lock()
         self._stopped = threading.Event()
-        super().__init__(("" if host == "*" else host, port), _Handler)
+        super().__init__((host, port), _Handler)
 
     def server_bind(self) -> None:
+        if self.address_family == socket.AF_INET6 and socket.has_dualstack_ipv6():
+            self.socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         # The method of HTTPServer would do a DNS lookup and wait for it.
         TCPServer.server_bind(self)
 
@@ -164,7 +172,7 @@ class _Server(ThreadingHTTPServer):
             super().process_request_thread(request, client_address)
             # Clients that send requests continuously are slowed down.
             with self._resting:
-                time.sleep(time.thread_time() * (1 / BUSY_SHARE - 1))
+                time.sleep(min(time.thread_time() * (1 / BUSY_SHARE - 1), _REST_S_MAX))
         finally:
             self._free.release()
 
@@ -235,11 +243,27 @@ class _Handler(BaseHTTPRequestHandler):
             self._send(Response("Method Not Allowed\n", HTTPStatus.METHOD_NOT_ALLOWED))
         else:
             try:
-                response = page(parse_qs(parts.query, keep_blank_values=True))
+                response = self._poll(page, parse_qs(parts.query, keep_blank_values=True))
             except Exception:  # noqa: BLE001  a fault of ours: to be seen, and answered
                 traceback.print_exc()
                 response = Response("Internal Server Error\n", HTTPStatus.INTERNAL_SERVER_ERROR)
-            self._send(response)
+            if response is not None:
+                self._send(response)
+
+    def _poll(self, page: LongPoll, query: Query) -> Response | None:
+        """Return the page's answer; None if the client does not wait for it."""
+        self.connection.settimeout(_POLL_S)
+        try:
+            while (response := page(query)) is None:
+                try:
+                    self.connection.recv(1)
+                except OSError as error:
+                    if isinstance(error, TimeoutError) and error.errno is None:
+                        continue  # the socket's own timeout, not a broken connection
+                return None
+            return response
+        finally:
+            self.connection.settimeout(ANSWER_S)
 
     def _send(self, response: Response) -> None:
         body = response.body.encode() if isinstance(response.body, str) else response.body

@@ -90,6 +90,12 @@ class Introduce(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=103)
     """Whether the sender leads, and the receiver cannot keep up, so that clients avoid it."""
     etcd_urls: tuple[str, ...] = ()
     """Where clients of etcd reach the gateways beside the sender."""
+    hears: tuple[int, ...] | None = None
+    """The members that the sender has heard lately; None from versions before 0.4.0."""
+    commit: int = 0
+    """The sender's commit index."""
+    wants_to_stop: bool = False
+    """Whether the sender stops as soon as the quorum allows it."""
 
 
 class JoinRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=104):

@@ -266,7 +266,10 @@ class Bootstrap:
         ]
         members.append(Member(self._drawn.node, self._me.name, self._me.address))
         in_order = tuple(sorted(members, key=lambda member: member.name))
-        lowest = [self._lowest_revision, *(request.start_revision for request in requests if request.seed)]
+        lowest = [
+            self._lowest_revision,
+            *(request.start_revision for request in requests if request.seed),
+        ]
         revision = max(lowest) if all(lowest) else 0  # older versions cannot change that of a seed
         self._begin(self._draw(1, _CLUSTER_MAX), True, in_order, self._drawn.lineage, revision)
 

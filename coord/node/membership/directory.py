@@ -8,6 +8,7 @@ they must be able to answer.
 
 from collections.abc import Collection, Mapping
 
+from coord.node.membership.connectivity import Connectivity
 from coord.node.peers import (
     DEGRADATION_LEVEL,
     DIRECTORY_LEVEL,
@@ -38,6 +39,8 @@ class Directory:
         """When a member last sent a message from its known address."""
         self._silence_ms = _SILENCE_TICKS * settings.tick_ms
         self._own = int(settings.node)
+        self.connectivity = Connectivity(self._own, settings.tick_ms)
+        """Which members hear each other."""
         self._clients = {self._own: settings.client_address}
         self._etcd_urls: dict[int, tuple[str, ...]] = {}
         self._levels = {self._own: FEATURE_LEVEL}
@@ -111,6 +114,7 @@ class Directory:
         if has_moved and now_ms - self.spoke_ms.get(node, -self._silence_ms) < self._silence_ms:
             return False
         self.spoke_ms[node] = now_ms
+        self.connectivity.record(introduce, now_ms)
         self.endings.pop(node, None)
         self._levels[node] = introduce.level
         self._versions[node] = introduce.version

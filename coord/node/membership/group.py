@@ -56,6 +56,8 @@ class Group:
         self._degradation = DegradationDetector(settings)
         self._announced_degradation = self._degradation.now
         self._announced_is_watched = False
+        self._hears: tuple[int, ...] = ()
+        self._wants_to_stop = False
 
     def follow(self) -> None:
         """Act on a new member list, and tell the others at once what they must know."""
@@ -74,6 +76,7 @@ class Group:
         self._check_health(now_ms)
         every = _INTRODUCE_TICKS if self.directory.all_introduced else _MEET_TICKS
         is_due = before == 0 or before // every != ticks // every
+        is_due |= self._update_connectivity(now_ms)
         if is_due or self.directory.etcd_urls(self._settings.node) != self._etcd_urls():
             self._introduce()
         self.members.tick(now_ms)
@@ -93,6 +96,14 @@ class Group:
         if directory.reports_degradation(consensus.soft_state.leader) is False:
             return chores.alarm_due(store, self.vitals.free_bytes, now_ms)
         return None
+
+    def _update_connectivity(self, now_ms: float) -> bool:
+        """Return whether the others must be told of a change."""
+        connectivity, before = self.directory.connectivity, (self._hears, self._wants_to_stop)
+        connectivity.commit = self._consensus.core.commit
+        self._hears = connectivity.hears(now_ms)
+        self._wants_to_stop = connectivity.wants_to_stop(now_ms)
+        return before != (self._hears, self._wants_to_stop)
 
     def _check_health(self, now_ms: float) -> None:
         """Notice the troubles of this member, tell the others, and step back if necessary."""
@@ -144,5 +155,8 @@ class Group:
                     troubles=self._degradation.now,
                     is_spared=peer in self.duties.lagging,
                     etcd_urls=etcd_urls,
+                    hears=self._hears,
+                    commit=self._consensus.core.commit,
+                    wants_to_stop=self._wants_to_stop,
                 )
                 self._peers.send(peer, peer_frames.encode(frame))

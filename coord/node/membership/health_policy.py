@@ -170,8 +170,10 @@ class HealthPolicy:
 
     def successor(self, now_ms: float) -> int:
         """Return the best voter to lead after this one; 0: none is without troubles."""
-        troubles = self._directory.troubles
-        return self._best({node for node in self._alive(now_ms) if not troubles.get(node)})
+        directory, alive = self._directory, self._alive(now_ms)
+        fit = {node for node in alive if not directory.troubles.get(node)}
+        linked = directory.connectivity.successors(self._consensus.core.membership, alive, now_ms)
+        return self._best(fit & linked) or self._best(fit)
 
     def _best(self, nodes: Set[int]) -> int:
         """Return the most advanced voter of `nodes` that has caught up; 0 for none."""

@@ -5,8 +5,8 @@ from pathlib import Path
 from types import MappingProxyType
 
 from coord.errors import ERROR_TEXT, ErrorCode
-from coord.monitoring.health import check_pages, health_page
-from coord.monitoring.server import HttpServer, Page, Query, version_page
+from coord.monitoring.health import Check, check_pages, health_page
+from coord.monitoring.server import HttpServer, Page, Query, Response, version_page
 from coord.node.driver import Node
 from coord.node.server.links import Links
 from coord.node.server.metrics import Watched, node_metrics
@@ -52,7 +52,9 @@ class NodeHttp:
         """Report the state of a running node from now on."""
         node.probes.wake = transport.poller.wake
         watched = Watched(node, storage, transport, round_trips, data_dir, links)
-        self._server.show({**health_pages(node, storage), "/metrics": node_metrics(watched)})
+        restart = _RollingRestart(node, transport)
+        pages = health_pages(node, storage, {"peer_links": restart.missing_links})
+        self._server.show({**pages, "/prestop": restart.prestop, "/metrics": node_metrics(watched)})
 
     def close(self) -> None:
         """Stop listening."""
@@ -70,8 +72,44 @@ class NodeHttp:
         }
 
 
-def health_pages(node: Node, storage: ThreadedStorage) -> dict[str, Page]:
-    """Return /health, /livez, /readyz and /version of a node, as etcd has them."""
+class _RollingRestart:
+    """Tells whoever restarts the members one by one when to go on."""
+
+    def __init__(self, node: Node, transport: NodeTransport) -> None:
+        self._node, self._peers = node, transport.peers
+        self._connectivity = node.parts.directory.connectivity
+        self._clock = SystemClock()
+        self._was_linked = False
+
+    def missing_links(self) -> str:
+        """Passes for good once it has: a link that breaks later does not stop this member."""
+        node, leader = self._node, self._node.leader
+        if self._was_linked or not leader:  # without a leader, another check fails
+            return ""
+        unlinked = self._connectivity.unlinked(
+            node.core.membership, leader, self._connected(), self._clock.now_ms()
+        )
+        if unlinked:
+            return f"no link with {', '.join(map(node.parts.directory.name_of, unlinked))}"
+        self._was_linked = True
+        return ""
+
+    def prestop(self, _query: Query) -> Response | None:
+        """Answers once this member may be stopped."""
+        now_ms = self._clock.now_ms()
+        self._connectivity.request_stop(now_ms)
+        if self._connectivity.may_stop(self._node.core.membership, self._connected(), now_ms):
+            return Response("ok\n")
+        return None
+
+    def _connected(self) -> set[int]:
+        return {peer for peer, is_up in self._peers.are_up.items() if is_up}
+
+
+def health_pages(
+    node: Node, storage: ThreadedStorage, readiness: Mapping[str, Check] = MappingProxyType({})
+) -> dict[str, Page]:
+    """Return /health, /livez, /readyz and /version, as etcd has them; `readiness` adds checks."""
 
     def find_fault(query: Mapping[str, Sequence[str]]) -> str:
         if node.store.alarms and _SPACE_ALARM not in query.get("exclude", ()):
@@ -102,6 +140,7 @@ def health_pages(node: Node, storage: ThreadedStorage) -> dict[str, Page]:
         **live,
         "linearizable_read": lambda: read(linearizable=True),
         "non_learner": lambda: "not supported for learner" if is_learner() else "",
+        **readiness,
     }
     return {
         "/health": health_page(find_fault, find_warning),

@@ -17,8 +17,9 @@ pytestmark = pytest.mark.integration
 
 PROBES = [
     "/health", "/health?serializable=true", "/health?exclude=NOSPACE", "/livez", "/livez?verbose",
-    "/livez/serializable_read", "/readyz", "/readyz?verbose", "/readyz?exclude=linearizable_read",
-    "/readyz?verbose&exclude=nonsense", "/readyz/data_corruption", "/readyz/serializable_read",
+    "/livez/serializable_read", "/readyz", "/readyz?exclude=linearizable_read",
+    "/readyz?verbose&exclude=nonsense&exclude=peer_links",  # only a member knows its links
+    "/readyz/data_corruption", "/readyz/serializable_read",
     "/readyz/linearizable_read", "/readyz/non_learner",
 ]  # fmt: skip
 

@@ -197,3 +197,23 @@ def ask_securely(served: HttpServer, context: ssl.SSLContext) -> bytes:
         return connection.getresponse().read()
     finally:
         connection.close()
+
+
+@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="needs IPv6")
+def test_a_star_means_both_kinds_of_addresses() -> None:
+    running = HttpServer("http://*:0", {})
+    try:
+        for host in ("127.0.0.1", "::1"):
+            socket.create_connection((host, host_and_port(running.address)[1]), PATIENCE_S).close()
+    finally:
+        running.close()
+
+
+def test_a_long_poll_is_answered_later_or_ends_with_its_client(served: HttpServer) -> None:
+    answers = iter([None, Response("now")])
+    served.show({"/later": lambda query: next(answers), "/never": lambda query: None})
+    assert ask(served, "GET", "/later").read() == b"now"
+    with socket.create_connection(host_and_port(served.address), PATIENCE_S) as client:
+        client.sendall(b"GET /never HTTP/1.0\r\n\r\n")
+        client.shutdown(socket.SHUT_WR)
+        assert client.recv(1) == b""
