@@ -12,13 +12,15 @@ TEXT_CHARS_MAX = 2_000
 PARTS_MAX = 100  # elements shown of a list or an object
 HIDDEN = "(hidden)"
 _SECRET = re.compile(
-    r"pass(word|wd|phrase|code)|secret|token|credential|authorization|(api|private|access)_?key",
+    r"pass(word|wd|phrase|code)|secret|token|credential|authorization|cookie"
+    r"|(api|private|access)[-_ ]?key",
     re.IGNORECASE,
 )
+_URL_PASSWORD = re.compile(r"(://[^\s/:@]*:)[^\s/]+@")
 
 
 def redacted(value: object, *, full: bool = False) -> Any:
-    """Return a value for JSON, in which texts with names like "password" are hidden.
+    """Return a value for JSON, in which texts under names like "password" are hidden.
 
     Args:
         value: arguments or a result of a job.
@@ -46,23 +48,26 @@ def restored(new: dict[str, object], old: dict[str, object]) -> dict[str, object
     return {name: _restored(value, old.get(name)) for name, value in new.items()}
 
 
-def _redacted(value: Any, full: bool) -> Any:
+def _redacted(value: Any, full: bool, *, is_secret: bool = False) -> Any:
     match value:
         case dict():
             parts = {
-                name: HIDDEN
-                if isinstance(each, str) and _SECRET.search(name)
-                else _redacted(each, full)
+                name: _redacted(each, full, is_secret=bool(_SECRET.search(str(name))))
                 for name, each in (value if full else _first(value)).items()
             }
             more = len(value) - len(parts)
             return {**parts, "…": f"and {more} more"} if more else parts
         case list():
-            elements = [_redacted(each, full) for each in (value if full else value[:PARTS_MAX])]
+            elements = [
+                _redacted(each, full, is_secret=is_secret)
+                for each in (value if full else value[:PARTS_MAX])
+            ]
             more = len(value) - len(elements)
             return [*elements, f"… and {more} more"] if more else elements
-        case str() if len(value) > TEXT_CHARS_MAX and not full:
-            return f"{value[:TEXT_CHARS_MAX]}… ({len(value)} characters)"
+        case str():
+            text = HIDDEN if is_secret else _URL_PASSWORD.sub(rf"\1{HIDDEN}@", value)
+            is_cut = len(text) > TEXT_CHARS_MAX and not full
+            return f"{text[:TEXT_CHARS_MAX]}… ({len(value)} characters)" if is_cut else text
         case _:
             return value
 
@@ -78,6 +83,8 @@ def _restored(new: object, old: object) -> object:
         return old
     if _is_shown_as(old, new):
         return old
+    if isinstance(new, str) and f":{HIDDEN}@" in new:
+        raise BadArguments(f"a changed URL has the password {HIDDEN}; enter it again")
     if isinstance(new, dict):
         return restored(new, old if isinstance(old, dict) else {})
     if isinstance(new, list):
