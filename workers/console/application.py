@@ -35,7 +35,7 @@ API = (
 
 
 def console_application(
-    sessions: Sessions, names: Iterable[str] = (), app: App | None = None
+    sessions: Sessions, names: Iterable[str] = (), app: App | None = None, base_path: str = ""
 ) -> RequestGuard:
     """Return the application for an ASGI server.
 
@@ -43,10 +43,11 @@ def console_application(
         sessions: the sessions of its users; must be entered before the first request.
         names: host names in its URLs, besides IP addresses and localhost.
         app: checks the jobs that are started on the page.
+        base_path: a path such as "/coord" under which it is served as well.
     """
     routes = [*(route for part in API for route in part.ROUTES), *file_routes()]
     application = Starlette(routes=routes)
-    guard = RequestGuard(application, names)
+    guard = RequestGuard(application, names, base_path)
     application.state.sessions, application.state.token = sessions, guard.token
     application.state.application = app
     return guard

@@ -26,6 +26,7 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
         since_unix_ms: it was enqueued at this time or later.
         until_unix_ms: it was enqueued at this time or earlier; 0 for no limit.
         error: the id of the group of its error, as in `/api/errors`.
+        until_revision: it has not changed since this revision, such as that of a count; 0 for all.
     """
 
     queue: tuple[str, ...] = ()
@@ -37,6 +38,7 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
     since_unix_ms: int = 0
     until_unix_ms: int = 0
     error: str = ""
+    until_revision: int = 0
 
     @property
     def is_plain(self) -> bool:
@@ -52,6 +54,7 @@ class Match(msgspec.Struct, frozen=True, forbid_unknown_fields=True, dict=True):
             and (not self.tag or self.tag in found.tags)
             and self.since_unix_ms <= found.created_unix_ms
             and (not self.until_unix_ms or found.created_unix_ms <= self.until_unix_ms)
+            and (not self.until_revision or found.kv.mod_revision <= self.until_revision)
             and (not self.error or _has_error(found, self.error))
             and (
                 not self.text

@@ -104,14 +104,15 @@ def _need(overview: Overview, runs: RunHealth, about: str, some: list[Finding]) 
 
 def _run_offers(runs: RunHealth, kind: str, name: str) -> Iterator[Offer]:
     if kind == "pipeline" and name in dict(runs.failed):
-        yield Offer("Retry the pipeline", f"/api/pipelines/{name}/retry")
+        question = f"Continue {dict(runs.failed)[name].title}? Its failed jobs run again."
+        yield Offer("Retry the pipeline", f"/api/pipelines/{name}/retry", question=question)
     if kind != "schedule" or any((each.kind, each.name) == (kind, name) for each in runs.conflicts):
         return
     health = next((each for each in runs.schedules if each.schedule.name == name), None)
     if health and health.backfill and health.backfill.paused:
         yield Offer("Resume the backfill", f"/api/schedules/{name}/backfill/resume")
     elif not (health and (health.skipping or health.is_overdue)):  # a new run would not help
-        yield Offer("Run now", f"/api/schedules/{name}/run")
+        yield Offer("Run now", f"/api/schedules/{name}/run", question=f"Run schedule {name} now?")
 
 
 def _offers(overview: Overview, kind: str, name: str) -> Iterator[Offer]:
@@ -120,8 +121,12 @@ def _offers(overview: Overview, kind: str, name: str) -> Iterator[Offer]:
             if "pause" in queue.shut:
                 yield Offer("Resume", f"/api/queues/{name}/resume")
             if dead := queue.counts[State.DEAD]:
-                match = {"queue": [name], "state": [State.DEAD.value]}
-                question = f"Retry {dead} dead jobs of {name}?" if dead > 1 else ""
+                match = {
+                    "queue": [name],
+                    "state": [State.DEAD.value],
+                    "until_revision": overview.revision,
+                }
+                question = f"Retry {dead} dead {'jobs' if dead > 1 else 'job'} of {name}?"
                 yield Offer(f"Retry {dead} dead", "/api/jobs/retry", {"match": match}, question)
 
 
@@ -140,7 +145,10 @@ async def _gates(console: Console) -> AsyncIterator[Need]:
                 gate.name,
                 (f"waits for somebody to approve {' and '.join(found.signals)}{behind}",),
                 (gate.note,) if gate.note else (),
-                tuple(_signal(f"/api/gates/{gate.name}", signal) for signal in found.signals),
+                tuple(
+                    _signal(f"/api/gates/{gate.name}", signal, f"gate {gate.name}")
+                    for signal in found.signals
+                ),
             )
 
 
@@ -159,7 +167,7 @@ async def _pipelines(console: Console, overview: Overview) -> AsyncIterator[Need
         if signals:
             text = f"waits: {found.waits_for}"
             path = f"/api/pipelines/{pipeline_id}"
-            offers = tuple(_signal(path, signal) for signal in signals)
+            offers = tuple(_signal(path, signal, run.title) for signal in signals)
             yield Need(
                 severity="waits",
                 kind="pipeline",
@@ -175,5 +183,10 @@ def _jobs(ready: int) -> str:
     return f"{ready} jobs are ready" if ready != 1 else "1 job is ready"
 
 
-def _signal(path: str, signal: str) -> Offer:
-    return Offer(f"Approve {signal}", f"{path}/signal", {"signal": signal})
+def _signal(path: str, signal: str, subject: str) -> Offer:
+    return Offer(
+        f"Approve {signal}",
+        f"{path}/signal",
+        {"signal": signal},
+        f"Approve {signal} for {subject}?",
+    )

@@ -34,15 +34,19 @@ Application = Callable[[Message, Receive, Send], Awaitable[None]]
 class RequestGuard:
     """ASGI middleware that checks each request, and adds security headers to each response."""
 
-    def __init__(self, application: Application, names: Iterable[str] = ()) -> None:
+    def __init__(
+        self, application: Application, names: Iterable[str] = (), base_path: str = ""
+    ) -> None:
         """Wrap an application.
 
         Args:
             application: receives the accepted requests.
             names: host names in its URLs, besides IP addresses and localhost.
+            base_path: a path such as "/coord" under which it is served as well.
         """
         self._application = application
         self._names = frozenset(name.lower() for name in names)
+        self._base_path = base_path
         self.token: str = secrets.token_urlsafe(24)
         """Required for each change; `GET /api/session` returns it."""
 
@@ -51,21 +55,30 @@ class RequestGuard:
         if scope["type"] != "http":
             await self._application(scope, receive, send)
             return
+        path = scope["path"]
+        if f"{path}/".startswith(f"{self._base_path}/"):
+            path = path.removeprefix(self._base_path) or "/"
+            scope = {**scope, "root_path": self._base_path, "path": self._base_path + path}
 
         async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 headers = MutableHeaders(scope=message)
                 for name, value in SECURITY_HEADERS.items():
                     headers[name] = value
-                is_page = not scope["path"].startswith("/api/")
+                is_page = not path.startswith("/api/")
                 headers.setdefault("cache-control", "no-cache" if is_page else "no-store")
             await send(message)
 
-        why = self._refusal(scope["method"], scope["path"], Headers(scope=scope))
+        why = self._refusal(scope["method"], path, Headers(scope=scope))
         if why:
             await error_response(why, 403)(scope, receive, send_with_headers)
         else:
             await self._application(scope, receive, send_with_headers)
+
+    def _is_own(self, origin: str, host: str) -> bool:
+        """Whether an origin is this console; a proxy may have replaced the Host header."""
+        authority = origin.partition("://")[2].lower()
+        return authority == host.lower() or host_name(authority) in self._names - {""}
 
     def _refusal(self, method: str, path: str, headers: Headers) -> str:
         """Return why a request is refused; "" if it is accepted."""
@@ -74,8 +87,8 @@ class RequestGuard:
             name = host_name(host)
             return f"unknown host name {name!r:.200}; start the console with --name {name:.200}"
         origin = headers.get("origin")
-        if origin is not None and urlsplit(origin).netloc.lower() != host.lower():
-            return "the request comes from another page"
+        if origin is not None and not self._is_own(origin, host):
+            return "the request comes from another page; give the host name of a proxy with --name"
         is_foreign = headers.get("sec-fetch-site", "none") not in ("none", "same-origin")
         if is_foreign and (path.startswith("/api/") or method != "GET"):
             return "the request comes from another page"

@@ -18,7 +18,7 @@ from coord.workers.errors import UnknownGate, UnknownJob, UnknownPipeline, Unkno
 BODY_BYTES_MAX = 2_000_000
 IDLE_S = 15.0  # proxies usually end a response after 60 s without data
 UNKNOWN = (UnknownJob, UnknownGate, UnknownPipeline, UnknownSchedule)
-_STATUS = {
+ACCESS_STATUS = {
     ErrorCode.PERMISSION_DENIED: 403,
     ErrorCode.LOG_IN_NEEDED: 401,
     ErrorCode.LOG_IN_FAILED: 401,
@@ -140,7 +140,7 @@ def _status_of(error: CoordError) -> int:
             return 503
         case NotDone():
             unknown = 404 if isinstance(error, UNKNOWN) else 409
-            return _STATUS.get(error.code, unknown) if error.code is not None else unknown
+            return ACCESS_STATUS.get(error.code, unknown) if error.code is not None else unknown
         case _:
             return 500
 

@@ -67,18 +67,19 @@ async def serve(
     names: Iterable[str] = (),
     tls: ssl.SSLContext | None = None,
     app: App | None = None,
+    base_path: str = "",
 ) -> None:
     """Serve until cancelled; then end the live updates of all pages, and return.
 
     Args:
         sessions: the sessions of its users, already entered.
         listening: the socket.
-        names, app: see `console_application`.
+        names, app, base_path: see `console_application`.
         tls: the TLS context; None for plain HTTP.
     """
     allow_many_connections()  # each page and each user has connections
     host, port = listening.getsockname()[:2]
-    application = console_application(sessions, names, app)
+    application = console_application(sessions, names, app, base_path)
     config = uvicorn.Config(
         application,
         log_config=None,
@@ -94,7 +95,7 @@ async def serve(
     server.capture_signals = contextlib.nullcontext  # the command handles signals
     serving = asyncio.create_task(server.serve([listening]), name="console")
     scheme = "http" if tls is None else "https"
-    click.echo(f"console at {scheme}://{f'[{host}]' if ':' in host else host}:{port}")
+    click.echo(f"console at {scheme}://{f'[{host}]' if ':' in host else host}:{port}{base_path}")
     try:
         await asyncio.shield(serving)
     except asyncio.CancelledError:

@@ -30,14 +30,15 @@ def file_routes() -> list[Route]:
 
     def preloads(request: Request) -> str:
         """Return the Link header for a page."""
-        group, _, name = request.url.path.strip("/").partition("/")
+        base = request.scope["root_path"]
+        group, _, name = request.path_params["path"].strip("/").partition("/")
         group = group or "overview"
         module = f"{group.removesuffix('s') if name else group}.js"  # as main.js finds it
         scripts = dict.fromkeys([*_imported(files, "main.js"), *_imported(files, module)])
-        links = [f"</pages/{version}/{script}>; rel=modulepreload" for script in scripts]
+        links = [f"<{base}/pages/{version}/{script}>; rel=modulepreload" for script in scripts]
         data = ["session"] if name or request.url.query else ["session", group]
         if module in files:
-            links += [f"</api/{each}>; rel=preload; as=fetch; crossorigin" for each in data]
+            links += [f"<{base}/api/{each}>; rel=preload; as=fetch; crossorigin" for each in data]
         return ", ".join(links)
 
     async def file(request: Request) -> Response:
@@ -48,10 +49,11 @@ def file_routes() -> list[Route]:
         return Response(files[name], headers=headers, media_type=TYPES[Path(name).suffix])
 
     async def page(request: Request) -> Response:
-        if request.url.path.startswith("/api/"):
+        if request.path_params["path"].startswith("api/"):
             return error_response(f"unknown path {request.url.path:.200}", 404)
         headers = {"cache-control": "no-cache", "link": preloads(request)}
-        return Response(index, headers=headers, media_type="text/html")
+        based = index.replace(b'="/', b'="%s/' % request.scope["root_path"].encode())
+        return Response(based, headers=headers, media_type="text/html")
 
     return [
         Route("/pages/{version}/{name}", file, methods=["GET"]),

@@ -490,8 +490,9 @@ async def replay(site: Site, job_id: JobId, by: str = "") -> None:
         keys = FlowKeys(site.places, job_id)
         is_suspended = found.state is State.LATER and (await site.client.get(keys.suspension)).kvs
         if not (found.state is State.DEAD or is_suspended) or found.job is None:
+            hint = "; `coord job wake` runs it now" if found.state is State.LATER else ""
             raise NotReplayable(
-                f"job {job_id} is {found.state.label}; only dead jobs can be replayed"
+                f"job {job_id} is {found.state.label}; only dead jobs can be replayed{hint}"
             )
         move = await resuming(site, found)
         noted = [keys.noting(act(site, "retry", by))] if found.job.is_durable else []

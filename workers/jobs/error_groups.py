@@ -33,10 +33,11 @@ class ErrorGroup(msgspec.Struct, frozen=True):
     Attributes:
         id: the queue, a colon, and a hash of the kind.
         queue, name: the queue and the job function.
-        text: the line of the error, with "#" in place of numbers and ids.
+        text: the line of the error, with "#" in place of what varies.
         dead, retrying: the number of dead jobs, and of those that wait for their next attempt.
         first_unix_ms, last_unix_ms: when the first and the last of them failed.
         sample: the id of the last.
+        origin: the file, function and statement that raised the error; "" if unknown.
     """
 
     id: str
@@ -48,6 +49,7 @@ class ErrorGroup(msgspec.Struct, frozen=True):
     first_unix_ms: int
     last_unix_ms: int
     sample: str
+    origin: str = ""
 
 
 async def error_groups(site: Site, queue: str = "") -> list[ErrorGroup]:
@@ -82,6 +84,7 @@ async def error_groups(site: Site, queue: str = "") -> list[ErrorGroup]:
                 first_unix_ms=_unix_ms(ends[0]),
                 last_unix_ms=_unix_ms(last),
                 sample=str(_job_id(own, last.key)),
+                origin=kind.origin,
             )
             groups.append(group)
         coming = following.kvs
@@ -99,14 +102,20 @@ async def counts_between(site: Site, group_id: str, times_unix_ms: Sequence[int]
     return [dead + later for dead, later in zip(counts[::2], counts[1::2], strict=True)]
 
 
-async def dead_of(
-    site: Site, group_id: str, limit: int, after: str = "", until_unix_ms: int = 0
+async def jobs_of(
+    site: Site,
+    group_id: str,
+    limit: int,
+    after: str = "",
+    until_unix_ms: int = 0,
+    *,
+    state: State = State.DEAD,
 ) -> tuple[list[JobId], str]:
-    """Return dead jobs of a group, oldest first, and `after` for the next; "" after the last.
+    """Return a group's DEAD or LATER jobs, oldest first, and `after` for the next; "" at the end.
 
-    With `until_unix_ms`, jobs that died later are left out, such as those that were just retried.
+    With `until_unix_ms`, jobs that failed later are left out, such as those just retried.
     """
-    place = _place(site, group_id, State.DEAD)
+    place = _place(site, group_id, state)
     end = place + b"%016x" % (until_unix_ms + 1) if until_unix_ms else ops.prefix_end(place)
     reply = await site.client.get(place + after.encode() + b"\0", range_end=end, limit=limit)
     ids = [_job_id(group_id.partition(":")[0], kv.key) for kv in reply.kvs]
@@ -116,8 +125,8 @@ async def dead_of(
 async def checked_groups(site: Site, queues: Iterable[str]) -> list[ErrorGroup]:
     """Return the groups of some queues, after repairing an index that does not fit their jobs.
 
-    Older versions neither write nor delete entries. A repair reads all dead and delayed jobs of the
-    queue; it is left out if the user may not write.
+    Older versions write no entries, or tell kinds apart in another way. A repair reads all dead and
+    delayed jobs of the queue; it is left out if the user may not write.
     """
     found: list[ErrorGroup] = []
     for queue in queues:
@@ -134,7 +143,11 @@ async def checked_groups(site: Site, queues: Iterable[str]) -> list[ErrorGroup]:
 
 
 async def _fit(site: Site, queue: str, groups: Sequence[ErrorGroup]) -> bool:
-    """Compare the number of dead jobs, and look for the oldest retrying job of each group."""
+    """Check each group's kind and its oldest retrying job, and the number of dead jobs."""
+    if any(
+        each.id != f"{queue}:{ErrorKind(each.name, each.text, each.origin).hash}" for each in groups
+    ):
+        return False  # written by 0.3.0, whose hashes cover no origin
     if len(groups) == KINDS_MAX:
         return True  # the others are unknown
     at = site.places.queue(queue)

@@ -1,12 +1,15 @@
 """Kinds of errors, and the index of dead and retrying jobs by kind. No I/O.
 
-Jobs have the same kind of error if their function and the line of their exception are equal, apart
-from numbers and ids. The step that buries or retries a job writes its entry, and the step that
-takes it out of that state deletes it. So the store can count a kind without reading its jobs.
+Jobs have the same kind of error if their function, the statement that raised it and its message
+are equal, apart from numbers, ids, paths and quoted names. Status and error codes keep kinds apart.
+
+The step that buries or retries a job writes its entry, and the step that takes it out of that state
+deletes it. So the store can count a kind without reading its jobs.
 """
 
 import hashlib
 import re
+from collections.abc import Callable
 
 import msgspec
 
@@ -15,20 +18,34 @@ from coord.protocol.requests import DeleteRange, Put
 from coord.workers.jobs.job import Attempt, Job, JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.states import State
-from coord.workers.jobs.tracebacks import headline
+from coord.workers.jobs.tracebacks import headline, origin
 
 TEXT_CHARS_MAX = 200
 _EXCEPTION = re.compile(r"[A-Za-z_][\w.]*(: |$)")
-_WORD = re.compile(r"\w+([-.@+]\w+)*")
-_VARIES = re.compile(r"[\d@]")
+_CODE = re.compile(
+    r"""
+    (?i: \b (?: https?(?:/[\d.]+)? | status | (?:status|error|exit|return)[ _]?code | error
+              | errno | winerror | sqlstate | signal | occurred | returned )
+         [\s:=('"]+ -? \d\w{0,4} \b )
+    | \b [1-5]\d\d ,? \s (?= [A-Z][a-z] | message= )  # 503 Service Unavailable
+    | ^ \( \d{3,4} ,                                  # (1213, 'Deadlock found')
+    """,
+    re.VERBOSE,
+)
+_QUOTED = re.compile(r"""(?<!\w)b?(['"`]).*?(\1(?!\w)|$)""")
+_WORD = re.compile(r"[/\\]?\w+((:[/\\]+|[-.@+/\\?&=%])\w+)*")
+_VARIES = re.compile(r"[\d@/\\]|\.\w{2,4}$")
+_ABOUT_CODE = ("AttributeError", "ImportError", "ModuleNotFoundError", "NameError", "TypeError")
+"""Exceptions that quote names from the program, not from its data."""
 _NO_ATTEMPT = Attempt(0, "")
 
 
 class ErrorKind(msgspec.Struct, frozen=True, array_like=True):
-    """A job function, and the line of its error with "#" for each word that varies."""
+    """A job function, the line of its error with "#" for what varies, and where it was raised."""
 
     name: str
     text: str
+    origin: str = ""
 
     @property
     def hash(self) -> str:
@@ -38,10 +55,27 @@ class ErrorKind(msgspec.Struct, frozen=True, array_like=True):
 
 def kind_of(job: Job) -> ErrorKind:
     """Return the kind of a job's last error."""
-    line = headline(_last(job).cause)[:TEXT_CHARS_MAX]
+    cause = _last(job).cause
+    line = headline(cause)[: 5 * TEXT_CHARS_MAX]
     start = found.end() if (found := _EXCEPTION.match(line)) else 0
-    message = _WORD.sub(lambda word: "#" if _VARIES.search(word[0]) else word[0], line[start:])
-    return ErrorKind(job.name, line[:start] + message)
+    message = _template(line[start:], keeps_quotes=line.startswith(_ABOUT_CODE))
+    text = line[:start] + message
+    return ErrorKind(job.name, text[:TEXT_CHARS_MAX], origin(cause)[:TEXT_CHARS_MAX])
+
+
+def _template(message: str, *, keeps_quotes: bool) -> str:
+    """Return a message with "#" for each part that varies and has no code in it."""
+
+    def masked(text: str, parts: re.Pattern[str], varies: Callable[[str], object]) -> str:
+        codes = [each.span() for each in _CODE.finditer(text)]
+
+        def mask(part: re.Match[str]) -> str:
+            has_code = any(low < part.end() and part.start() < high for low, high in codes)
+            return "#" if varies(part[0]) and not has_code else part[0]
+
+        return parts.sub(mask, text)
+
+    return masked(masked(message, _QUOTED, lambda _: not keeps_quotes), _WORD, _VARIES.search)
 
 
 def error_entry(places: KeyLayout, job_id: JobId, job: Job, state: State) -> Put:

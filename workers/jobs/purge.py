@@ -25,7 +25,7 @@ CHUNK_JOBS = 64  # per transaction; each job needs about ten operations
 REASON = "purged"
 
 
-async def purge(site: Site, queue: str, state: State) -> int:
+async def purge(site: Site, queue: str, state: State, until_revision: int = 0) -> int:
     """Remove the jobs of one state from a queue; see `JobStore.purge`."""
     if state is State.HELD:
         detail = "cancel running jobs instead"
@@ -34,6 +34,8 @@ async def purge(site: Site, queue: str, state: State) -> int:
     gone = 0
     kinds: set[str] = set()
     async for found in every_job(site, queue, state):
+        if 0 < until_revision < found.kv.mod_revision:
+            continue
         chunk.append(found)
         if state is State.PARKED and found.job is not None:
             kinds.add(wanted_by(found.job).kind)

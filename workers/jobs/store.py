@@ -328,11 +328,12 @@ class JobStore:
         return await queues.resume(self.site, queue)
 
     @recorded("queue", is_rare=True)
-    async def purge(self, queue: str, state: State) -> int:
+    async def purge(self, queue: str, state: State, *, until_revision: int = 0) -> int:
         """Remove all jobs of one state from a queue.
 
         Waiting jobs are cancelled, with the reason "purged". Dead and ended jobs are deleted
-        completely. A job that changes its state meanwhile is skipped.
+        completely. A job that changes its state meanwhile is skipped, and with `until_revision`
+        also one that has arrived or changed after that revision.
 
         Returns:
             The number of removed jobs.
@@ -340,7 +341,7 @@ class JobStore:
         Raises:
             Misuse: the state is HELD; cancel running jobs instead.
         """
-        return await purge.purge(self.site, queue, state)
+        return await purge.purge(self.site, queue, state, until_revision)
 
     @recorded("job")
     async def delete(self, job_id: JobId | str, *, only_dead: bool = False) -> None:

@@ -1,4 +1,6 @@
-"""Finds the line of a traceback that names the error."""
+"""Finds the line of a traceback that names the error, and the statement that raised it."""
+
+import re
 
 from coord.workers.jobs.encoded import described
 
@@ -8,6 +10,7 @@ _AFTER_ANOTHER = (
 )
 _GROUP = "  + Exception Group Traceback"
 _GROUP_MARGIN = "  | "
+_FRAME = re.compile(r'^  File "(?:.*[/\\])?(.*)", line \d+, in (.+)(?:\n    (.+))?', re.MULTILINE)
 
 
 def headline(cause: str) -> str:
@@ -32,6 +35,17 @@ def headline(cause: str) -> str:
     return next(
         (line for line in raised if line[:1] != " " and not _opens(line)), lines[-1]
     ).strip()
+
+
+def origin(cause: str) -> str:
+    """Return the file, function and statement of the last frame; "" without a traceback.
+
+    Folders and line numbers are left out, because they change from one release to the next.
+    """
+    if not (frames := _FRAME.findall(cause)):
+        return ""
+    file, function, statement = frames[-1]
+    return f"{file}, in {function}: {statement}".removesuffix(": ")
 
 
 def _opens(line: str) -> bool:

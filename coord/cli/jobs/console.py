@@ -1,6 +1,7 @@
 """The command `coord console`."""
 
 import asyncio
+import re
 import signal
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -18,6 +19,13 @@ from coord.cli.recipes.connection import until_signalled
 from coord.client.credentials import Access
 from coord.process.parent_death import die_with_parent
 from coord.workers.jobs.store import JobStore
+
+
+def _base_path(text: str) -> str:
+    path = f"/{text.strip().strip('/')}".removesuffix("/")
+    if not re.fullmatch(r"(/\w[\w.~-]*)*", path, re.ASCII):
+        raise click.BadParameter(f"{text!r:.200} is not a path such as /coord")
+    return path
 
 
 @click.command(name="console")
@@ -39,6 +47,13 @@ from coord.workers.jobs.store import JobStore
     metavar="NAME",
     multiple=True,
     help="A host name in the URL of the page, such as that of a proxy. May be repeated.",
+)
+@click.option(
+    "--base-path",
+    metavar="PATH",
+    type=_base_path,
+    default="",
+    help="Serve the page under this path as well, such as /coord behind a proxy.",
 )
 @click.option(
     "--cert-file",
@@ -72,6 +87,7 @@ def console(
     listen: str,
     allow_remote: bool,
     names: Sequence[str],
+    base_path: str,
     cert_file: str | None,
     key_file: str | None,
     app: str | None,
@@ -112,7 +128,7 @@ def console(
         context = server.tls_context(tls)
         listening = server.listen(listen, allow_remote=allow_remote)
         async with Sessions(open_jobs) as sessions:
-            await server.serve(sessions, listening, names, context, application)
+            await server.serve(sessions, listening, names, context, application, base_path)
 
     warn_own_store(endpoints)
     return asyncio.run(until_signalled(served()))

@@ -1,5 +1,8 @@
 """`coord errors`: dead and retrying jobs by their kind of error."""
 
+from collections.abc import Awaitable, Callable
+from functools import partial
+
 import click
 import msgspec
 
@@ -8,8 +11,9 @@ from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import NotDone
 from coord.workers.jobs.concurrently import with_each
-from coord.workers.jobs.error_groups import checked_groups, dead_of
+from coord.workers.jobs.error_groups import checked_groups, jobs_of
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.views.job_text import when
 
@@ -21,25 +25,26 @@ COLUMNS = ("id", "dead", "retrying", "function", "error", "first", "last", "samp
 @click.argument("queue", required=False)
 @click.option("--retry", metavar="ID", help="Run the dead jobs of this kind again.")
 @click.option("--discard", metavar="ID", help="Delete the dead jobs of this kind.")
+@click.option("--wake", metavar="ID", help="Run the jobs of this kind that wait for a retry now.")
 @YES
 @write_out(Format.TABLE)
 @with_job_store
 async def errors(
-    store: JobStore, form: Format, queue: str | None, retry: str, discard: str, yes: bool
+    store: JobStore, form: Format, queue: str | None, retry: str, discard: str, wake: str, yes: bool
 ) -> None:
     """Count the dead and retrying jobs of QUEUE or of all queues by their kind of error.
 
-    A kind is a function and the line of its exception, with # in place of numbers and ids.
-    `coord job show` prints the traceback of its sample.
+    A kind is a function, the statement that raised the exception, and its message with # in place
+    of numbers, paths and quoted names. `coord job show` prints the traceback of its sample.
 
     \b
     Example:
         coord errors
         coord errors --retry mail:3f2a9c0d5e7b1a44 --yes
     """
-    if retry and discard:
-        raise click.UsageError("--retry and --discard are mutually exclusive")
-    chosen = retry or discard
+    if sum(map(bool, (retry, discard, wake))) > 1:
+        raise click.UsageError("--retry, --discard and --wake are mutually exclusive")
+    chosen = retry or discard or wake
     queue = chosen.partition(":")[0] if chosen else queue
     groups = await checked_groups(store.site, [queue] if queue else await store.queues())
     if not chosen:
@@ -53,19 +58,29 @@ async def errors(
         else:
             print_table(COLUMNS, rows)
         return
-    group = next((each for each in groups if each.id == chosen and each.dead), None)
-    if group is None:
-        raise NotDone(f"no job is dead with the error {chosen}; `coord errors` lists the ids")
-    confirm(f"{'retry' if retry else 'delete'} {group.dead} dead jobs of {group.name}", yes)
-
-    async def change(job_id: JobId) -> None:
-        await (store.replay(job_id) if retry else store.delete(job_id, only_dead=True))
-
+    group = next((each for each in groups if each.id == chosen), None)
+    state, adjective = (State.LATER, "retrying") if wake else (State.DEAD, "dead")
+    if group is None or not (total := group.retrying if wake else group.dead):
+        is_retrying = group is not None and group.retrying
+        hint = (
+            "--wake runs those that wait for a retry"
+            if is_retrying
+            else "`coord errors` lists the ids"
+        )
+        raise NotDone(f"no job is {adjective} with the error {chosen}; {hint}")
+    change: Callable[[JobId], Awaitable[object]]
+    if discard:
+        verb, past, change = "delete", "deleted", partial(store.delete, only_dead=True)
+    else:
+        verb, past, change = "retry", "retried", store.wake if wake else store.replay
+    confirm(f"{verb} {total} {adjective} jobs of {group.name}", yes)
     count, after = 0, ""
     while after or not count:
-        ids, after = await dead_of(store.site, chosen, PAGE_JOBS, after, group.last_unix_ms)
+        ids, after = await jobs_of(
+            store.site, chosen, PAGE_JOBS, after, group.last_unix_ms, state=state
+        )
         if not ids:
             break
         await with_each(ids, change)
         count += len(ids)
-    click.echo(f"{'retried' if retry else 'deleted'} {count} jobs")
+    click.echo(f"{past} {count} jobs")

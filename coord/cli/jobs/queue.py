@@ -153,10 +153,11 @@ async def purge(store: JobStore, name: str, states: Sequence[str], yes: bool) ->
         coord queue purge mail --state dead --state done --yes
     """
     wanted = [State(state) for state in states]
+    counted = 0 if yes else (await store.client.txn()).revision
     found = {state.value: await _count(store, name, state) for state in wanted}
     summary = ", ".join(f"{count} {state}" for state, count in found.items())
     confirm(f"purge {sum(found.values())} jobs of {name} ({summary})", yes)
-    gone = sum([await store.purge(name, state) for state in wanted])
+    gone = sum([await store.purge(name, state, until_revision=counted) for state in wanted])
     click.echo(f"purged {gone} jobs of {name}")
 
 

@@ -130,6 +130,11 @@ class Page:
                 return
         raise TimeoutError(f"{selector} with {text!r} is replaced all the time")
 
+    def confirm(self, selector: str, text: str) -> None:
+        """Press a button, and agree to its question."""
+        self.click(selector, text)
+        self.click("dialog button", text)
+
     def type(self, selector: str, text: str) -> None:
         """Replace the text of a field."""
         element = self.wait_for(selector)[_ELEMENT]

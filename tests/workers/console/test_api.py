@@ -1,6 +1,7 @@
 """The JSON API of the console, on a real node."""
 
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
@@ -42,7 +43,11 @@ def test_jobs_are_searched_page_by_page(browser: Browser) -> None:
     assert [job["id"] for job in first["jobs"] + second["jobs"]] == ids
     assert second["after"] == ""
     assert [job["id"] for job in browser.get("/api/jobs?text=ANN3")["jobs"]] == [ids[3]]
-    assert browser.get("/api/jobs/count?tag=vip&state=ready") == {"count": 5, "after": ""}
+    assert browser.get("/api/jobs/count?tag=vip&state=ready") == {
+        "count": 5,
+        "after": "",
+        "revision": ANY,
+    }
     assert browser.get("/api/jobs/count")["count"] == 6
 
 

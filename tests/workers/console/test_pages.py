@@ -51,7 +51,7 @@ def test_a_dead_job_is_found_from_the_overview_and_retried(served: Served, page:
     page.click("td a", "send")
     page.wait_for("h2", "Why it died")
     page.wait_for("pre", "the provider is down")
-    page.click("button", "Retry")
+    page.confirm("button", "Retry")
     page.wait_for("h1", "ready")
     assert served.do(lambda jobs: jobs.find(job_id)).state is State.READY
 
@@ -78,7 +78,7 @@ def test_a_gate_is_approved_from_the_overview(served: Served, page: Page) -> Non
 
     served.do(make)
     page.open(served.address)
-    page.click(".need button", "Approve tested")
+    page.confirm(".need button", "Approve tested")
     page.wait_for("#message", "Approve tested: done")
     assert served.do(holds)
 

@@ -60,6 +60,8 @@ def test_without_a_log_in_all_requests_are_refused(browser: Browser) -> None:
     assert "log-in" in browser.get("/api/overview", 401)["error"]
     assert browser.get("/api/jobs/mail:5000000000000012a0000/log", 401)["error"]
     assert browser.post("/api/queues/mail/pause", 401)["outcome"] == "not done"
+    for action in ("retry", "cancel", "delete", "wake"):
+        browser.post(f"/api/jobs/{action}", 401, ids=["mail:5000000000000012a0000"])
     assert not browser.get("/api/session")["logged_in"]
 
 
@@ -151,9 +153,8 @@ def test_pages_offer_what_the_cluster_allows_and_nothing_else(browser: Browser, 
     rights, done = browser.get("/api/rights"), {}
     for path, body in ACTS.items():
         reply = browser.http.post(f"/api/{path}", json=body, headers=browser.headers)
-        failed = reply.json().get("refused") or [reply.json()]
-        denied = "permission denied" in str(failed[0].get("error"))
-        assert denied or reply.status_code == 200, reply.text
+        denied = "permission denied" in reply.text
+        assert reply.status_code == (403 if denied else 200), reply.text
         done[path] = not denied
     queue_of = {path: "other" if "other" in path else "mail" for path in ACTS}
     assert {path: may(rights, path, queue) for path, queue in queue_of.items()} == done

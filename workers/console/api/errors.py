@@ -11,19 +11,20 @@ from coord.workers.console.api.jobs import ACT_JOBS, Action, change_jobs
 from coord.workers.console.console import console_of
 from coord.workers.console.responses import get, post, read_body
 from coord.workers.jobs.encoded import described
-from coord.workers.jobs.error_groups import checked_groups, counts_between, dead_of
+from coord.workers.jobs.error_groups import checked_groups, counts_between, jobs_of
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import find
+from coord.workers.jobs.states import State
 
 BARS = 24
 _MINUTE_MS = 60_000
 
 
 class GroupBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Which dead jobs of a group to change.
+    """Which jobs of a group to change.
 
     Attributes:
-        until_unix_ms: only those that had died by then; 0 for all.
+        until_unix_ms: only those that had failed by then; 0 for all.
         after: where to continue; from the previous response.
     """
 
@@ -58,7 +59,10 @@ def _change(action: Action) -> Callable[[Request], Awaitable[dict[str, Any]]]:
     async def change(request: Request) -> dict[str, Any]:
         console, body = console_of(request), await read_body(request, GroupBody)
         group_id, until_unix_ms = request.path_params["id"], max(body.until_unix_ms, 0)
-        ids, after = await dead_of(console.jobs.site, group_id, ACT_JOBS, body.after, until_unix_ms)
+        state = State.LATER if action == "wake" else State.DEAD
+        ids, after = await jobs_of(
+            console.jobs.site, group_id, ACT_JOBS, body.after, until_unix_ms, state=state
+        )
         return await change_jobs(console, action, ids, only_dead=True) | {"after": after}
 
     return change
@@ -69,4 +73,5 @@ ROUTES: list[Route] = [
     get("/api/jobs/{id}/cause", show_cause),
     post("/api/errors/{id}/retry", _change("retry")),
     post("/api/errors/{id}/discard", _change("delete")),
+    post("/api/errors/{id}/wake", _change("wake")),
 ]

@@ -1,4 +1,4 @@
-"""`/api/jobs`: search, show, retry, cancel and delete jobs; one, several, or all that match."""
+"""`/api/jobs`: search, show, retry, wake, cancel and delete jobs, by id or all that match."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
@@ -16,6 +16,7 @@ from coord.workers.console.api.flows import journal_of
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.match import Match
 from coord.workers.console.responses import (
+    ACCESS_STATUS,
     event_stream,
     get,
     int_parameter,
@@ -50,11 +51,12 @@ COUNT_JOBS = 2_000  # searched in one request to count jobs
 ACT_JOBS = 256  # matching jobs that one request changes
 IDS_MAX = 1_000
 LINE_CHARS = 100
-Action = Literal["retry", "cancel", "delete"]
+Action = Literal["retry", "cancel", "delete", "wake"]
 APPLIES = {
     "retry": frozenset({State.DEAD}),
     "cancel": frozenset({State.HELD, *WAITING}),
     "delete": frozenset(State) - {State.HELD},
+    "wake": frozenset({State.LATER}),
 }
 """The states of jobs that each action applies to."""
 COUNTED = frozenset({State.HELD, State.DEAD, *WAITING})
@@ -92,15 +94,20 @@ async def list_jobs(request: Request) -> dict[str, Any]:
 
 
 async def count_jobs(request: Request) -> dict[str, Any]:
-    """Return how many of the next 2,000 jobs match, and where to continue counting."""
+    """Return how many of the next 2,000 jobs match, and where to continue counting.
+
+    A change with the first `revision` as its `until_revision` affects only jobs that were counted.
+    """
     console, match = console_of(request), _match_of(request)
+    revision = (await console.jobs.client.txn()).revision
     if match.state and COUNTED.issuperset(match.state) and match.is_plain:
         names = match.queue or await console.jobs.queues()
         counts = [await console.jobs.counts(name) for name in names]
-        return {"count": sum(each[state] for each in counts for state in match.state), "after": ""}
+        count = sum(each[state] for each in counts for state in match.state)
+        return {"count": count, "after": "", "revision": revision}
     after = request.query_params.get("after")
     page = await _search(console, match, frozenset(State), COUNT_JOBS, after)
-    return {"count": len(page.jobs), "after": page.after}
+    return {"count": len(page.jobs), "after": page.after, "revision": revision}
 
 
 async def show_job(request: Request) -> dict[str, Any]:
@@ -186,17 +193,24 @@ async def change_jobs(
     *,
     only_dead: bool = False,
 ) -> dict[str, Any]:
-    """Change jobs; return how many are `done`, and the `refused` ones with the reasons."""
+    """Change jobs; return how many are `done`, and the `refused` ones with the reasons.
 
-    async def change_one(job_id: JobId) -> str:
+    Raises:
+        Refused: no job was changed, and a log-in or a permission is missing.
+    """
+
+    async def change_one(job_id: JobId) -> Refused | None:
         try:
             await _change_job(console, action, job_id, reason, only_dead)
         except Refused as error:
-            return str(error)
-        return ""
+            return error
+        return None
 
     errors = dict(zip(map(str, ids), await with_each(ids, change_one), strict=True))
-    refused = [{"id": job_id, "error": why} for job_id, why in errors.items() if why]
+    refused = [{"id": job_id, "error": str(why)} for job_id, why in errors.items() if why]
+    denied = [why for why in errors.values() if why and why.code in ACCESS_STATUS]
+    if denied and len(refused) == len(errors):
+        raise denied[0]
     return {"done": len(errors) - len(refused), "refused": refused}
 
 
@@ -206,6 +220,10 @@ async def _change_job(
     jobs = console.jobs
     if action == "retry":
         await jobs.replay(job_id, by=console.user)
+    elif action == "wake":
+        state = await jobs.wake(job_id, by=console.user)
+        if state not in (State.READY, State.HELD):
+            raise Refused(f"the job does not wait for a time: it is {state.label}")
     elif action == "cancel":
         state = await jobs.cancel(job_id, reason or f"by {console.user}", by=console.user)
         if state not in (State.CANCELLED, State.HELD):
@@ -327,6 +345,7 @@ ROUTES: list[Route] = [
     post("/api/jobs/retry", _change("retry")),
     post("/api/jobs/cancel", _change("cancel")),
     post("/api/jobs/delete", _change("delete")),
+    post("/api/jobs/wake", _change("wake")),
     get("/api/jobs/{id}", show_job),
     get("/api/jobs/{id}/log", follow_output),
 ]

@@ -49,6 +49,7 @@ async def log_in(request: Request) -> Response:
     response.set_cookie(
         cookie_name(request),
         token,
+        path=request.scope["root_path"] or "/",
         httponly=True,
         samesite="strict",
         secure=request.url.scheme == "https",
@@ -60,7 +61,9 @@ async def log_out(request: Request) -> Response:
     """End the session."""
     request.app.state.sessions.log_out(token_of(request))
     response = json_response({})
-    response.delete_cookie(cookie_name(request), httponly=True, samesite="strict")
+    response.delete_cookie(
+        cookie_name(request), request.scope["root_path"] or "/", httponly=True, samesite="strict"
+    )
     return response
 
 

@@ -11,6 +11,9 @@ export class ApiError extends Error {
   }
 }
 
+/** The path under which the console is served, such as "/coord"; "" at the root. */
+export const BASE_PATH = new URL("../..", import.meta.url).pathname.slice(0, -1);
+
 const RIGHTS_MS = 30_000; // how long the user's rights are used before they are read again
 
 let session = null;
@@ -66,6 +69,9 @@ export async function post(path, body = {}) {
   return read(await send(path, body));
 }
 
+/** Open a stream of server-sent events. */
+export const events = (path) => new EventSource(BASE_PATH + path);
+
 async function send(path, body) {
   const { token } = await getSession();
   const headers = { "content-type": "application/json", "x-coord-token": token };
@@ -74,7 +80,7 @@ async function send(path, body) {
 
 async function request(path, options) {
   try {
-    return await fetch(path, options);
+    return await fetch(BASE_PATH + path, options);
   } catch {
     throw new ApiError("The console does not answer.", 0, "maybe done");
   }

@@ -1,6 +1,8 @@
 // Creates elements, and updates a page without losing focus or typed text.
 // User data only becomes text nodes and attributes, never markup.
 
+import { BASE_PATH } from "./api.js";
+
 const SVG = "http://www.w3.org/2000/svg";
 const SVG_NAMES = new Set(["svg", "g", "path", "rect", "text", "line", "circle", "title:svg"]);
 const HANDLERS = [
@@ -23,6 +25,7 @@ export function h(name, properties, ...children) {
   for (const [key, value] of Object.entries(properties ?? {})) {
     if (value == null || value === false) continue;
     if (key.startsWith("on")) element[key] = value;
+    else if (key === "href" && value.startsWith("/")) element.setAttribute(key, BASE_PATH + value);
     else element.setAttribute(key, value === true ? "" : String(value));
   }
   const shown = children.flat(9).filter((each) => each != null && each !== false && each !== "");

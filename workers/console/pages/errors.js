@@ -20,7 +20,7 @@ export function view({ groups, times }, { query }, tools) {
     pageHeader(only ? `Errors of ${only}` : "Errors", only ? link("/errors", "Show all") : null),
     emptyText(
       groups.length
-        ? `${plural(sum("dead"), "dead job")} and ${formatNumber(sum("retrying"))} retrying, with ${plural(groups.length, "kind")} of error. A # stands for a number or an id.`
+        ? `${plural(sum("dead"), "dead job")} and ${formatNumber(sum("retrying"))} retrying, with ${plural(groups.length, "kind")} of error. A # stands for a number, a path or a quoted name.`
         : "No job is dead or waits for a retry.",
     ),
     h(
@@ -48,6 +48,16 @@ function card(group, times, { refresh, draw }) {
         rights,
       },
     );
+  const wake = actionButton(
+    `Run ${formatNumber(group.retrying)} retrying now`,
+    `/api/errors/${group.id}/wake`,
+    { until_unix_ms: group.last_unix_ms },
+    {
+      question: `Run ${plural(group.retrying, "retrying job")} of ${group.name} now?`,
+      onDone: refresh,
+      rights: "/api/jobs/wake",
+    },
+  );
   const open = async (event) => {
     if (!event.currentTarget.open) return;
     const found = await get(`/api/jobs/${group.sample}/cause`).catch((error) => ({ cause: error.message }));
@@ -62,6 +72,7 @@ function card(group, times, { refresh, draw }) {
       "div",
       null,
       h("h2", null, group.text || "(no cause)"),
+      group.origin ? h("p", { class: "quiet cause" }, group.origin) : null,
       h(
         "p",
         null,
@@ -85,9 +96,12 @@ function card(group, times, { refresh, draw }) {
             relativeTime(group.last_unix_ms),
           )
         : null,
-      group.dead
-        ? h("div", { class: "acts" }, act("Retry", "strong", "/api/jobs/retry"), act("Discard", "", "/api/jobs/delete"))
-        : null,
+      h(
+        "div",
+        { class: "acts" },
+        group.dead ? [act("Retry", "strong", "/api/jobs/retry"), act("Discard", "", "/api/jobs/delete")] : null,
+        group.retrying ? wake : null,
+      ),
       h(
         "details",
         { ontoggle: open },

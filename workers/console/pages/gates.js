@@ -59,7 +59,12 @@ export function body(gate, refresh) {
       "div",
       { class: "acts" },
       gate.signals?.map((signal) =>
-        actionButton(`Approve ${signal}`, `${at}/signal`, { signal }, { style: "strong", ...reloads }),
+        actionButton(
+          `Approve ${signal}`,
+          `${at}/signal`,
+          { signal },
+          { question: `Approve ${signal} for gate ${gate.name}?`, style: "strong", ...reloads },
+        ),
       ),
       gate.state.is_open
         ? actionButton("Shut", `${at}/shut`, {}, reloads)

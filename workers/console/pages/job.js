@@ -1,6 +1,6 @@
 // One job: why it waits, its attempts, arguments and result.
 
-import { get } from "./api.js";
+import { events, get } from "./api.js";
 import { h } from "./dom.js";
 import { progressText } from "./overview.js";
 import {
@@ -19,7 +19,7 @@ import { formatShortDuration, formatDuration } from "./format.js";
 import { startForm } from "./start_form.js";
 import { parseJson, toJson } from "./json.js";
 
-const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete" };
+const LABELS = { retry: "Retry", cancel: "Cancel", delete: "Delete", wake: "Run now" };
 const NEVER_UNIX_MS = Date.UTC(9999, 0);
 const typed = new Map(); // the values in the fields of a journal, by job and row
 let log = { id: "", source: null, text: "", attempt: 0 };
@@ -39,14 +39,15 @@ export function view(job, _route, { refresh, go, draw }) {
       {
         style: action === "retry" ? "strong" : "",
         queue: job.queue,
-        question: action === "retry" ? null : `${LABELS[action]} this job?`,
+        question: action === "wake" ? "Run this job now, before it is due?" : `${LABELS[action]} this job?`,
         onDone: (response) => (action === "delete" && !response.refused.length ? go("/jobs") : refresh()),
       },
     );
+  const actions = job.can.filter((action) => action !== "wake" || !job.journal); // a journal has its own button
   const args = (job.job ?? ending)?.args;
   const cause = job.state === "done" ? "" : ending?.cause || job.job?.history?.at(-1)?.cause || "";
   return [
-    pageHeader([job.name || "(unknown function)", " ", badge(job.state)], job.can.map(actionFor)),
+    pageHeader([job.name || "(unknown function)", " ", badge(job.state)], actions.map(actionFor)),
     h(
       "p",
       { class: "quiet" },
@@ -269,7 +270,7 @@ function liveLog(job, draw) {
     log.source?.close();
     const current = {
       id: job.id,
-      source: new EventSource(`/api/jobs/${encodeURIComponent(job.id)}/log`),
+      source: events(`/api/jobs/${encodeURIComponent(job.id)}/log`),
       text: "",
       attempt: 0,
     };

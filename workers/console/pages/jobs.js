@@ -221,7 +221,7 @@ function actionBar(data, query, states, tools) {
     selected.size
       ? possible.map((act) =>
           actionButton(`${name(act)} ${selected.size}`, `/api/jobs/${act}`, () => ({ ids: [...selected] }), {
-            question: act === "retry" ? null : `${name(act)} ${plural(selected.size, "job")}?`,
+            question: `${name(act)} ${plural(selected.size, "job")}?`,
             onDone: () => {
               selected.clear();
               return tools.refresh();
@@ -238,7 +238,7 @@ function actionBar(data, query, states, tools) {
   );
 }
 
-/** Count the jobs, ask, and then change them in several requests. */
+/** Count the jobs, ask, and then change those that are still as they were counted. */
 async function actOnAll(pressed, act, query, tools) {
   const wanted = apiQuery(query);
   const states = ACTIONS[act].filter((state) => !wanted.has("state") || wanted.getAll("state").includes(state));
@@ -255,6 +255,7 @@ async function actOnAll(pressed, act, query, tools) {
       after = "";
     do {
       const part = await get(`/api/jobs/count?${new URLSearchParams([...wanted, ["after", after]])}`);
+      match.until_revision ??= part.revision;
       total += part.count;
       after = part.after;
       pressed.textContent = `Counting… ${plural(total, "job")}`;
@@ -271,10 +272,13 @@ async function actOnAll(pressed, act, query, tools) {
       after = response.after;
       pressed.textContent = `${plural(done, "job")}…`;
     } while (after);
-    notify(
-      `${verb}: ${plural(done, "job")}${refused ? `, ${formatNumber(refused)} refused` : ""}`,
-      refused ? "bad" : "good",
-    );
+    const changed = total - done - refused;
+    const parts = [
+      plural(done, "job"),
+      refused > 0 && `${formatNumber(refused)} refused`,
+      changed > 0 && `${formatNumber(changed)} left out because they changed after the count`,
+    ];
+    notify(`${verb}: ${parts.filter(Boolean).join(", ")}`, done < total ? "bad" : "good");
   } catch (error) {
     notify(errorText(error), "bad");
   } finally {
@@ -300,7 +304,12 @@ function list(jobs, { draw, refresh }) {
     });
   const act = (job) =>
     job.state === "dead"
-      ? actionButton("Retry", "/api/jobs/retry", { ids: [job.id] }, { onDone: refresh, queue: job.queue })
+      ? actionButton(
+          "Retry",
+          "/api/jobs/retry",
+          { ids: [job.id] },
+          { onDone: refresh, queue: job.queue, question: `Retry ${job.name}?` },
+        )
       : ACTIONS.cancel.includes(job.state)
         ? actionButton(
             "Cancel",

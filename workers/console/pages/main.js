@@ -1,6 +1,6 @@
 // Shows the page for the current URL, and updates it when the cluster changes.
 
-import { clearSession, getSession, loadRights, post } from "./api.js";
+import { BASE_PATH, clearSession, events, getSession, loadRights, post } from "./api.js";
 import { askToConfirm, errorText, link, notify } from "./components.js";
 import { h, morph } from "./dom.js";
 import { browserZone, chooseZone, zone } from "./format.js";
@@ -37,14 +37,14 @@ let loading = false,
   isOutdated = false;
 
 function readRoute() {
-  const [, part = "", name = ""] = location.pathname.split("/").map(decodeURIComponent);
+  const [, part = "", name = ""] = location.pathname.slice(BASE_PATH.length).split("/").map(decodeURIComponent);
   return { part, name, query: new URLSearchParams(location.search) };
 }
 
 /** Open a page of the console. */
 export function go(path, { replace = false } = {}) {
   history.replaceState({ scrollY }, ""); // for the way back
-  history[replace ? "replaceState" : "pushState"](null, "", path);
+  history[replace ? "replaceState" : "pushState"](null, "", BASE_PATH + path);
   open();
 }
 
@@ -214,7 +214,7 @@ function listen(topic) {
   updates?.close();
   updates = null;
   if (document.hidden || !topic) return;
-  const source = Object.assign(new EventSource(`/api/live?topic=${topic}`), { topic });
+  const source = Object.assign(events(`/api/live?topic=${topic}`), { topic });
   source.addEventListener("news", (event) => {
     const { lost, log_in: needsLogIn } = JSON.parse(event.data);
     showStatus(
@@ -248,7 +248,7 @@ document.addEventListener("click", async (event) => {
   event.preventDefault();
   if (shown?.page?.isUnsaved?.() && !(await askToConfirm("Your changes are not saved. Discard them?", "Discard")))
     return;
-  go(target.getAttribute("href"));
+  go(target.getAttribute("href").slice(BASE_PATH.length));
   if (target.closest("nav")) main.focus({ preventScroll: true });
 });
 addEventListener("beforeunload", (event) => shown?.page?.isUnsaved?.() && event.preventDefault());

@@ -29,11 +29,21 @@ export function view(data, _route, { refresh }) {
       [data.title, " ", badge(data.state)],
       data.stages.flatMap((stage) =>
         stage.signals.map((signal) =>
-          actionButton(`Approve ${signal}`, `${at}/signal`, { signal }, { style: "strong", ...reloads }),
+          actionButton(
+            `Approve ${signal}`,
+            `${at}/signal`,
+            { signal },
+            { question: `Approve ${signal} for ${data.title}?`, style: "strong", ...reloads },
+          ),
         ),
       ),
       data.state === "failed" || data.state === "cancelled"
-        ? actionButton("Retry", `${at}/retry`, {}, { style: "strong", ...reloads })
+        ? actionButton(
+            "Retry",
+            `${at}/retry`,
+            {},
+            { question: `Continue ${data.title}? Its failed jobs run again.`, style: "strong", ...reloads },
+          )
         : null,
       runs
         ? actionButton(
@@ -92,7 +102,12 @@ export function view(data, _route, { refresh }) {
             .slice(0, FAILED_SHOWN)
             .map(([job, state]) => failedJob(stage, job, state)),
           !runs && ["failed", "cancelled", "done"].includes(stage.state) && (data.state !== "done" || stage.failures)
-            ? actionButton(`Retry from ${stage.name}`, `${at}/retry`, { stage: stage.name }, reloads)
+            ? actionButton(
+                `Retry from ${stage.name}`,
+                `${at}/retry`,
+                { stage: stage.name },
+                { question: `Continue ${data.title} from ${stage.name}?`, ...reloads },
+              )
             : null,
           !runs && stage.state === "done"
             ? actionButton(

@@ -60,6 +60,7 @@ export function view({ schedules, calendar }, _route, { refresh }) {
                   `/api/schedules/${each.name}/run`,
                   {},
                   {
+                    question: `Run schedule ${each.name} now?`,
                     onDone: refresh,
                     done: each.pipeline
                       ? `The pipeline of ${each.name} is started`
