@@ -3,10 +3,14 @@
 The asyncio client of coord has them, and so has the local client of the tests.
 """
 
-from typing import Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, cast, runtime_checkable
 
+from coord.auth.records import Permission
 from coord.protocol.requests import LeaseGrantReply, LeaseRevokeReply
 from coord.recipes.parts.interfaces import SessionStore
+
+if TYPE_CHECKING:
+    from coord.client.client import Client
 
 
 @runtime_checkable
@@ -17,6 +21,12 @@ class _KnowsItsUser(Protocol):
 async def user_of(client: object) -> str:
     """Return the name of a client's user; "" if it is not logged in or cannot have a user."""
     return await client.whoami() if isinstance(client, _KnowsItsUser) else ""
+
+
+async def permissions_of(client: object) -> tuple[Permission, ...]:
+    """Return the permissions of a client's user; none if it has no user."""
+    user = await user_of(client)
+    return await cast("Client", client).auth.permissions(user) if user else ()
 
 
 class JobClient(SessionStore, Protocol):

@@ -1,27 +1,47 @@
 """Predefined roles for jobs: the permissions of each kind of user in one space.
 
-All but the signaller can read the whole space. Each function takes the prefix of the space, and
-the queues if the role can be restricted to some. `coord role add NAME --like ROLE` uses them.
+Each function takes the prefix of the space, and the queues if the role can be restricted to some.
+`coord role add NAME --like ROLE` uses them.
+
+A job's id begins with its queue. So a role for some queues gets a prefix where keys begin with the
+id, and a pattern in the indexes, where they end with it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from coord.auth.records import Permission
 from coord.client.auth import permission
 from coord.client.ops import prefix_end
 from coord.errors import ErrorCode, error_from
+from coord.workers.jobs.durable import UNDO
 from coord.workers.jobs.features import Feature
+from coord.workers.jobs.functions import last_functions_key
 from coord.workers.jobs.keys import KeyLayout
-from coord.workers.jobs.names import check_name
+from coord.workers.jobs.names import PIPELINE_GROUPS, check_name
 from coord.workers.jobs.transitions import queue_limit
 from coord.workers.reconcile.kind import record_key
 from coord.workers.schedules.keys import ScheduleKeys
 
 
 def viewer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
-    """May read everything and change nothing."""
-    _check_no(queues)
-    return (permission("read", space, prefix=True),)
+    """May read everything and change nothing.
+
+    With queues, it reads their jobs, and of the rest only what has no job's data: workers,
+    functions, limits, subscriptions, and the ids in the indexes.
+    """
+    if not queues:
+        return _granting("read", [space])
+    at = KeyLayout(space)
+    places = [at.workers, at.features, at.functions, last_functions_key(at), at.subscriptions]
+    places += [at.limits, at.steward, at.uniques, at.former_holders, at.forwards, at.outbox]
+    by_id = (
+        *_requests(at), at.log_pieces, at.progress, at.flows, at.signals, at.streams, at.awaited,
+        at.histories, at.starts,
+    )  # fmt: skip
+    for name in dict.fromkeys(queues):
+        places += [each + _id_start(name) for each in by_id]
+        places += [at.queue(name).prefix, _errors(at, name)]
+    return _granting("read", places)
 
 
 def enqueuer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
@@ -30,16 +50,14 @@ def enqueuer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]
     With queues, only for jobs of those queues, and without pipelines. Without queues, the role also
     has the permissions to pause a queue.
     """
-    at = KeyLayout(space)
-    for_jobs = [at.due, at.uniques, at.groups, at.cancels, at.logs, at.outbox]
+    at, reading = KeyLayout(space), viewer(space, queues)
     if not queues:
-        return _writing(space, [*for_jobs, at.queues, at.limits, at.pipelines])
-    for_jobs += [at.debounce_limits, at.order_limits]
-    for name in queues:
-        queue = at.queue(check_name("queue", name))
-        for_jobs += [queue.ready, queue.later, queue.parked, queue.done]
-        for_jobs += [at.waiting(queue_limit(name))]
-    return _writing(space, for_jobs)
+        for_jobs = [at.due, at.uniques, at.groups, at.cancels, at.logs, at.outbox]
+        return reading + _granting("write", [*for_jobs, at.queues, at.limits, at.pipelines])
+    # These patterns match only sequenced puts: the role can append entries, and change none.
+    appending = (_matching(at.activity, b""), _matching(at.order_limits, b"*/line/"))
+    writing = (each for name in dict.fromkeys(queues) for each in _enqueuing(at, name))
+    return (*reading, *appending, *writing)
 
 
 def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
@@ -48,7 +66,7 @@ def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...
     It reads the receipts of idempotency keys, and which version the workers have.
     """
     at = KeyLayout(space)
-    starts = [f"{check_name('queue', name)}:".encode() for name in queues] or [b""]
+    starts = [*map(_id_start, queues)] or [b""]
     versions = (at.workers, at.feature(Feature.SIGNALS.value))
     return (
         *(permission("write", at.signals + each, prefix=True) for each in starts),
@@ -71,19 +89,59 @@ def worker(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     """May run jobs and be the steward, but not edit schedules."""
     _check_no(queues)
     schedules = ScheduleKeys(KeyLayout(space))
-    declared, low = record_key(KeyLayout(space), "schedule"), space
-    given = list(viewer(space))
-    for closed in sorted((schedules.specs, schedules.histories, declared)):
-        given.append(permission("write", low, range_end=closed))
-        low = prefix_end(closed)
-    return (*given, permission("write", low, range_end=prefix_end(space)))
+    closed = (schedules.specs, schedules.histories, record_key(KeyLayout(space), "schedule"))
+    ranges = _ranges_without(space, closed)
+    return (*viewer(space), *(permission("write", low, range_end=high) for low, high in ranges))
 
 
 def _check_no(queues: Sequence[str]) -> None:
     if queues:
-        detail = "only the roles enqueuer and signaller can be restricted to queues"
+        detail = "only the roles viewer, enqueuer and signaller can be restricted to queues"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
 
 
-def _writing(space: bytes, places: Sequence[bytes]) -> tuple[Permission, ...]:
-    return (*viewer(space), *(permission("write", place, prefix=True) for place in places))
+def _enqueuing(at: KeyLayout, name: str) -> Iterator[Permission]:
+    """Yield the permissions to write the jobs of one queue, and their entries in the indexes."""
+    queue, start, limit = at.queue(name), _id_start(name), queue_limit(name)
+    places = [queue.ready, queue.later, queue.parked, queue.done, queue.wanted, queue.left_jobs]
+    by_id = (*_requests(at), at.log_pieces, at.events, at.waiting(limit), at.admitted(limit))
+    yield from _granting("write", [*places, _errors(at, name), *(each + start for each in by_id)])
+    job = start + b"*"
+    for index in (at.uniques, at.outbox, at.starts + start):
+        yield _matching(index, b"*/" + job)
+    for index in (at.due, at.debounce_limits, at.order_limits):
+        yield _matching(index, b"*/*/" + job)
+    # The groups of pipelines and durable functions hold the input of jobs in other queues.
+    reserved = (at.groups + each.encode() for each in ("@", PIPELINE_GROUPS))
+    for low, high in _ranges_without(at.groups, reserved):
+        yield permission("write", low, range_end=high, pattern=at.groups + b"*/*/" + job)
+
+
+def _requests(at: KeyLayout) -> tuple[bytes, ...]:
+    """Return the prefixes of requests to the worker of a job, each followed by its id."""
+    return at.cancels, at.cancels + UNDO.encode(), at.log_wishes
+
+
+def _id_start(queue: str) -> bytes:
+    return f"{check_name('queue', queue)}:".encode()
+
+
+def _errors(at: KeyLayout, queue: str) -> bytes:
+    return at.errors + f"{queue}/".encode()
+
+
+def _granting(access: str, prefixes: Iterable[bytes]) -> tuple[Permission, ...]:
+    return tuple(permission(access, each, prefix=True) for each in prefixes)
+
+
+def _matching(prefix: bytes, rest: bytes) -> Permission:
+    return permission("write", prefix, prefix=True, pattern=prefix + rest)
+
+
+def _ranges_without(prefix: bytes, closed: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the ranges of a prefix that lie between some longer ones."""
+    low = prefix
+    for each in sorted(closed):
+        yield low, each
+        low = prefix_end(each)
+    yield low, prefix_end(prefix)

@@ -3,6 +3,7 @@
 New fields are only added at the end, with a default, because members of several versions read them.
 """
 
+from collections.abc import Iterable
 from enum import IntEnum
 
 import msgspec
@@ -22,17 +23,39 @@ class Access(IntEnum):
 
 
 class Permission(msgspec.Struct, frozen=True, array_like=True):
-    r"""Access to one key, or to those of [key, range_end); b"\0" there means "from key on"."""
+    r"""Access to one key, or to those of [key, range_end); b"\0" there means "from key on".
+
+    A `pattern` narrows it to requests for single keys that match as a whole, where `*` stands for
+    any bytes but `/`. A sequenced put is matched without its number.
+    """
 
     access: Access
     key: bytes
     range_end: bytes = b""
+    pattern: bytes = b""
 
 
 class Role(msgspec.Struct, frozen=True, array_like=True):
-    """The permissions of a role."""
+    """The permissions of a role.
+
+    Those with a pattern are kept apart, so that an older version, which would take them for their
+    whole range, does not see them.
+    """
 
     permissions: tuple[Permission, ...] = ()
+    patterned: tuple[Permission, ...] = ()
+
+    @classmethod
+    def of(cls, permissions: Iterable[Permission]) -> "Role":
+        """Return the role with these permissions."""
+        given = sorted(permissions, key=lambda each: (each.key, each.range_end, each.pattern))
+        plain = tuple(each for each in given if not each.pattern)
+        return cls(plain, tuple(each for each in given if each.pattern))
+
+    @property
+    def granted(self) -> tuple[Permission, ...]:
+        """The permissions of both kinds."""
+        return self.permissions + self.patterned
 
 
 class User(msgspec.Struct, frozen=True, array_like=True):

@@ -1,5 +1,6 @@
 """The keys that a user may read and write."""
 
+import re
 from bisect import bisect_right
 from collections.abc import Iterable
 
@@ -37,24 +38,45 @@ class Spans:
 class Rights:
     """The combined permissions of a user's roles."""
 
-    __slots__ = ("_reads", "_writes", "is_any", "is_root")
+    __slots__ = ("_patterns", "_reads", "_writes", "is_any", "is_root")
 
     def __init__(self, permissions: Iterable[Permission], is_root: bool = False) -> None:
-        given = [(each.access, _span(each)) for each in permissions]
+        granted = list(permissions)
+        given = [(each.access, _span(each)) for each in granted if not each.pattern]
+        self._patterns = [
+            (each.access, *_span(each), _compiled(each.pattern)) for each in granted if each.pattern
+        ]
         self._reads = Spans(span for access, span in given if access != Access.WRITE)
         self._writes = Spans(span for access, span in given if access != Access.READ)
         self.is_root = is_root
         """Whether everything is allowed."""
-        self.is_any = is_root or bool(self._reads) or bool(self._writes)
+        self.is_any = is_root or bool(self._reads or self._writes or self._patterns)
         """Whether anything is allowed."""
 
     def may_read(self, low: bytes, high: bytes) -> bool:
         """Whether every key of [low, high) may be read."""
-        return self.is_root or self._reads.hold(low, high)
+        return self.is_root or self._reads.hold(low, high) or self._is_match(Access.READ, low, high)
 
     def may_write(self, low: bytes, high: bytes) -> bool:
         """Whether every key of [low, high) may be written."""
-        return self.is_root or self._writes.hold(low, high)
+        return (
+            self.is_root or self._writes.hold(low, high) or self._is_match(Access.WRITE, low, high)
+        )
+
+    def may_append(self, prefix: bytes) -> bool:
+        """Whether a sequenced put may create a key that begins with `prefix`."""
+        low, high = sequence_span(prefix)
+        return self.may_write(low, high) or self._has_pattern(Access.WRITE, prefix, low, high)
+
+    def _is_match(self, access: Access, low: bytes, high: bytes) -> bool:
+        return high == low + b"\0" and self._has_pattern(access, low, low, high)
+
+    def _has_pattern(self, access: Access, key: bytes, low: bytes, high: bytes) -> bool:
+        return any(
+            pattern.fullmatch(key)
+            for given, start, end, pattern in self._patterns
+            if start <= low and high <= end and given in (access, Access.READWRITE)
+        )
 
 
 NOBODY = Rights(())
@@ -65,7 +87,7 @@ def rights_of(names: Iterable[str], known: dict[str, Role]) -> Rights:
     """Return the combined rights of roles; roles that do not exist grant nothing."""
     names = list(names)
     found = [known[name] for name in names if name in known]
-    permissions = [each for role in found for each in role.permissions]
+    permissions = [each for role in found for each in role.granted]
     return Rights(permissions, is_root=ROOT in names)
 
 
@@ -76,6 +98,15 @@ def span_of(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
     if range_end != _FROM_KEY:
         return key, range_end
     return key, SYSTEM if key < SYSTEM else _TOP
+
+
+def sequence_span(prefix: bytes) -> tuple[bytes, bytes]:
+    """Return the range of the keys that a sequenced put may create."""
+    return prefix + b"0", prefix + b"g"
+
+
+def _compiled(pattern: bytes) -> re.Pattern[bytes]:
+    return re.compile(b"[^/]*".join(map(re.escape, re.split(rb"\*+", pattern))))
 
 
 def _span(permission: Permission) -> tuple[bytes, bytes]:

@@ -16,7 +16,7 @@ from coord.auth.places import (
     is_system,
     narrowed,
 )
-from coord.auth.rights import Rights, span_of
+from coord.auth.rights import Rights, sequence_span, span_of
 from coord.protocol.frames import WatchCreate
 from coord.protocol.requests import (
     ChangeMembers,
@@ -48,7 +48,6 @@ KeysOf = Callable[[int], Collection[bytes]]
 """Returns the keys attached to a lease, which the user must be allowed to write."""
 
 _SHOWN_BYTES = 60
-_SEQUENCE = (b"0", b"g")  # the suffix of a sequenced put is between these
 _PASSWORDS_END = PASSWORDS[:-1] + b"0"
 _HIDDEN = "passwords cannot be read"
 _BY_ITSELF = "users and roles are changed by a transaction that also writes the stamp"
@@ -87,10 +86,9 @@ def _write(rights: Rights, key: bytes, range_end: bytes = b"") -> str:
 
 def _put(rights: Rights, op: Put, keys_of: KeysOf) -> str:
     if op.sequence or op.same_sequence:
-        low, high = (op.key + digit for digit in _SEQUENCE)
-        lacking = _write(rights, low, high)
+        lacking = "" if rights.may_append(op.key) else _lacks("write", *sequence_span(op.key))
         if op.claimed_from and not lacking:
-            lacking = _write(rights, *(op.claimed_from + digit for digit in _SEQUENCE))
+            lacking = _write(rights, *sequence_span(op.claimed_from))
     else:
         lacking = _write(rights, op.key)
     if op.prev_kv and not lacking:

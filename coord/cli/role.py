@@ -50,11 +50,21 @@ def role() -> None:
 @click.option("--space", type=BYTES, help="With --like: prefix of the job space. Default: coord/.")
 @click.option(
     "--queue", "queues", multiple=True,
-    help="With enqueuer or signaller: only this queue. May be repeated."
+    help="With viewer, enqueuer or signaller: only this queue. May be repeated."
 )  # fmt: skip
+@click.option(
+    "--replace",
+    is_flag=True,
+    help="If the role exists, replace all its permissions; its users keep it.",
+)
 @with_client
 def add(
-    client: coord.Client, name: str, like: str | None, space: bytes | None, queues: tuple[str, ...]
+    client: coord.Client,
+    name: str,
+    like: str | None,
+    space: bytes | None,
+    queues: tuple[str, ...],
+    replace: bool,
 ) -> None:
     """Create the role NAME, without permissions or with those of a ready-made role (--like).
 
@@ -75,8 +85,8 @@ def add(
         raise click.UsageError("--space and --queue need --like")
     space = space or SPACE_DEFAULT
     given = _ready_made(like, space, queues) if like is not None else ()
-    client.auth.add_role(name, given)
-    click.echo(f"Role {name} created")
+    client.auth.add_role(name, given, replace=replace)
+    click.echo(f"Role {name} {'set' if replace else 'created'}")
     if like is not None and not space.endswith(b"/"):
         hint = f"the keys of this job space begin with {readable(space + b'queue/')!r}"
         click.echo(f"coord: {hint}; is this the application's space?", err=True)
@@ -147,7 +157,12 @@ def remove(client: coord.Client, name: str) -> None:
 def _range_options(command: Callable[..., Any]) -> Callable[..., Any]:
     prefix = click.option("--prefix", is_flag=True, help="All keys that start with KEY.")
     from_key = click.option("--from-key", is_flag=True, help="All keys from KEY on.")
-    return prefix(from_key(command))
+    pattern = click.option(
+        "--pattern",
+        type=BYTES,
+        help="Only single keys that match this as a whole; * stands for anything but a slash.",
+    )
+    return prefix(from_key(pattern(command)))
 
 
 @role.command(name="grant")
@@ -210,6 +225,11 @@ def _print_table(found: Iterable[RoleInfo]) -> None:
 
 
 def _keys(given: Permission, is_short: bool = False) -> str:
+    matching = f" matching {readable(given.pattern)}" if given.pattern else ""
+    return _range(given, is_short) + matching
+
+
+def _range(given: Permission, is_short: bool) -> str:
     key, end = readable(given.key), readable(given.range_end)
     if not given.range_end:
         return key
@@ -225,4 +245,5 @@ def _as_json(given: Permission) -> dict[str, object]:
         "permType": int(given.access),
         "key": bytes_json(given.key),
         "range_end": bytes_json(given.range_end),
+        **({"pattern": bytes_json(given.pattern)} if given.pattern else {}),
     }

@@ -256,24 +256,28 @@ class Auth:
 
     # --- roles ---
 
-    async def add_role(self, name: str, permissions: Iterable[Permission] = ()) -> None:
+    async def add_role(
+        self, name: str, permissions: Iterable[Permission] = (), *, replace: bool = False
+    ) -> None:
         """Create a role.
 
         Args:
             name: 1 to 128 characters.
             permissions: initial permissions; see `permission`.
+            replace: if the role exists, give it exactly these permissions; its users keep it.
 
         Raises:
             Refused: ROLE_EXISTS.
         """
         name = normal_name("role", name)
-        given = tuple(sorted(permissions, key=_place))
+        given = Role.of(permissions)
 
         def added(seen: _Seen) -> Edits:
-            if seen.first(2) is not None:
+            if seen.first(2) is None:
+                _check_count(seen)
+            elif not replace:
                 raise error_from(ErrorCode.ROLE_EXISTS, name)
-            _check_count(seen)
-            return [Put(role_key(name), roles.encode(Role(given)))]
+            return [Put(role_key(name), roles.encode(given))]
 
         await self._change([*_COUNTS, _role_read(name)], added)
 
@@ -313,6 +317,7 @@ class Auth:
         range_end: Text | None = None,
         prefix: bool = False,
         from_key: bool = False,
+        pattern: Text = b"",
     ) -> None:
         """Set the permission of a role for a key or a range.
 
@@ -323,17 +328,21 @@ class Auth:
             range_end: as there.
             prefix: as there.
             from_key: as there.
+            pattern: allow only requests for single keys of the range that match it as a whole;
+                `*` stands for any bytes but `/`.
 
         Raises:
             Refused: ROLE_NOT_FOUND.
         """
         role = normal_name("role", role)
-        given = permission(access, key, range_end=range_end, prefix=prefix, from_key=from_key)
+        given = permission(
+            access, key, range_end=range_end, prefix=prefix, from_key=from_key, pattern=pattern
+        )
 
         def granted(seen: _Seen) -> Edits:
             found = _role(role, seen.first(0))
-            others = [each for each in found.permissions if _place(each) != _place(given)]
-            after = Role(tuple(sorted((*others, given), key=_place)))
+            others = [each for each in found.granted if _place(each) != _place(given)]
+            after = Role.of((*others, given))
             return [] if after == found else [Put(role_key(role), roles.encode(after))]
 
         await self._change([_role_read(role)], granted)
@@ -346,21 +355,22 @@ class Auth:
         range_end: Text | None = None,
         prefix: bool = False,
         from_key: bool = False,
+        pattern: Text = b"",
     ) -> None:
-        """Revoke a permission, identified by its key or range as granted.
+        """Revoke a permission, identified by its key or range and its pattern as granted.
 
         Raises:
             Refused: ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED.
         """
         role = normal_name("role", role)
-        place = ops.key_range(key, range_end, prefix, from_key)
+        place = (*ops.key_range(key, range_end, prefix, from_key), _pattern(pattern))
 
         def revoked(seen: _Seen) -> Edits:
             found = _role(role, seen.first(0))
-            others = tuple(each for each in found.permissions if _place(each) != place)
-            if len(others) == len(found.permissions):
+            others = tuple(each for each in found.granted if _place(each) != place)
+            if len(others) == len(found.granted):
                 raise error_from(ErrorCode.PERMISSION_NOT_GRANTED, role)
-            return [Put(role_key(role), roles.encode(Role(others)))]
+            return [Put(role_key(role), roles.encode(Role.of(others)))]
 
         await self._change([_role_read(role)], revoked)
 
@@ -375,6 +385,15 @@ class Auth:
         name = normal_name("role", name)
         reply = await self._client.get(role_key(name))
         return RoleInfo(name, _allowed(name, reply.kvs[0] if reply.kvs else None))
+
+    async def permissions(self, user: str) -> tuple[Permission, ...]:
+        """Return the permissions of all roles of a user. Refused: USER_NOT_FOUND."""
+        found: list[Permission] = []
+        for name in (await self.user(user)).roles:
+            kvs = (await self._client.get(role_key(name))).kvs
+            if kvs or name == ROOT:  # a deleted role allows nothing
+                found += _allowed(name, kvs[0] if kvs else None)
+        return tuple(found)
 
     # --- log-ins ---
 
@@ -475,6 +494,7 @@ def permission(
     range_end: Text | None = None,
     prefix: bool = False,
     from_key: bool = False,
+    pattern: Text = b"",
 ) -> Permission:
     """Return a permission for `Auth.add_role`; see `Auth.grant_permission` for the arguments."""
     kind = _ACCESS.get(access.lower()) if isinstance(access, str) else access
@@ -488,7 +508,11 @@ def permission(
     if end and end != ops.FROM_KEY_END and end <= start:
         detail = f"the range from {start!r:.100} to {end!r:.100} is empty"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
-    return Permission(kind, start, end)
+    return Permission(kind, start, end, _pattern(pattern))
+
+
+def _pattern(pattern: Text) -> bytes:
+    return ops.key_bytes(pattern) if pattern else b""
 
 
 _COUNTS = tuple(ops.get(place, prefix=True, count_only=True) for place in (USERS, ROLES))
@@ -554,7 +578,7 @@ def _role(name: str, kv: KeyValue | None) -> Role:
 def _allowed(name: str, kv: KeyValue | None) -> tuple[Permission, ...]:
     if name == ROOT:
         return (Permission(Access.READWRITE, b"\0", ops.FROM_KEY_END),)
-    return _role(name, kv).permissions
+    return _role(name, kv).granted
 
 
 def _role_read(name: str) -> Range:
@@ -566,5 +590,5 @@ def _without(role: str, key: bytes, user: User) -> Put:
     return Put(key, users.encode(replace(user, roles=kept)))
 
 
-def _place(given: Permission) -> tuple[bytes, bytes]:
-    return given.key, given.range_end
+def _place(given: Permission) -> tuple[bytes, bytes, bytes]:
+    return given.key, given.range_end, given.pattern

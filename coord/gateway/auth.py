@@ -108,6 +108,7 @@ class Auth:
         allowed = [
             authpb.Permission(permType=int(each.access), key=each.key, range_end=each.range_end)
             for each in role.permissions
+            if not each.pattern  # etcd has no way to tell them, and their range allows too much
         ]
         return rpc.AuthRoleGetResponse(header=caller.member.header_now(), perm=allowed)
 

@@ -45,6 +45,7 @@ from coord.workers.codecs.failures import decode_failure_args
 from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import JOURNAL_FORMAT, Job, JobId, own_args
 from coord.workers.jobs.options import JobOptions, options_like
+from coord.workers.jobs.queue_patterns import best_match
 
 STORAGE_AGAIN_MS = 5_000
 _HASH_CHARS = 8
@@ -65,6 +66,7 @@ class Runnable:
         codecs: those of its application; with `plain_result`, only for its arguments.
         batch: what a batch function has beside. Then `call` runs one of its jobs.
         options: the options it is declared with.
+        queues: the queues or patterns from which it runs; () for all.
         restartable: see `App.job`.
     """
 
@@ -82,6 +84,7 @@ class Runnable:
     _wait: Callable[[Coroutine[Any, Any, Any]], Any] = asyncio.run
     batch: BatchFunction | None = None
     options: JobOptions | None = None
+    queues: tuple[str, ...] = ()
     restartable: bool = True
 
     @property
@@ -107,7 +110,8 @@ class Runnable:
 
         Raises:
             BadArguments: the arguments do not match; the function was not called.
-            NoRetry: a hook has refused the job, or an argument cannot be decoded; likewise.
+            NoRetry: the job is in the wrong queue, a hook has refused it, or an argument cannot be
+                decoded; likewise.
         """
         if self.batch is not None and not self.is_async:
             return self._steps(running, args)
@@ -140,6 +144,11 @@ class Runnable:
         self, running: Running, args: Mapping[str, object]
     ) -> tuple[Context, list[object], dict[str, object]]:
         """Return the context of an attempt, and the positional and named arguments."""
+        if self.queues and best_match(self.queues, running.queue) is None:
+            raise NoRetry(
+                f"{running.name} does not run from the queue {running.queue}: bind_queues allows "
+                f"only {', '.join(self.queues)}"
+            )
         flow = self._signature.flow
         positional, named = self._signature.unpack(own_args(dict(args)) if flow else args)
         context = (flow or Context)(running, self._timer, self.hooks)

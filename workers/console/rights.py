@@ -6,12 +6,10 @@ test compares the two.
 
 from collections.abc import Callable, Iterable
 
-from coord.auth.records import ROOT, Permission
 from coord.auth.rights import Rights, span_of
 from coord.client import ops
-from coord.client.auth import Auth
-from coord.errors import ErrorCode, Refused
 from coord.workers.console.console import Console
+from coord.workers.interfaces import permissions_of
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.schedules.keys import ScheduleKeys
 
@@ -19,16 +17,10 @@ Allowed = dict[str, bool | list[str]]
 """For each action: whether it is allowed, or in which queues."""
 
 _QUEUE_ACTIONS: dict[str, Callable[[KeyLayout, str], Iterable[bytes]]] = {
-    "jobs/cancel": lambda at, queue: (
-        *_job_keys(at, queue),
-        at.cancels,
-        at.due,
-        at.uniques,
-        at.errors,
-    ),
+    "jobs/cancel": lambda at, queue: (*_job_keys(at, queue), at.cancels + f"{queue}:".encode()),
     "jobs/retry": lambda at, queue: (*_job_keys(at, queue), at.queue(queue).dead, at.groups),
     "jobs/delete": lambda at, queue: (*_job_keys(at, queue), at.queue(queue).dead, at.groups),
-    "jobs/start": lambda at, queue: (*_job_keys(at, queue), at.due, at.uniques),
+    "jobs/start": lambda at, queue: _job_keys(at, queue),
     "queues/pause": lambda at, queue: (at.queue(queue).shut, at.queue(queue).pauser),
     "queues/resume": lambda at, queue: (at.queue(queue).shut, at.queue(queue).pauser),
 }
@@ -55,7 +47,7 @@ async def find_rights(console: Console) -> Allowed:
     user, at = console.cluster_user, console.jobs.places
     if not user:
         return {action: True for action in (*_QUEUE_ACTIONS, *_ACTIONS)}
-    rights = await _rights(console, user)
+    rights = Rights(await permissions_of(console.jobs.client))
     allowed: Allowed = {action: _may_write(rights, keys(at)) for action, keys in _ACTIONS.items()}
     if _may_write(rights, (at.queues, at.due, at.cancels, at.uniques, at.groups)):
         return allowed | dict.fromkeys(_QUEUE_ACTIONS, True)
@@ -63,19 +55,6 @@ async def find_rights(console: Console) -> Allowed:
     for action, keys_of in _QUEUE_ACTIONS.items():
         allowed[action] = [queue for queue in queues if _may_write(rights, keys_of(at, queue))]
     return allowed
-
-
-async def _rights(console: Console, user: str) -> Rights:
-    auth: Auth = console.jobs.client.auth  # type: ignore[attr-defined]  # with a user it has this
-    names = (await auth.user(user)).roles
-    permissions: list[Permission] = []
-    for name in names:
-        try:
-            permissions += (await auth.role(name)).permissions
-        except Refused as error:  # a deleted role allows nothing
-            if error.code is not ErrorCode.ROLE_NOT_FOUND:
-                raise
-    return Rights(permissions, is_root=ROOT in names)
 
 
 def _may_write(rights: Rights, prefixes: Iterable[bytes]) -> bool:

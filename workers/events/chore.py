@@ -12,7 +12,7 @@ from coord.recipes.parts.decoding import UNREADABLE
 from coord.recipes.parts.timer import Timer
 from coord.workers.events.subscription import Subscription, read_subscriptions
 from coord.workers.jobs.enqueue import limited, placing
-from coord.workers.jobs.events import LifecycleEvent
+from coord.workers.jobs.events import EventType, LifecycleEvent
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.transitions import Move
 from coord.workers.steward.bulk_reads import read_keys
@@ -56,7 +56,7 @@ class EventChore:
         for kv in events:
             compare = [ops.exists(kv.key)]
             steps: list[TxnOp] = [ops.delete(kv.key)]
-            for new in _deliveries(kv, subscriptions, now_unix_ms):
+            for new in _deliveries(places.events, kv, subscriptions, now_unix_ms):
                 move = placing(places, limited(new) if has_limit[new.queue] else new, now_unix_ms)
                 compare += move.compare
                 steps += move.ops
@@ -65,7 +65,7 @@ class EventChore:
 
 
 def _deliveries(
-    kv: KeyValue, subscriptions: Mapping[str, Subscription], now_unix_ms: int
+    log_prefix: bytes, kv: KeyValue, subscriptions: Mapping[str, Subscription], now_unix_ms: int
 ) -> list[NewJob]:
     try:
         event = msgspec.json.decode(kv.value, type=LifecycleEvent)
@@ -74,7 +74,13 @@ def _deliveries(
         return []
     if event.type.startswith("job.") and event.name in subscriptions:
         return []  # the end of each delivery would cause the next one
-    event = msgspec.structs.replace(event, id=kv.key.rpartition(b"/")[2].decode(errors="replace"))
+    name = kv.key.removeprefix(log_prefix).decode(errors="replace")
+    queue, is_restricted, _ = name.partition(":")
+    is_own = event.type is EventType.JOB_CANCELLED and event.subject.startswith(f"{queue}:")
+    if is_restricted and not is_own:
+        log.error("deleting an event that a user of one queue cannot cause", key=kv.key)
+        return []
+    event = msgspec.structs.replace(event, id=name)
     return [
         each.delivery(event, now_unix_ms)
         for each in subscriptions.values()

@@ -7,6 +7,7 @@ from collections.abc import (
     Coroutine,
     Iterable,
     Iterator,
+    Mapping,
 )
 from contextlib import (
     AbstractAsyncContextManager,
@@ -46,6 +47,7 @@ from coord.workers.facade.body_guard import GuardedStore
 from coord.workers.facade.connections import Connect, Connections
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.keys import SPACE_DEFAULT, KeyLayout
+from coord.workers.jobs.queue_patterns import check_queue_or_pattern
 from coord.workers.jobs.store import JobStore
 
 R = TypeVar("R")
@@ -73,6 +75,7 @@ class AppBase(HidesPlumbing):
         read_from: ReadFrom = "leader",
         include: Iterable[str] = (),
         codecs: Iterable[Codec] = (),
+        bind_queues: bool | Mapping[str, Iterable[str]] = False,
         **access: Unpack[Access],
     ) -> None:
         """Create an application without job functions.
@@ -92,6 +95,8 @@ class AppBase(HidesPlumbing):
                 load the application.
             codecs: encode arguments and results, in this order: Compression, Encryption,
                 LargeValues.
+            bind_queues: run each function only from its declared queue; a job in another one is
+                dead. A mapping also binds all, and gives further queues or patterns by function.
             access: `user`, `password`, `cacert` and so on, as for `coord.connect`. Workers use
                 their own options and environment instead.
         """
@@ -100,6 +105,7 @@ class AppBase(HidesPlumbing):
         self._hooks = checked_hooks(hooks)
         given = tuple(codecs)
         self.codecs = Codecs(given) if given else None
+        self._further_queues = _further_queues(bind_queues)
         self.include = _modules(include)
         self._endpoints = tuple(endpoints) if isinstance(endpoints, Iterator) else endpoints
         self._read_from = read_from
@@ -245,3 +251,16 @@ def _modules(given: Iterable[str]) -> tuple[str, ...]:
     if len(found) < len(names):
         raise Misuse(f"include {given!r:.100}: names of modules", ErrorCode.INVALID_OPTION)
     return found
+
+
+def _further_queues(bind_queues: object) -> dict[str, tuple[str, ...]] | None:
+    """Return the queues of functions beside their declared ones; None if none is bound."""
+    if isinstance(bind_queues, bool):
+        return {} if bind_queues else None
+    if not isinstance(bind_queues, Mapping):
+        detail = f"bind_queues {bind_queues!r:.100}: True, or further queues by name of function"
+        raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    return {
+        name: tuple(map(check_queue_or_pattern, [queues] if isinstance(queues, str) else queues))
+        for name, queues in bind_queues.items()
+    }

@@ -338,6 +338,9 @@ class Registry(Producer):
 
     def _add(self, job: JobType[..., Any], runnable: Runnable) -> JobType[..., Any]:
         self._jobs[job.name] = job
+        if (further := self._further_queues) is not None:
+            queues = (job.default_options.queue, *further.get(job.name, ()))
+            runnable = evolve(runnable, queues=queues)
         self._runnables[job.name] = evolve(runnable, options=job.default_options)
         self._origins[job.name] = Origin.of(job.function)
         return job

@@ -173,6 +173,11 @@ class FlowKeys:
         """The prefix of its signals."""
         return self.places.signals + self.id.encode() + b"/"
 
+    @property
+    def starts(self) -> bytes:
+        """The prefix of the functions that its signals may start."""
+        return self.places.starts + self.id.encode() + b"/"
+
     def signals_named(self, name: str) -> bytes:
         """Return the prefix of its signals of one name, in order of sending."""
         return self.signals + name.encode() + b"/"
@@ -225,7 +230,9 @@ class FlowKeys:
 
     def forgetting(self, *, signals: bool = True) -> tuple[TxnOp, ...]:
         """Return the operations that delete all its keys, or all but its signals."""
-        prefixes = [self.prefix, self.streams, self.children] + ([self.signals] if signals else [])
+        prefixes = [self.prefix, self.streams, self.children] + (
+            [self.signals, self.starts] if signals else []
+        )
         keys = (self.awaited, self.undo)
         return (*(ops.delete(each, prefix=True) for each in prefixes), *map(ops.delete, keys))
 

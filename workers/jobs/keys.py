@@ -44,6 +44,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     flow/ID/stream/NAME        the number and the size of the items of a stream
     stream/ID/NAME/OFFSET      an item of a stream                        value: StreamItem
     log/history/ID             keeps these after its end, under the lease of that   value: Job
+    log/start/ID/Q:HASH        signals that it leaves may start this function; see `signals`
     holder/HASH/SEQ            one that had this unique key, while its ending is kept   value: ID
     forward/HASH/ID            one that has left signals, which may be for its successor
     receipt/SCOPE/HASH         the idempotency key of a signal, under a lease   value: ID
@@ -55,6 +56,7 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     outbox/relay/NAME          the last report of the relays of a table   value: RelayReport
     log/activity/SEQ           a change by a person, under a lease for its time   value: Activity
     log/event/SEQ              an event that has yet to reach its handlers  value: LifecycleEvent
+    log/event/Q:SEQ            the same, from a user who may only cancel jobs of this queue
     subscription/TYPE/HANDLER  a handler of events of this type           value: Subscription
     statistics/MS/WORKER/START what a worker has run in one period, likewise     value: Report
     progress/ID                progress of a running job, under its worker's lease
@@ -120,6 +122,8 @@ class QueueKeys:
     """Notes about jobs handed over to workers: handed/WORKER/ITEM."""
     wanted: bytes = _under("wanted/")
     """What a worker needs to run left jobs, by kind."""
+    left_jobs: bytes = _under("left/")
+    """Entries and lines for left jobs, by kind."""
 
     def held_by(self, worker: str) -> bytes:
         """Return the prefix of the jobs held by one worker."""
@@ -146,7 +150,7 @@ class QueueKeys:
         return self._left(kind, "idle")
 
     def _left(self, kind: str, part: str) -> bytes:
-        return self.prefix + f"left/{kind}/{part}/".encode()
+        return self.left_jobs + f"{kind}/{part}/".encode()
 
 
 @lru_cache(maxsize=1024)  # used in every step of every job
@@ -362,9 +366,19 @@ class KeyLayout:
         """The prefix of finished durable functions; a log, as all who delete jobs write those."""
         return self.logs + b"history/"
 
+    @property
+    def starts(self) -> bytes:
+        """The prefix of what signals may start; a log, as all who enqueue jobs write those."""
+        return self.logs + b"start/"
+
+    @property
+    def former_holders(self) -> bytes:
+        """The prefix of the durable functions that had any unique key."""
+        return self.space + b"holder/"
+
     def holders(self, unique: str) -> bytes:
         """Return the prefix of the durable functions that had a unique key, oldest first."""
-        return self.space + b"holder/" + unique.encode() + b"/"
+        return self.former_holders + unique.encode() + b"/"
 
     @property
     def forwards(self) -> bytes:
@@ -409,9 +423,14 @@ class KeyLayout:
         job, _, _ = wish.removeprefix(self.log_wishes).partition(b"/")
         return job.decode(errors="replace")
 
+    @property
+    def log_pieces(self) -> bytes:
+        """The prefix of the answers to those requests."""
+        return self.logs + b"piece/"
+
     def log_piece(self, wish: bytes) -> bytes:
         """Return the key with the newest piece of the log for one request."""
-        return self.logs + b"piece/" + wish.removeprefix(self.log_wishes)
+        return self.log_pieces + wish.removeprefix(self.log_wishes)
 
     @property
     def workers(self) -> bytes:
@@ -427,9 +446,14 @@ class KeyLayout:
         """Return the key for the functions of one worker, by their hash, or the prefix for all."""
         return self.functions + f"{known}/{worker}".encode()
 
+    @property
+    def features(self) -> bytes:
+        """The prefix of what living workers know."""
+        return self.space + b"feature/"
+
     def feature(self, name: str) -> bytes:
         """Return the prefix of the workers that know a feature."""
-        return self.space + b"feature/" + name.encode() + b"/"
+        return self.features + name.encode() + b"/"
 
     def order(self, worker: str) -> bytes:
         """Return the key for orders to a worker."""

@@ -3,13 +3,20 @@
 A role that was written by hand need not cover the index of errors, which `error_groups` repairs;
 the outcomes of runs, which are then read from their jobs; or the event log, while nobody subscribes
 to events. An event that somebody may want is never left out: the transaction is refused instead.
+
+A role for some queues logs events under its queue, and leaves its entries in the lines of order
+keys for the steward to delete, as nothing in their keys tells whose they are.
 """
 
 from collections.abc import Callable, Sequence
 
+import msgspec
+
 from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import Compare, DeleteRange, Put, Txn, TxnOp, TxnReply
 from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.events import EventType, LifecycleEvent
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import KeyLayout
 
 
@@ -45,7 +52,9 @@ async def _reduced(
     if unindexed != steps:
         return unindexed
     firings = places.firings("").removesuffix(b"/")
-    return _rewritten(steps, lambda step: _tests(step, firings))
+    if (fewer := _rewritten(steps, lambda step: _tests(step, firings))) != steps:
+        return fewer
+    return _rewritten(steps, lambda step: _leaves_line(step, places))
 
 
 async def _reduced_events(
@@ -62,7 +71,29 @@ async def _reduced_events(
         if error.code is not ErrorCode.PERMISSION_DENIED:
             raise
         return _rewritten(steps, is_event, _unconditional)  # the steward drops what nobody wants
-    return steps if found.count else unlogged
+    if not found.count:
+        return unlogged
+    return _rewritten(
+        steps, lambda step: isinstance(step, Put) and step.key == places.events, _under_queue
+    )
+
+
+def _under_queue(put: TxnOp) -> Put:
+    assert isinstance(put, Put)
+    event = msgspec.json.decode(put.value, type=LifecycleEvent)
+    if event.type is not EventType.JOB_CANCELLED:
+        return put
+    return msgspec.structs.replace(
+        put, key=put.key + f"{JobId.parse(event.subject).queue}:".encode()
+    )
+
+
+def _leaves_line(step: TxnOp, places: KeyLayout) -> bool:
+    return (
+        isinstance(step, DeleteRange)
+        and _writes(step, places.order_limits)
+        and b"/line/" in step.key
+    )
 
 
 def _unconditional(event: TxnOp) -> Txn:

@@ -5,6 +5,8 @@ condition that its ending names the signals that are left. So none disappears in
 
 A signal that would have started a function carries that job with it. If the function that got it
 instead returns without consuming it, it is forwarded: sent again, as if it had come a moment later.
+The worker that forwards it may do more than its sender, who therefore also writes a key under
+``log/start/``. Only those who may enqueue the job can write that key.
 """
 
 import hashlib
@@ -30,6 +32,7 @@ from coord.workers.jobs.durable import (
     Start,
     check_signal_name,
     decode_signal,
+    job_under,
     signal_name,
 )
 from coord.workers.jobs.enqueue import enqueuing, has_key, limited
@@ -154,22 +157,31 @@ async def forward_signals(site: Site, ended: JobId) -> None:
     stored, _ = await read_all(site.client, FlowKeys(site.places, ended).signals, prefix=True)
     for kv in sorted(stored.values(), key=lambda kv: kv.create_revision):
         try:
-            await _forward(site, kv)
+            await _forward(site, ended, kv)
         except SignalRefused as error:
             log.warning("signal not forwarded", job=ended, error=str(error))
             return
 
 
-async def _forward(site: Site, kv: KeyValue) -> None:
+async def _forward(site: Site, ended: JobId, kv: KeyValue) -> None:
     signal = decode_signal(kv.value)
     if signal is None or signal.start is None or (job := decode_job(signal.start.job)) is None:
         return
     new = NewJob(signal.start.queue, _as_of(job, site.timer.now_unix_ms()), signal.start.priority)
+    if not (await site.client.get(_start_key(site, ended, new))).kvs:
+        log.warning("signal not forwarded", job=ended, error="its sender may not enqueue jobs")
+        return
     delivery = _Delivery(signal_name(kv.key), replace(signal, start=None), source=kv.key)
     for _ in range(TRIES_MAX):
         if await _deliver(site, new, delivery) or not (await site.client.get(kv.key)).kvs:
             return
     raise Contended
+
+
+def _start_key(site: Site, recipient: JobId, new: NewJob) -> bytes:
+    """Return the key that lets the signals of a job start a function."""
+    function = hashlib.sha256(f"{new.job.name}/{new.job.unique}".encode()).hexdigest()[:32]
+    return FlowKeys(site.places, recipient).starts + f"{new.queue}:{function}".encode()
 
 
 def _as_of(job: Job, now_unix_ms: int) -> Job:
@@ -189,9 +201,13 @@ async def _deliver(site: Site, new: NewJob, delivery: _Delivery, *guards: Compar
     taken = only(await site.client.get(unique, prefix=True, limit=1))
     found = await find_by_key(site, new.job.unique)
     if found is not None and found.job is not None:
+        source = job_under(site.places.signals, delivery.source)
+        if source and found.id.queue not in (source.queue, new.queue):
+            raise SignalRefused(f"job {found.id} is in a queue that the sender may not reach")
         start = Start(new.queue, new.priority, encode_job(new.job))
         delivery = evolve(delivery, signal=replace(delivery.signal, start=start))
-        job_id, move = found.id, Move(await _receptive(site, found), ())
+        allowing = ops.put(_start_key(site, found.id, new))
+        job_id, move = found.id, Move(await _receptive(site, found), (allowing,))
     elif taken is not None and (await site.client.get(taken.key)).kvs:
         holder = has_key(unique, taken)
         raise SignalRefused(f"job {holder} has ended, and its unique key is still reserved")

@@ -661,6 +661,9 @@ def _end_in_group(
         )
         if ending.state in (State.CANCELLED, State.EXPIRED):
             steps.append(ops.put(places.group_kept(job.group) + name, encode_job(job), lease=own))
+        if job.is_staged and ending.state is not State.DONE:
+            # Whoever may write a queue can name any stage in a job. Workers do not run such a job.
+            return [ops.txn([ops.exists(places.group_open(job.group) + name)], steps)]
     return steps
 
 

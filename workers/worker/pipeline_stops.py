@@ -2,6 +2,9 @@
 
 A claimed job of a pipeline waits here for one read, which all jobs claimed meanwhile share. Stops
 after that read arrive by watch; see `coord.workers.pipelines.stops`. Other jobs never come here.
+
+A job that its stage does not list is cancelled: a user of one queue must not feed or fail the
+pipelines of others.
 """
 
 import asyncio
@@ -26,6 +29,7 @@ from coord.workers.pipelines.stops import (
     read_stops,
     stop_reads,
 )
+from coord.workers.steward.bulk_reads import read_keys
 from coord.workers.worker.held_job import End, HeldJob, Verdict
 from coord.workers.worker.job_requests import RETRY_S, Requests
 
@@ -52,6 +56,7 @@ class PipelineStops(Requests):
             checked: gets the jobs given to `check` back; stopped ones have a `cancel_reason`.
             cancel: cancels a job that was checked earlier, with a reason.
         """
+        self._group_open = places.group_open
         self._places = PipelineKeys(places)
         super().__init__(client, self._places.stops)
         self.has_checked = False
@@ -118,7 +123,10 @@ class PipelineStops(Requests):
         jobs = list(waiting)
         pipelines = sorted({_family(held)[0] for held in jobs})
         reads = (self._client.txn(success=stop_reads(self._places, each)) for each in pipelines)
-        replies = await asyncio.gather(*reads)
+        keys = [self._group_open(held.job.group) + held.id.encode() for held in jobs]
+        entries, replies = await asyncio.gather(
+            read_keys(self._client, keys), asyncio.gather(*reads)
+        )
         if waiting is not self._unchecked:
             return  # they were taken meanwhile
         del waiting[: len(jobs)]
@@ -127,12 +135,15 @@ class PipelineStops(Requests):
         for pipeline, reply in zip(pipelines, replies, strict=True):
             stages[pipeline], found = read_stops(self._places, pipeline, range_replies(reply))
             stops += ((stop, reply.revision) for stop in found)
-        for held in jobs:
+        for held, entry in zip(jobs, entries, strict=True):
             pipeline, stage = _family(held)
             held.stage = stages[pipeline].get(stage)
             for stop, revision in stops:
                 if held.cancel_reason is None and _is_stopped(held, stop, revision):
                     held.cancel_reason = STOPPED + stop.cause
+            if entry is None:
+                held.stage = None
+                held.cancel_reason = held.cancel_reason or "its pipeline does not know this job"
         self.has_checked = True
         self._checked(jobs)
 

@@ -48,7 +48,7 @@ def user_ops(
     return (
         Put(user_key(name), users.encode(User((name,), edition))),
         verifier_op(name, password, salt),
-        *(() if name == ROOT else (Put(role_key(name), roles.encode(Role(permissions))),)),
+        *(() if name == ROOT else (Put(role_key(name), roles.encode(Role.of(permissions))),)),
     )
 
 

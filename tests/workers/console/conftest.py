@@ -68,7 +68,7 @@ def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @contextmanager
 def browse(
-    opened: Callable[[str, str], AbstractAsyncContextManager[JobStore]], space: str
+    opened: Callable[[str, str], AbstractAsyncContextManager[JobStore]], space: str, app: Any = None
 ) -> Iterator[Browser]:
     """Run a console in this process, and yield a browser for it. `opened` is as for Sessions."""
     pytest.importorskip("starlette")
@@ -82,7 +82,7 @@ def browse(
 
     sessions = Sessions(opened)
     with (
-        TestClient(console_application(sessions), base_url=ADDRESS) as http,
+        TestClient(console_application(sessions, app=app), base_url=ADDRESS) as http,
         http.portal.wrap_async_context_manager(sessions),
     ):
         yield Browser(http, space, sessions)

@@ -1,0 +1,135 @@
+"""A role for one queue, against a real member: all of its own jobs, and no key of another's."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+import pytest
+from click.testing import CliRunner
+
+import coord
+from coord.auth import records
+from coord.cli.main import main
+from coord.client import ops
+from coord.client.auth import permission
+from coord.errors import Refused
+from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
+from coord.testing.local_cluster import started_cluster
+from coord.workers import App, Flow, Order, Unique, WhenTaken, roles
+from coord.workers.jobs.states import State
+from coord.workers.limits.rule import Rule
+
+pytestmark = pytest.mark.integration
+SPACE, ITEM = b"coord/", "5" + "0" * 20
+OWN, OTHER = f"mail:{ITEM}", f"mail2:{ITEM}"
+
+
+@pytest.fixture(scope="module")
+def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    queues = ["mail", "slow"]
+    given = (*roles.enqueuer(SPACE, queues), *roles.signaller(SPACE, queues))
+    with started_cluster(tmp_path_factory.mktemp("roles"), nodes=1) as cluster:
+        with App(cluster.endpoints) as app:
+            app.limits.set("queue.slow", Rule(concurrency=1))
+        with coord.connect(cluster.endpoints) as client:
+            client.put("coord/subscription/job.cancelled/alert")
+            request = users_on(0, *user_ops("web", "web", *given), *user_ops("ann", "ann"))
+            assert client.txn(request.compare, request.success).succeeded
+        yield cluster.endpoints
+
+
+@pytest.fixture(scope="module")
+def web(endpoints: str) -> Iterator[coord.Client]:
+    with coord.connect(endpoints, user="web", password="web") as client:
+        yield client
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"delay": 60, "expires_after": 120},
+        {"unique": Unique(key="a", window=60, policy=WhenTaken.REPLACE)},
+        {"unique": Unique(key="b", policy=WhenTaken.DEBOUNCE), "delay": 60},
+        {"order": Order("account.7")},
+        {"group": "newsletter"},
+        {"queue": "slow"},
+    ],
+)
+def test_it_enqueues_and_cancels_with_every_index_and_handlers_are_told(endpoints, options):
+    with App(endpoints, user="web", password="web") as app:
+        send = app.job(name="send", **{"queue": "mail", **options})(lambda: None)
+        send.enqueue()
+        handle = send.enqueue()
+        assert handle.cancel() is State.CANCELLED
+        assert app.jobs.queues() == ["mail", "slow"]
+    with coord.connect(endpoints, user="root", password=ROOT_PASSWORD) as root:
+        events = root.get(f"coord/log/event/{handle.id.queue}:", prefix=True).kvs
+    assert json.loads(events[-1].value)["subject"] == handle.id
+
+
+def test_it_signals_or_starts(endpoints):
+    with App(endpoints, user="web", password="web") as app:
+
+        @app.job(queue="mail", unique=Unique())
+        def digest(flow: Flow) -> None: ...
+
+        first, second = (app.signal_or_start(digest.call(), "note") for _ in range(2))
+        assert first.id == second.id
+
+
+PRIVATE = (
+    f"queue/mail2/ready/{ITEM}", f"cancel/{OTHER}", f"cancel/undo/{OTHER}", f"due/01/run/{OTHER}",
+    f"group/g/ended/{OTHER}", f"group/pipeline.1.s/ended/{OWN}", f"group/@flow.1.x/ended/{OWN}",
+    "group/@error/mail2/k/dead/1/1", "group/@run/nightly/1", f"flow/{OTHER}/state/s",
+    f"stream/{OTHER}/s/0", f"signal/{OTHER}/go/0", f"progress/{OTHER}", f"log/history/{OTHER}",
+    f"log/wish/{OTHER}/1", f"log/piece/{OTHER}/1", "log/event/01", "log/event/mail2:01",
+    "log/activity/01", "stacks/w", "schedule/spec/s", "declared/schedule/s", "pipeline/live/1",
+)  # fmt: skip
+READ_ONLY = (
+    f"unique/h/{OTHER}", f"unique/mail:/{OTHER}", f"outbox/1/{OTHER}", "limit/@order.k/line/01",
+    f"limit/@order.k/waiting/{OTHER}", "limit/queue.mail/rule", "subscription/job.dead/h",
+    f"flow/{OWN}/record/r", f"awaited/{OWN}", f"log/start/{OWN}/mail2:h", "queue/mail/shut/pause",
+)  # fmt: skip
+
+
+@pytest.mark.parametrize("key", PRIVATE + READ_ONLY)
+def test_plain_requests_are_refused_too(web, key):
+    at = f"coord/{key}"
+    writes = [ops.put(at), ops.put(at, sequence=True), ops.delete(at), ops.delete(at, prefix=True)]
+    for op in [*writes, ops.get(at)] if key in PRIVATE else writes:
+        with pytest.raises(Refused, match="permission denied"):
+            web.txn(success=[op])
+
+
+def test_a_pattern_allows_no_range_that_begins_with_a_match(web):
+    web.delete(f"coord/due/01/run/{OWN}")
+    with pytest.raises(Refused, match="permission denied"):
+        web.delete(f"coord/due/01/run/{OWN}", range_end="coord/due/02")
+
+
+def test_commands_grant_show_revoke_and_replace(endpoints):
+    def role(line: str) -> str:
+        env = {"COORD_ENDPOINTS": endpoints, "COORD_USER": "root", "COORD_PASSWORD": ROOT_PASSWORD}
+        result = CliRunner().invoke(main, ["role", *line.split()], env=env)
+        assert result.exit_code == 0, result.output
+        return result.output
+
+    role("grant ann read --prefix a/")
+    role("grant ann write --prefix a/ --pattern a/*/x")
+    assert "(prefix a/) matching a/*/x" in role("show ann")
+    role("revoke ann --prefix a/ --pattern a/*/x")
+    assert role("show ann").count("prefix a/") == 1
+    role("add ann --like viewer --queue mail --replace")
+    assert "prefix a/" not in role("show ann")
+    assert "prefix coord/queue/mail/" in role("show ann")
+
+
+def test_stored_patterns_stay_readable_and_older_versions_do_not_see_them():
+    class OlderRole(msgspec.Struct, array_like=True):
+        permissions: tuple[records.Permission, ...]
+
+    stored = bytes.fromhex((Path(__file__).parents[1] / "golden/role-patterns-1.txt").read_text())
+    plain, narrow = permission("read", "a"), permission("write", "b/", prefix=True, pattern="b/*x")
+    assert records.roles.decode(stored) == records.Role.of([narrow, plain])
+    assert msgspec.msgpack.decode(stored, type=OlderRole).permissions == (plain,)

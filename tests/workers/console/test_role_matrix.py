@@ -1,0 +1,247 @@
+"""Every ready-made role tries every operation by client, command and HTTP, on a real member.
+
+The table in docs/users.md is the outcome. If it differs, the failure prints the right row.
+"""
+
+import shlex
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from attrs import frozen
+from click.testing import CliRunner
+
+import coord
+from coord.cli.main import main
+from coord.cli.ready_made_roles import kinds, permissions_of
+from coord.errors import ErrorCode, Refused
+from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
+from coord.testing.local_cluster import started_cluster
+from coord.workers import App, Gate, Pipeline, Signal, Stage
+from coord.workers.jobs import transitions
+from coord.workers.jobs.durable import Mark, marked
+from coord.workers.jobs.job import Attempt, Job, JobOutcome
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.states import State
+from coord.workers.limits.rule import Rule
+from coord.workers.pipelines.spec import JobTemplate
+from tests.workers.console.conftest import Browser, browse, reaching
+
+pytestmark = pytest.mark.integration
+AT = KeyLayout()
+PAGE = Path(__file__).parents[3] / "docs" / "users.md"
+KINDS = ("viewer", "signaller", "enqueuer", "worker", "operator")
+RESTRICTABLE = KINDS[:3]
+DENIED = "permission denied"
+PIPELINE = Pipeline("p", (Stage("s", (JobTemplate("f"),), gate=Signal("go")),))
+shop = App()
+
+
+@shop.job
+def f() -> None: ...
+
+
+class World:
+    """Makes the subjects of operations as root, each with a queue; no worker runs."""
+
+    def __init__(self, endpoints: str, root: coord.Client, app: App, folder: Path) -> None:
+        self.endpoints, self.root, self.app, self.folder = endpoints, root, app, folder
+        self._numbers = count()
+
+    def queue(self, queue: str) -> str:
+        return queue
+
+    def name(self, _queue: str) -> str:
+        return f"n{next(self._numbers)}"
+
+    def waiting(self, queue: str) -> str:
+        return self.app.jobs.enqueue(queue, Job("f", due_unix_ms=2**42))
+
+    def durable(self, queue: str) -> str:
+        return self.app.jobs.enqueue(queue, marked(Job("f", due_unix_ms=2**42), Mark(1, 0, 1)))
+
+    def running(self, queue: str) -> str:
+        job_id, at = self.app.jobs.enqueue(queue, Job("f"), priority=9), AT.queue(queue)
+        self.root.claim(at.ready, at.held_by("w"), self.root.grant(600_000).lease)
+        return job_id
+
+    def done(self, queue: str, state: State = State.DONE) -> str:
+        found = self.app.handle(self.waiting(queue)).status()
+        job = Job("f", history=(Attempt(1, "ValueError", log="text"),))
+        ending = JobOutcome(state, "f", attempt=1, log="text")
+        move = transitions.end_waiting(AT, found.id, found.kv, job, ending)
+        assert self.root.txn(move.compare, move.ops).succeeded
+        return found.id
+
+    def dead(self, queue: str) -> str:
+        return self.done(queue, State.DEAD)
+
+    def schedule(self, queue: str) -> str:
+        self.app.schedule(name := self.name(queue), "@daily", f.options(queue=queue).call())
+        return name
+
+    def gate(self, queue: str) -> str:
+        self.app.gates.set(Gate(name := self.name(queue), Signal("go")))
+        return name
+
+    def pipeline(self, _queue: str) -> str:
+        return self.app.pipelines.start(PIPELINE)
+
+    def pipeline_file(self, _queue: str) -> str:
+        (path := self.folder / "p.json").write_bytes(msgspec.json.encode(PIPELINE))
+        return str(path)
+
+
+@frozen
+class Operation:
+    """One operation in three ways, where % stands for its subject; None: there is no such way."""
+
+    title: str
+    subject: Callable[[World, str], str]
+    client: Callable[[App, str], object] | None
+    command: str | None
+    http: str | None
+
+
+IDS = '{"ids": ["%"]}'
+GO = '{"signal": "go"}'
+OPERATIONS = (
+    Operation("list jobs", World.queue, lambda app, it: app.jobs.list(it, "dead", 1),
+              "job list % --state dead --limit 1", "jobs?queue=%&limit=1"),
+    Operation("read arguments", World.waiting, lambda app, it: app.handle(it).status(),
+              "job show %", "jobs/%"),
+    Operation("read results", World.done, lambda app, it: app.handle(it).result(),
+              "job wait %", "jobs/%"),
+    Operation("read errors and logs", World.dead, lambda app, it: app.handle(it).wait(),
+              "job logs %", "jobs/%/cause"),
+    Operation("read groups of errors", World.queue, None, "errors %", "errors?queue=%"),
+    Operation("read progress", World.running, lambda app, it: app.handle(it).progress(),
+              "job show %", "jobs/%"),
+    Operation("read journals", World.durable, lambda app, it: app.flows.history(it),
+              "job history %", "jobs/%"),
+    Operation("read published state", World.durable, lambda app, it: app.handle(it).get_state("s"),
+              "job state %", None),
+    Operation("read streams", World.done, lambda app, it: list(app.handle(it).stream()),
+              "job stream %", None),
+    Operation("enqueue", World.queue, lambda app, it: app.jobs.enqueue(it, Job("f")),
+              "job submit f --queue %", 'jobs/start {"name": "f", "queue": "%"}'),
+    *(
+        Operation(f"cancel a {each.__name__} job", each, lambda app, it: app.jobs.cancel(it),
+                  "job cancel %", f"jobs/cancel {IDS}")
+        for each in (World.waiting, World.running, World.durable)
+    ),
+    Operation("start a delayed job now", World.waiting, lambda app, it: app.jobs.wake(it),
+              "job wake %", "jobs/%/wake {}"),
+    Operation("signal or approve a durable job", World.durable,
+              lambda app, it: app.jobs.signal(it, "go"), "job signal % go", f"jobs/%/signal {GO}"),
+    Operation("retry a dead job", World.dead, lambda app, it: app.jobs.replay(it),
+              "job retry %", f"jobs/retry {IDS}"),
+    Operation("delete a dead job", World.dead, lambda app, it: app.jobs.delete(it),
+              "job delete % --yes", f"jobs/delete {IDS}"),
+    Operation("pause a queue", World.queue, lambda app, it: app.jobs.pause(it),
+              "queue pause %", "queues/%/pause {}"),
+    Operation("set a limit", World.name, lambda app, it: app.limits.set(it, Rule(concurrency=1)),
+              "limit set % --concurrency 1", 'limits/%/set {"concurrency": 1}'),
+    Operation("read a pipeline", World.pipeline, lambda app, it: app.pipelines.spec(it),
+              "pipeline show %", "pipelines/%"),
+    Operation("start a pipeline", World.pipeline_file, lambda app, _: app.pipelines.start(PIPELINE),
+              "pipeline start %", None),
+    Operation("approve a stage", World.pipeline, lambda app, it: app.pipelines.signal(it, "go"),
+              "pipeline signal % go", f"pipelines/%/signal {GO}"),
+    Operation("cancel a pipeline", World.pipeline, lambda app, it: app.pipelines.cancel(it),
+              "pipeline cancel % --yes", "pipelines/%/cancel {}"),
+    Operation("read a schedule", World.schedule, lambda app, it: app.schedules.find(it),
+              "schedule show %", "schedules/%"),
+    Operation("run a schedule", World.schedule, lambda app, it: app.schedules.run(it),
+              "schedule run %", "schedules/%/run {}"),
+    Operation("edit a schedule", World.schedule, lambda app, it: app.schedules.pause(it),
+              "schedule pause %", "schedules/%/pause {}"),
+    Operation("signal a gate", World.gate, lambda app, it: app.gates.signal(it, "go"),
+              "gate signal % go", f"gates/%/signal {GO}"),
+    Operation("read the activity log", World.name, None, "activity --limit 1", "activity"),
+    Operation("manage users", World.name, None, "user add % --no-password", None),
+)  # fmt: skip
+
+
+@frozen
+class User:
+    """Tells whether each way lets it do something; any failure but a denial is raised."""
+
+    name: str
+    world: World
+    app: App
+    browser: Browser
+
+    def may(self, operation: Operation, queue: str) -> bool:
+        ways: dict[Callable[[Any, str], bool], object] = {
+            self.by_client: operation.client,
+            self.by_command: operation.command,
+            self.by_http: operation.http,
+        }
+        found = [way(how, operation.subject(self.world, queue)) for way, how in ways.items() if how]
+        assert len(set(found)) == 1, f"{self.name} in {queue}: the ways differ: {found}"
+        return found[0]
+
+    def by_client(self, call: Callable[[App, str], object], subject: str) -> bool:
+        try:
+            call(self.app, subject)
+        except Refused as error:
+            if error.code is not ErrorCode.PERMISSION_DENIED:
+                raise
+            return False
+        return True
+
+    def by_command(self, line: str, subject: str) -> bool:
+        env = {
+            "COORD_ENDPOINTS": self.world.endpoints,
+            "COORD_USER": self.name,
+            "COORD_PASSWORD": "x",
+        }
+        result = CliRunner().invoke(main, shlex.split(line.replace("%", subject)), env=env)
+        assert (result.exit_code != 0) == (DENIED in result.output), (self.name, result.output)
+        return result.exit_code == 0
+
+    def by_http(self, request: str, subject: str) -> bool:
+        path, _, body = request.replace("%", subject).partition(" ")
+        headers = self.browser.headers | {"content-type": "application/json"}
+        method = "POST" if body else "GET"
+        reply = self.browser.http.request(method, f"/api/{path}", content=body, headers=headers)
+        assert reply.status_code == 200 or DENIED in reply.text, (self.name, reply.text)
+        return DENIED not in reply.text
+
+
+@pytest.fixture(scope="module")
+def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, User]]:
+    assert sorted(KINDS) == list(kinds())
+    roles = {kind: permissions_of(kind, AT.space, ()) for kind in KINDS}
+    roles |= {f"{kind} of mail": permissions_of(kind, AT.space, ["mail"]) for kind in RESTRICTABLE}
+    folder = tmp_path_factory.mktemp("roles")
+    with started_cluster(folder, nodes=1) as cluster, ExitStack() as stack:
+        at, enter = cluster.endpoints, stack.enter_context
+        root = enter(coord.connect(at, user="root", password=ROOT_PASSWORD))
+        request = users_on(0, *(op for name in roles for op in user_ops(name, "x", *roles[name])))
+        assert root.txn(request.compare, request.success).succeeded
+        world = World(at, root, enter(App(at, user="root", password=ROOT_PASSWORD)), folder)
+        found = {}
+        for name in roles:
+            browser = enter(browse(reaching(at, "coord/"), "coord/", shop))
+            browser.post("/api/log-in", user=name, password="x")
+            found[name] = User(name, world, enter(App(at, user=name, password="x")), browser)
+        yield found
+
+
+@pytest.mark.parametrize("operation", OPERATIONS, ids=lambda each: each.title)
+def test_the_docs_say_who_may(users: dict[str, User], operation: Operation) -> None:
+    cells = ["yes" if users[kind].may(operation, "mail") else "no" for kind in KINDS]
+    for kind in RESTRICTABLE:
+        user = users[f"{kind} of mail"]
+        is_allowed = user.may(operation, "mail")
+        assert not (is_allowed and user.may(operation, "mail.pay"))
+        cells.append("own" if is_allowed else "no")
+    row = f"| {' | '.join((operation.title, *cells))} |"
+    if row not in PAGE.read_text().splitlines():
+        pytest.fail(f"{PAGE.name} lacks the row {row}")
