@@ -38,7 +38,7 @@ plugins:
       handlers:
         python:
           options:
-            extensions: [griffe_sphinx, docs/site/reference.py:HidePlumbing]
+            extensions: [griffe_sphinx, docs/site/reference.py:AsAtRunTime]
             docstring_options:
               returns_multiple_items: false
               returns_named_value: false
@@ -49,9 +49,9 @@ plugins:
             inherited_members: true
             members_order: source
             merge_init_into_class: true
-            show_bases: true
+            show_overloads: false
             show_if_no_docstring: true
-            show_labels: true
+            signature_crossrefs: true
             show_root_heading: true
             show_signature_annotations: true
             separate_signature: true

@@ -1,6 +1,7 @@
 """The API reference: an entry from the docstrings for each name in docs/public.txt."""
 
 import ast
+import copy
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -28,11 +29,21 @@ TOPICS = {
 }
 
 
-class HidePlumbing(griffe.Extension):
-    """Leaves out the methods that `dir` and `help` hide."""
+_BLOCKING = "These are summaries. The asyncio classes in `{}` describe arguments and errors.\n"
+
+
+class AsAtRunTime(griffe.Extension):
+    """Shows classes as `help` does, where reading their source gives something else."""
 
     def on_class(self, *, cls: griffe.Class, **_: object) -> None:
-        """Delete the members that the class, or a base of it, lists in `_plumbing`."""
+        """Describe blocking methods by the coroutines that they wrap, and leave out plumbing."""
+        for name, member in list(cls.members.items()):
+            value = member.value if isinstance(member, griffe.Attribute) else None
+            if isinstance(value, griffe.ExprCall) and str(value).startswith("_portal_"):
+                wrapped = cls.modules_collection[value.arguments[0].canonical_path]
+                method = copy.copy(wrapped)
+                method.labels, method.lineno = set(), member.lineno
+                cls.set_member(name, method)
         for each in (cls, *cls.mro()):
             if listed := each.members.get("_plumbing"):
                 for name in ast.literal_eval(str(listed.value)):
@@ -51,7 +62,8 @@ def reference_pages(config: MkDocsConfig) -> Iterator[tuple[str, str, str]]:
             continue
         found = handler.collect(name, options)
         title = name if found.is_module else _title(module, found.canonical_path)
-        pages.setdefault(title, []).append(f"::: {name}\n")
+        intro = [_BLOCKING.format(module.removesuffix(".blocking"))] * module.endswith(".blocking")
+        pages.setdefault(title, intro).append(f"::: {name}\n")
     for title, entries in sorted(pages.items()):
         yield title, re.sub(r"\W+", "-", title) + ".md", "\n".join([f"# {title}\n", *entries])
 
