@@ -20,7 +20,7 @@ from coord.workers.app.published import options_from, signature_from
 from coord.workers.app.runnable import Runnable
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.bad_arguments import BadArguments
-from coord.workers.jobs.encoded import ENCRYPTED
+from coord.workers.jobs.encoded import ENCRYPTED, SEAL
 from coord.workers.jobs.functions import KnownFunctions, decode_functions, last_functions_key
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.options import JobOptions
@@ -44,6 +44,7 @@ class _Declaration:
     options: JobOptions
     signature: Signature
     warning: str = ""
+    needs_app: bool = False
 
 
 @frozen
@@ -69,6 +70,11 @@ class Catalog:
     def codecs(self, name: str) -> Codecs | None:
         """Return the codecs for the arguments of a function, if they are at hand."""
         return self.app.codecs if self.app and self.app.find(name) else None
+
+    @property
+    def app_codecs(self) -> Codecs | None:
+        """The codecs of the application, if it is at hand."""
+        return self.app.codecs if self.app else None
 
     def require(self, name: str) -> None:
         """Raise UnknownFunction if there is an application, and nobody declares this function."""
@@ -104,7 +110,9 @@ class Catalog:
             BadArguments: no known version of the function takes these arguments.
             Misuse: an option is invalid.
         """
-        found = self._accepting(name, args, unseen)
+        found = self._accepting(name, args, [each for each in unseen if each != SEAL])
+        if self.checks and found and found.needs_app and (args or SEAL not in unseen):
+            raise BadArguments(f"{name} requires encryption; name its application with -A")
         unknown = "no worker has declared it yet, so it gets default options and is not checked"
         if warning := unknown if found is None else found.warning:
             self.warnings.add(f"job {name}: {warning}; name its application with -A")
@@ -139,7 +147,12 @@ class Catalog:
                 lacks = [f"its option {each} is not applied" for each in missing]
                 if any(each.startswith(ENCRYPTED) for each in parameters.codecs):
                     lacks.append("new arguments are not encrypted")
-                yield _Declaration(options, signature_from(name, parameters), ", ".join(lacks))
+                yield _Declaration(
+                    options,
+                    signature_from(name, parameters),
+                    ", ".join(lacks),
+                    parameters.requires_seal,
+                )
 
 
 async def read_catalog(

@@ -67,6 +67,7 @@ class Runnable:
         batch: what a batch function has beside. Then `call` runs one of its jobs.
         options: the options it is declared with.
         queues: the queues or patterns from which it runs; () for all.
+        handles_events: whether its jobs come from the steward, which cannot seal them.
         restartable: see `App.job`.
     """
 
@@ -85,6 +86,7 @@ class Runnable:
     batch: BatchFunction | None = None
     options: JobOptions | None = None
     queues: tuple[str, ...] = ()
+    handles_events: bool = False
     restartable: bool = True
 
     @property
@@ -100,8 +102,13 @@ class Runnable:
             version=self.version,
             journal_format=JOURNAL_FORMAT,
             codecs=codecs,
+            requires_seal=self._requires_seal,
         )
         return with_declaration(found, self.options, self._signature) if self.options else found
+
+    @property
+    def _requires_seal(self) -> bool:
+        return self.codecs is not None and self.codecs.requires_seal and not self.handles_events
 
     def call(self, running: Running, args: Mapping[str, object]) -> object:
         """Call the function within the hooks; for an async function, return the coroutine.
@@ -118,14 +125,18 @@ class Runnable:
         if self.codecs is None:
             return self._call(running, args)
         may_repeat = self.restartable or running.job.attempts_max > 1
-        coding = _Coding(self.codecs, running.name, self.plain_result, may_repeat)
+        coding = _Coding(
+            self.codecs, running.name, self.plain_result, self._requires_seal, may_repeat
+        )
         if self.is_async:
             return coding.around(partial(self._call, running), args)
         result = self._call(running, coding.decoded(args))
         return coding.after(result) if isinstance(result, Coroutine) else coding.encoded(result)
 
     def _steps(self, running: Running, args: Mapping[str, object]) -> Steps:
-        coding = self.codecs and _Coding(self.codecs, running.name, self.plain_result)
+        coding = self.codecs and _Coding(
+            self.codecs, running.name, self.plain_result, self._requires_seal
+        )
         context, positional, named = self._prepare(
             running, coding.decoded(args) if coding else args
         )
@@ -152,6 +163,7 @@ class Runnable:
         flow = self._signature.flow
         positional, named = self._signature.unpack(own_args(dict(args)) if flow else args)
         context = (flow or Context)(running, self._timer, self.hooks)
+        context.codecs = self.codecs
         if self.hooks and (job := running.unhooked) is not None:
             _before_enqueue(self.hooks, context, job, dict(args))
         if self._signature.takes_context:
@@ -244,10 +256,13 @@ class _Coding:
     _codecs: Codecs
     _job: str
     _plain_result: bool
+    _requires_seal: bool
     _may_repeat: bool = True
 
     def decoded(self, args: Mapping[str, object]) -> Mapping[str, object]:
         with _waiting_for_storage():
+            if self._requires_seal and (fault := self._codecs.seal_fault(self._job, args)):
+                raise NoRetry(f"{self._job} requires encryption, and {fault}")
             try:
                 failures = decode_failure_args(self._codecs, args)
                 return self._codecs.decode_args(self._job, args) | failures

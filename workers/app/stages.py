@@ -88,7 +88,7 @@ def with_codecs(pipeline: Pipeline, codecs: Codecs, plain_results: Container[str
 
 
 def _encoded(call: JobTemplate, stage: Stage, codecs: Codecs) -> JobTemplate:
-    args = codecs.encode_args(call.name, call.args)
+    args = codecs.encode_args(call.name, call.args, stage.added_args)
     limits = named_early(call.name, call.all_limits, call.args)
     if without(limits, [name for name in call.args if args[name] is not call.args[name]]) != limits:
         detail = f"stage {stage.name!r}: a limit is named after both an encoded argument and one"

@@ -2,5 +2,6 @@
 
 codec                                  the interface, and its errors
 chain                                  applies the codecs of an application in order
+params, sealing                        the same for parameters of runs, and for durable functions
 compression, encryption, large_values  the built-in codecs
 """

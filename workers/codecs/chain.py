@@ -3,8 +3,9 @@
 import asyncio
 import base64
 import binascii
+import hashlib
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import TypeVar
 
 import msgspec
@@ -18,15 +19,18 @@ from coord.workers.jobs.bad_arguments import not_kept
 from coord.workers.jobs.encoded import (
     ENCODED,
     MARK,
+    SEAL,
     codecs_text,
     encoded_text,
     is_encoded,
     is_marked,
+    marks_of,
 )
-from coord.workers.jobs.job import is_json
+from coord.workers.jobs.job import is_json, own_args
 
 R = TypeVar("R")
 RESULT, OUTPUT = "the result", "the output"
+_CALL, _RUN = "the seal", "a run"
 _NAME = re.compile(r"[A-Za-z0-9_.-]{1,100}")
 _JSON, _MSGPACK = b"j", b"m"
 
@@ -53,9 +57,17 @@ class Codecs:
             raise Misuse(detail, ErrorCode.INVALID_OPTION)
         self.covers_output = any(each.covers_output for each in self._codecs)
         self.blocks = any(each.blocks for each in self._codecs)
+        sealing = (each for each in self._codecs if each.sealed or each.required)
+        self._sealing = {name for each in sealing for name in each.decoders}
+        self.seals = bool(self._sealing)
+        self.requires_seal = any(each.required for each in self._codecs)
 
-    def encode_args(self, job: str, args: Mapping[str, object]) -> dict[str, object]:
+    def encode_args(
+        self, job: str, args: Mapping[str, object], added: Collection[str] = ()
+    ) -> dict[str, object]:
         """Return arguments as they are stored, with the marks of the codecs that were applied.
+
+        `added` names the arguments that a pipeline adds later, which a seal must leave open.
 
         Raises:
             BadArguments, Misuse, StorageUnavailable: an argument cannot be stored.
@@ -66,9 +78,50 @@ class Codecs:
             raise not_kept(job, args, _serialized, error) from None
         used = sorted({name for names, _ in stored.values() for name in names})
         if not used:
-            return dict(args)
+            return self.with_seal(job, args, added)
         marks = {MARK + name: True for name in used}
-        return {name: value for name, (_, value) in stored.items()} | marks
+        return self.with_seal(job, {name: stored[name][1] for name in stored} | marks, added)
+
+    def with_seal(
+        self, job: str, stored: Mapping[str, object], added: Collection[str] = ()
+    ) -> dict[str, object]:
+        """Return encoded arguments with a seal, if the codecs make one; a valid one is kept."""
+        if not self.seals or not self.seal_fault(job, stored):
+            return dict(stored)
+        seal = str(self.encode(job, _CALL, [_digest(stored, added), *added]))
+        return {**stored, SEAL: seal} | marks_of([seal])
+
+    def seal_fault(self, job: str, stored: Mapping[str, object]) -> str:
+        """Return why arguments are not as a holder of the key has sealed them; "" if they are."""
+        if not self.is_sealed(stored.get(SEAL)):
+            return "its call is not sealed"
+        try:
+            digest, *added = msgspec.convert(self.decode(job, _CALL, stored[SEAL]), list[str])
+        except Undecodable as error:
+            return str(error)
+        return "" if digest == _digest(stored, added) else "its arguments were changed or mixed"
+
+    def is_sealed(self, stored: object) -> bool:
+        """Tell whether a value names a sealing codec, so that decoding it proves its origin."""
+        found = ENCODED.fullmatch(stored) if isinstance(stored, str) else None
+        return found is not None and not self._sealing.isdisjoint(found[1].split())
+
+    def encode_params(self, params: Mapping[str, object]) -> dict[str, object]:
+        """Return the parameters of a run as they are stored; encoded ones keep their bytes."""
+        if not self.seals:
+            return dict(params)
+        return {
+            name: value if self.is_sealed(value) else self.encode(_RUN, _parameter(name), value)
+            for name, value in params.items()
+        }
+
+    def decode_params(self, stored: Mapping[str, object]) -> dict[str, object]:
+        """Return what `encode_params` was given.
+
+        Raises:
+            Undecodable, StorageUnavailable: see Codec.
+        """
+        return {name: self.decode(_RUN, _parameter(name), stored[name]) for name in stored}
 
     def decode_args(self, job: str, args: Mapping[str, object]) -> dict[str, object]:
         """Return what `encode_args` was given.
@@ -158,6 +211,18 @@ def _check_order(codecs: Iterable[Codec]) -> None:
 
 def _argument(name: str) -> str:
     return f"argument {name}"
+
+
+def _parameter(name: str) -> str:
+    return f"parameter {name}"
+
+
+def _digest(stored: Mapping[str, object], added: Collection[str]) -> str:
+    args = own_args(dict(stored))
+    names = sorted(name for name in args if name not in added and not name.startswith(MARK))
+    return hashlib.sha256(
+        msgspec.msgpack.encode([(name, args[name]) for name in names])
+    ).hexdigest()
 
 
 def _place(job: str, part: str) -> bytes:

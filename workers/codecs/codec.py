@@ -17,11 +17,16 @@ class Codec:
             of the encoding needs a new name.
         blocks: whether it waits for a disk or a network. Coroutines then call it in a thread.
         covers_output: whether the errors and logs of attempts are encoded too.
+        sealed: whether the arguments of a call are sealed together, and the parameters of runs
+            encoded. Only for a codec that encodes every value, and detects forged ones.
+        required: whether workers refuse calls, signals and parameters without it; implies `sealed`.
     """
 
     name: str = ""
     blocks: bool = False
     covers_output: bool = False
+    sealed: bool = False
+    required: bool = False
 
     def encode(self, data: bytes, place: bytes) -> bytes | None:
         """Return the encoded bytes; None leaves this value as it is.

@@ -29,6 +29,8 @@ class Encryption(Codec):
         current: int | None = None,
         covers_output: bool = False,
         unique_key: bytes | str | None = None,
+        sealed: bool = False,
+        required: bool = False,
     ) -> None:
         """Take the keys.
 
@@ -38,6 +40,9 @@ class Encryption(Codec):
             covers_output: also encrypt the errors and logs of attempts.
             unique_key: the secret with which unique keys are hashed; by default the key with the
                 lowest version. When it changes, earlier jobs no longer count as duplicates.
+            sealed: seal the arguments of each call together, and encrypt the parameters of runs.
+            required: seal, and let workers run only sealed calls and take only encrypted signals.
+                Other jobs are dead, so use `sealed` until all earlier ones have ended.
 
         Raises:
             Misuse: a key or version is invalid.
@@ -51,6 +56,7 @@ class Encryption(Codec):
         hashing = secrets[min(keys)] if unique_key is None else _key("unique_key", unique_key)
         self.name = f"{ENCRYPTED}{current}"
         self.covers_output = covers_output
+        self.sealed, self.required = sealed, required
         self._ciphers = {f"{ENCRYPTED}{version}": AESGCM(key) for version, key in secrets.items()}
         self._hashing = hmac.digest(hashing, b"unique keys", "sha256")
 

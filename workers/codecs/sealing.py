@@ -4,13 +4,14 @@ A sealed value is a msgpack extension around the text that codecs make of any va
 has that form, so sealed and plain values can be mixed in one journal.
 """
 
+from collections.abc import Awaitable
 from functools import partial
 
 import msgspec
 
 from coord.workers.codecs.chain import Codecs, unblocking
 from coord.workers.jobs.encoded import described
-from coord.workers.jobs.signals import Seal
+from coord.workers.jobs.signals import RequiredSeal, Seal
 
 _EXTENSION = 1
 _EXTENSION_HEADS = frozenset(b"\xc7\xc8\xc9\xd4\xd5\xd6\xd7\xd8")
@@ -34,7 +35,16 @@ def sealer(codecs: Codecs | None) -> Seal | None:
     """Return `seal` for the signals of a JobStore; None without codecs."""
     if codecs is None:
         return None
-    return lambda packed: unblocking(codecs, partial(seal, codecs, packed))
+
+    def sealing(packed: bytes) -> Awaitable[bytes]:
+        return unblocking(codecs, partial(seal, codecs, packed))
+
+    return RequiredSeal(sealing) if codecs.requires_seal else sealing
+
+
+def lacks_seal(codecs: Codecs | None, stored: bytes) -> bool:
+    """Tell whether the codecs require a seal that a value does not have."""
+    return codecs is not None and codecs.requires_seal and not codecs.is_sealed(_text_of(stored))
 
 
 def unseal(codecs: Codecs | None, stored: bytes) -> bytes:

@@ -71,6 +71,12 @@ def console_of(request: Request) -> Console:
     return console
 
 
+def schedules_with_app(request: Request) -> ScheduleStore:
+    """Return the user's schedules with the console's application, which encodes parameters."""
+    jobs = console_of(request).jobs
+    return ScheduleStore(jobs.client, jobs.places, jobs.site.timer, request.app.state.application)
+
+
 def token_of(request: Request) -> str:
     """Return the session token in the cookie of a request; "" if there is none."""
     found: str = request.cookies.get(cookie_name(request), "")

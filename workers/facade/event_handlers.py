@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Unpack
 
 import msgspec
+from attrs import evolve
 
 from coord.aliases import Duration, alias_of, seconds
 from coord.errors import ErrorCode, Misuse
@@ -58,6 +59,9 @@ class EventHandlers(Registry):
         def declare(function: Callable[..., Any]) -> JobType[..., Any]:
             handler: JobType[..., Any] = self.job(name=name, run_in=run_in, **given)(function)
             parameter = _event_parameter(handler)
+            self._runnables[handler.name] = evolve(
+                self._runnables[handler.name], handles_events=True
+            )
             new = new_job(handler.name, handler.default_options, {}, 0)
             job = msgspec.structs.replace(new.job, checked=True)
             self._subscriptions[handler.name] = Subscription(

@@ -2,7 +2,8 @@
 
 Such a value is a text: `@encoded(zlib aes-gcm.3)`, which names the codecs in the order of their
 use, and its bytes in base64. A job with such arguments also has an argument `@codec.NAME` for each
-codec, so that a worker without it leaves the job to others.
+codec, so that a worker without it leaves the job to others. The argument `@codec.seal` is an
+encoded value that binds all the others together.
 """
 
 import base64
@@ -10,6 +11,7 @@ import re
 from collections.abc import Iterable, Mapping
 
 MARK = "@codec."
+SEAL = f"{MARK}seal"
 START = "@encoded("
 ENCODED = re.compile(r"@encoded\(([\w. -]*)\)([A-Za-z0-9+/]*={0,2})")
 ENCRYPTED = "aes-gcm."

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from coord.protocol.limits import VALUE_BYTES_MAX
 from coord.recipes.parts.decoding import UNREADABLE
-from coord.workers.jobs.encoded import MARK, codecs_text
+from coord.workers.jobs.encoded import MARK, SEAL, codecs_text
 from coord.workers.jobs.job import FLOW, FLOW_FORMAT, Job
 from coord.workers.jobs.keys import KeyLayout
 
@@ -35,6 +35,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
         options: its declared options that are not the defaults, as JSON; "" if unknown.
         shapes: the types of its arguments by name, as JSON; see `coord.workers.app.shapes`.
         journal_format: the latest format of journals that its worker reads.
+        requires_seal: whether it runs only sealed calls.
     """
 
     required: tuple[str, ...] = ()
@@ -47,6 +48,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
     options: str = ""
     shapes: str = ""
     journal_format: int = 1
+    requires_seal: bool = False
 
     def fault(self, args: Collection[str]) -> str:
         """Return why it cannot be called with arguments of these names; "" if it can."""
@@ -63,7 +65,7 @@ class Parameters(msgspec.Struct, frozen=True, array_like=True, omit_defaults=Tru
                 if not needed.isdecimal() or int(needed) > self.version:
                     return f"it was started by version {needed} of a durable function"
             elif name.startswith(MARK):
-                if (codec := name.removeprefix(MARK)) not in self.codecs:
+                if name != SEAL and (codec := name.removeprefix(MARK)) not in self.codecs:
                     return f"one is {codecs_text(codec)}, which this application cannot undo"
             elif not (self.extra or name in self.required or name in self.optional):
                 return f"got an unexpected argument {name!r}"

@@ -53,6 +53,18 @@ REQUEST_MS_MAX = 600_000  # an ending that is kept so long outlives any request
 Seal = Callable[[bytes], Awaitable[bytes]]
 """Applies the codecs of an application to msgpack."""
 
+
+@frozen
+class RequiredSeal:
+    """A Seal without which workers would refuse the signal, so that it is never skipped."""
+
+    _seal: Seal
+
+    def __call__(self, packed: bytes) -> Awaitable[bytes]:
+        """See Seal."""
+        return self._seal(packed)
+
+
 log = structlog.get_logger("workers")
 
 
@@ -85,7 +97,8 @@ async def encode_signal(site: Site, name: str, value: object, seal: Seal | None)
     if seal is None:
         return packed
     try:
-        await site.features.require(Feature.SIGNALS, "an encoded signal")
+        if not isinstance(seal, RequiredSeal):
+            await site.features.require(Feature.SIGNALS, "an encoded signal")
     except Refused as error:  # also for a signaller of 0.3.0, who may not see the workers
         log.warning("signal stored without codecs", signal=name, why=str(error))
         return packed

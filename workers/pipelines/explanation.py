@@ -22,7 +22,7 @@ from coord.workers.gates.conditions import (
     signal_names_of,
     time_text,
 )
-from coord.workers.jobs.encoded import described_args
+from coord.workers.jobs.encoded import described, described_args
 from coord.workers.jobs.job import JobId, decode_ending, decode_job, own_args, plain_value
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.names import ORDER_LIMITS
@@ -189,7 +189,7 @@ class PipelineExplanation(msgspec.Struct, frozen=True):
         if self.run.info is not None:
             yield f"due {self.run.info}"
             if self.run.info.params:
-                yield f"params {msgspec.json.encode(self.run.info.params).decode()}"
+                yield f"params {described(msgspec.json.encode(self.run.info.params).decode())}"
         if self.run.cause:
             yield f"because {self.run.cause}"
         for stage in self.stages:

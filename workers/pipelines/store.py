@@ -18,6 +18,7 @@ from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import UntilCompacted, next_batch, only
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.params import stored_params
 from coord.workers.errors import (
     NotEnded,
     NothingToRetry,
@@ -103,6 +104,7 @@ class PipelineStore:
             MaybeDone: it may have been started; with `once`, call again.
             Exception: whatever a hook raises; nothing was started.
         """
+        params = params and stored_params(self._codecs, params, {})
         info = start.unscheduled_run(due, params, self.site.timer.now_unix_ms())
         if self._before_start is None:
             return await start.start(self.site, pipeline, once, hooked=False, info=info)

@@ -18,6 +18,7 @@ from coord.recipes.errors import Contended
 from coord.recipes.mirror import read_all
 from coord.recipes.parts.interfaces import KeyStore, only
 from coord.recipes.parts.timer import Timer
+from coord.workers.codecs.chain import Codecs
 from coord.workers.errors import (
     NothingToUndo,
     ScheduleChanged,
@@ -65,11 +66,12 @@ class EditAuthor:
 
 @frozen
 class EditContext:
-    """What all edits need: client, keys and clock."""
+    """What all edits need: client, keys, clock, and the application's codecs if at hand."""
 
     client: KeyStore
     places: ScheduleKeys
     timer: Timer
+    codecs: Codecs | None = None
 
     async def edit(
         self, name: str, signed: EditAuthor, change: Change, revision: int | None = None

@@ -12,7 +12,7 @@ from coord.workers.app.call import new_job
 from coord.workers.app.catalog import Catalog
 from coord.workers.codecs.codec import Undecodable
 from coord.workers.jobs.bad_arguments import BadArguments
-from coord.workers.jobs.encoded import marks_of, split_encoded
+from coord.workers.jobs.encoded import SEAL, marks_of, split_encoded
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.options import STORED, JobOptions
 from coord.workers.jobs.order import split_order, with_order
@@ -111,11 +111,16 @@ def _stored_args(
     plain, encoded = split_encoded(given)
     if old.name not in ("", function):
         (plain, unread), encoded = readable_args(old.name, given, catalog), {}
-        if unread:
+        if unread := [name for name in unread if name != SEAL]:
             raise BadArguments(f"{function}: argument {unread[0]!r} is encoded for {old.name}")
     if codecs := catalog.codecs(function):
         plain = codecs.encode_args(function, plain)
-    return plain | encoded | marks_of(encoded.values())
+        return codecs.with_seal(function, plain | encoded | marks_of(encoded.values()))
+    stored = plain | encoded | marks_of(encoded.values())
+    if SEAL in old.args and stored != old.args:
+        detail = "its arguments are sealed; to change them, name the application with -A"
+        raise BadArguments(f"{old.name}: {detail}")
+    return stored
 
 
 def _check_templates_can_follow(

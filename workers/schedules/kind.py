@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
 from coord.workers.app.stages import changed_calls
-from coord.workers.jobs.encoded import marks_of, split_encoded
+from coord.workers.codecs.params import readable_params
+from coord.workers.jobs.encoded import SEAL, is_encoded, marks_of, split_encoded
 from coord.workers.jobs.transitions import Move
 from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.merge import Fields
@@ -75,6 +76,11 @@ class ScheduleKind(Kind[Schedule]):
                 lambda call, _: replace(call, args=self._comparable(call.name, call.args)),
             )
             found["pipeline"] = Encoded(value.pipeline, meaning)
+        read = readable_params(self.catalog.app_codecs, value.params)
+        found["params"] = {
+            name: Encoded(each, (marks_of([str(each)]), read[name])) if is_encoded(each) else each
+            for name, each in value.params.items()
+        }
         for name in MAPPINGS:
             found |= {f"{name}.{key}": each for key, each in found.pop(name, {}).items()}
         return found
@@ -86,7 +92,8 @@ class ScheduleKind(Kind[Schedule]):
             setting, is_entry, key = each.partition(".")
             stored = value.stored if isinstance(value, Encoded) else value
             if is_entry:
-                marks = marks_of([stored]) if isinstance(value, Encoded) else {}
+                is_marked = setting == "args" and isinstance(value, Encoded)
+                marks = marks_of([stored]) if is_marked else {}
                 settings[setting] |= {key: stored} | marks
             else:
                 settings[setting] = stored
@@ -105,8 +112,9 @@ class ScheduleKind(Kind[Schedule]):
 
     def check_comparable(self, stored: Schedule, declared: Schedule) -> None:
         """Refuse plain arguments in place of encoded ones, unless the application gives them."""
-        (plain, encoded), (given, _) = _arguments(stored), _arguments(declared)
-        if self.catalog.app is None and given & (encoded - plain):
+        (plain, encoded), (given, kept) = _arguments(stored), _arguments(declared)
+        is_unsealing = any(name == SEAL for _, name in encoded - kept)
+        if self.catalog.app is None and (given & (encoded - plain) or is_unsealing):
             detail = f"schedule {stored.name} has encoded arguments, which would become plain text"
             raise Misuse(f"{detail}; name its application with -A", ErrorCode.INVALID_OPTION)
 
@@ -128,6 +136,8 @@ class ScheduleKind(Kind[Schedule]):
     def _comparable(self, function: str, args: Mapping[str, object]) -> dict[str, object]:
         plain, encoded = split_encoded(args)
         read, _ = readable_args(function, args, self.catalog)
+        if self.catalog.codecs(function):
+            read[SEAL] = None  # `build` makes it anew if it does not fit the arguments
         return plain | {
             name: Encoded(text, (marks_of([text]), read.get(name, text)))
             for name, text in encoded.items()
@@ -143,4 +153,6 @@ def _arguments(schedule: Schedule) -> tuple[set[tuple[str, str]], set[tuple[str,
         {(job, name) for job, args in calls for name in split_encoded(args)[side]}
         for side in (0, 1)
     )
+    for name, value in schedule.params.items():
+        (encoded if is_encoded(value) else plain).add(("", name))
     return plain, encoded

@@ -18,6 +18,8 @@ from coord.protocol.requests import PutReply, RangeReply
 from coord.recipes.errors import Contended
 from coord.recipes.parts.expiry import ExpiryLeases
 from coord.recipes.parts.interfaces import only
+from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.params import readable_params, stored_params
 from coord.workers.errors import (
     NoBackfill,
     NotEnded,
@@ -30,6 +32,7 @@ from coord.workers.errors import (
 from coord.workers.interfaces import JobClient, user_of
 from coord.workers.jobs.cancellation import cancel
 from coord.workers.jobs.checks import UNIX_MS_MAX, check_whole
+from coord.workers.jobs.encoded import is_encoded
 from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
@@ -98,7 +101,7 @@ async def run(
             now,
             overlap=overlap,
             due_unix_ms=None if due is None else _only_due(known.schedule, due, now),
-            params=_overrides(known.schedule, params or {}),
+            params=_overrides(known.schedule, params or {}, desk.codecs),
         )
         previous = ops.get(prefix, prefix=True, limit=1)
         reply = await desk.client.txn(move.compare, move.ops, [previous])
@@ -143,19 +146,22 @@ def _only_due(schedule: Schedule, day: Day, now_unix_ms: int) -> int:
     return found[0]
 
 
-def _overrides(schedule: Schedule, params: Mapping[str, object]) -> dict[str, Any]:
+def _overrides(
+    schedule: Schedule, params: Mapping[str, object], codecs: Codecs | None
+) -> dict[str, Any]:
     """Return parameters for some runs, checked against the schedule's own."""
-    given = plain_params(dict(params))
+    given, defaults = plain_params(dict(params)), readable_params(codecs, schedule.params)
     for name, value in given.items():
         if name not in schedule.params:
             known = ", ".join(schedule.params) or "none"
             raise _invalid(f"schedule {schedule.name!r} has no parameter {name!r}; it has: {known}")
-        default = schedule.params[name]
-        if default is not None:
+        default = defaults[name]
+        if default is not None and not is_encoded(default):
             try:
                 given[name] = msgspec.convert(value, type(default))
             except msgspec.ValidationError as error:
                 raise _invalid(f"parameter {name!r}: {error}") from None
+    given = stored_params(codecs, given, schedule.params)
     plain_params(schedule.params | given)
     return given
 
@@ -238,7 +244,7 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
         times = await select_dues(desk, known, request)
         if known.backfill is not None:
             raise StillFilling(f"the previous backfill of schedule {name!r} has not ended")
-        new = _new_backfill(known.schedule, request, times, user)
+        new = _new_backfill(known.schedule, request, times, user, desk.codecs)
         if not times:
             return times
         if new.max_running or new.only or new.params:
@@ -252,7 +258,11 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
 
 
 def _new_backfill(
-    schedule: Schedule, request: BackfillRequest, times: Sequence[int], user: str
+    schedule: Schedule,
+    request: BackfillRequest,
+    times: Sequence[int],
+    user: str,
+    codecs: Codecs | None,
 ) -> Backfill:
     max_running = request.max_running
     if max_running is None:
@@ -266,7 +276,7 @@ def _new_backfill(
         rule=schedule.rule,
         only=tuple(times) if request.failed or request.missing else None,
         max_running=max_running,
-        params=_overrides(schedule, request.params),
+        params=_overrides(schedule, request.params, codecs),
         total=len(times),
     )
 

@@ -18,6 +18,7 @@ from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import to_plain
 from coord.workers.app.catalog import Catalog
 from coord.workers.app.pipeline_data import pipeline_from
+from coord.workers.codecs.params import stored_params
 from coord.workers.jobs.options import JobOptions
 from coord.workers.jobs.relative_time import relative_text
 from coord.workers.pipelines.spec import Pipeline
@@ -120,6 +121,8 @@ def with_settings(
         Misuse: the settings do not fit together, or the function does not take the arguments.
     """
     own = {each: settings[each] for each in _OWN if each in settings}
+    if "params" in own:
+        own["params"] = stored_params(catalog.app_codecs, own["params"], (old or _BLANK).params)
     made = replace(old or _BLANK, name=name, rule=_rule(old, settings), **own)
     if "hard_cancel" not in own and (made.overlap is not Overlap.CANCEL_OLD or "job" in settings):
         made = replace(made, hard_cancel=False)  # it has lost its meaning

@@ -85,7 +85,12 @@ class ScheduleStore:
     ) -> None:
         """Prepare; `app` checks and encodes edited arguments, instead of what workers publish."""
         self._app = app
-        self._desk = EditContext(client, ScheduleKeys(places or KeyLayout()), timer or WallTimer())
+        self._desk = EditContext(
+            client,
+            ScheduleKeys(places or KeyLayout()),
+            timer or WallTimer(),
+            app.codecs if app else None,
+        )
         self.activity: ActivityLog = ActivityLog(client, places or KeyLayout(), self._desk.timer)
         self._reconciler = Reconciler(client, self.places.space, self.activity)
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from coord.durations import seconds_text, span_text
 from coord.workers.app import json_form
+from coord.workers.jobs.encoded import described
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
@@ -130,7 +131,7 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
     if schedule.expires_ms:
         yield f"expires   {seconds_text(schedule.expires_ms)}s after it was enqueued"
     if schedule.params:
-        yield f"params    {json.dumps(schedule.params, ensure_ascii=False)}"
+        yield f"params    {described(json.dumps(schedule.params, ensure_ascii=False))}"
     for kind, deadline in schedule.deadlines.items():
         yield f"{kind.replace('_', ' '):<10}{deadline}"
     yield f"fired     {state.firings}, skipped {state.skipped}, missed {state.missed}"

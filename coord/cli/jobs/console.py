@@ -18,6 +18,7 @@ from coord.cli.own_store import warn_own_store
 from coord.cli.recipes.connection import until_signalled
 from coord.client.credentials import Access
 from coord.process.parent_death import die_with_parent
+from coord.workers.codecs.sealing import sealer
 from coord.workers.jobs.store import JobStore
 
 
@@ -122,7 +123,7 @@ def console(
     async def open_jobs(user: str, password: str) -> AsyncIterator[JobStore]:
         as_user = Access(**{**own_access, "user": user, "password": password})
         async with aio.connect(endpoints, timeout_ms=timeout_ms, **as_user) as client:
-            yield JobStore(client, places)
+            yield JobStore(client, places, seal=sealer(application.codecs if application else None))
 
     async def served() -> None:
         context = server.tls_context(tls)

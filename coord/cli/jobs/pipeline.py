@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import click
 
-from coord.cli.jobs.application import check_option, using_catalog
+from coord.cli.jobs.application import check_option, named_codecs, using_catalog
 from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.jobs.known_names import known_option, warn_unknown
@@ -253,7 +253,7 @@ async def _lacking(pipelines: PipelineStore, name: str, run: Run) -> str:
 
 
 def _pipelines(store: JobStore) -> PipelineStore:
-    return PipelineStore(store.client, store.places, store.site.timer)
+    return PipelineStore(store.client, store.places, store.site.timer, codecs=named_codecs())
 
 
 pipeline.add_command(show)

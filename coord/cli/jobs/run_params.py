@@ -4,7 +4,9 @@ from collections.abc import Mapping, Sequence
 
 import click
 
+from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.job_options import guess, split_pairs
+from coord.workers.codecs.params import readable_params
 
 param_option = click.option(
     "--param",
@@ -22,6 +24,7 @@ def parse_params(pairs: Sequence[str], defaults: Mapping[str, object]) -> dict[s
         UsageError: a pair has no name, or a name is repeated.
     """
     params: dict[str, object] = {}
+    defaults = readable_params(named_codecs(), defaults)
     for name, text in split_pairs(pairs).items():
         value = guess(text)
         stays_text = isinstance(defaults.get(name), str) and not isinstance(value, str)

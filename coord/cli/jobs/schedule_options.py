@@ -7,11 +7,13 @@ import click
 from attrs import frozen
 
 from coord.cli.arguments import SECONDS
+from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.job_flags import SPAN, job_flags
 from coord.cli.jobs.job_flags import SpanType as SpanType
 from coord.cli.jobs.job_options import option_changes, split_pairs, typed_args
 from coord.cli.jobs.pipeline_source import find_pipeline
 from coord.workers.app.catalog import Catalog, guess
+from coord.workers.codecs.params import readable_params
 from coord.workers.facade.load import load_app
 from coord.workers.schedules.job_settings import JOB_OPTIONS
 from coord.workers.schedules.schedule import (
@@ -148,7 +150,7 @@ def _check_usage(given: Mapping[str, Any], *, is_new: bool) -> None:
 
 def _params(pairs: Sequence[str], before: Mapping[str, object]) -> dict[str, object]:
     """Return typed parameters; one that is a text stays one, also if it looks like a number."""
-    texts = split_pairs(pairs).items()
+    texts, before = split_pairs(pairs).items(), readable_params(named_codecs(), before)
     return {
         name: text if isinstance(before.get(name), str) else guess(text) for name, text in texts
     }

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from coord.cli.jobs.application import job_space
+from coord.cli.jobs.application import job_space, named_app
 from coord.cli.recipes.connection import with_aio_client
 from coord.process.user import this_person as this_person
 from coord.recipes.parts.interfaces import SessionStore
@@ -23,7 +23,7 @@ def with_schedules(command: Command) -> Callable[..., int]:
     @with_aio_client
     @functools.wraps(command)
     async def run(client: SessionStore, *args: Any, places: KeyLayout, **kwargs: Any) -> None:
-        store = ScheduleStore(client, places)
+        store = ScheduleStore(client, places, app=loaded.app if (loaded := named_app()) else None)
         async with store.activity.acting("command"):
             await command(store, *args, **kwargs)
 

@@ -6,7 +6,7 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
-from coord.workers.console.console import console_of
+from coord.workers.console.console import console_of, schedules_with_app
 from coord.workers.console.responses import get, int_parameter, post, read_body
 from coord.workers.views.redaction import redacted
 from coord.workers.views.run_text import backfill_text, due_lines, record_json
@@ -39,7 +39,7 @@ async def list_runs(request: Request) -> dict[str, Any]:
 async def start_backfill(request: Request) -> dict[str, Any]:
     """Start or plan a backfill; return its due times."""
     console, name = console_of(request), request.path_params["name"]
-    body, store = await read_body(request, BackfillBody), console.schedules
+    body, store = await read_body(request, BackfillBody), schedules_with_app(request)
     period = (name, body.first, body.last)
     if body.dry_run:
         dues = await store.plan_backfill(*period, failed=body.failed, missing=body.missing)

@@ -13,7 +13,7 @@ from coord.aliases import from_data
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app import json_form
 from coord.workers.app.catalog import Catalog, read_catalog
-from coord.workers.console.console import Console, console_of
+from coord.workers.console.console import Console, console_of, schedules_with_app
 from coord.workers.console.responses import get, post, read_body
 from coord.workers.errors import UnknownSchedule
 from coord.workers.jobs.encoded import marks_of, split_encoded
@@ -189,7 +189,7 @@ async def run(request: Request) -> dict[str, Any]:
     """Enqueue the job of a schedule now; return its id."""
     body = await read_body(request, ActionBody)
     name = request.path_params["name"]
-    job_id = await console_of(request).schedules.run(
+    job_id = await schedules_with_app(request).run(
         name, overlap=body.overlap, due=body.due, params=body.params
     )
     return {"name": name, "job": str(job_id)}

@@ -6,6 +6,7 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from coord.errors import CoordError
+from coord.workers.codecs.sealing import lacks_seal
 from coord.workers.flows.messages import Change, Edit, Peek
 from coord.workers.flows.records import Record, Status
 from coord.workers.flows.replay.calls import Call
@@ -94,6 +95,8 @@ class Signals:
 
     def _fault(self, signal: SentSignal, kind: Any) -> str:
         """Return why a signal is not of a type; "" if it is, or if this worker cannot tell."""
+        if lacks_seal(self._run.declared.codecs, signal.value):
+            return "the application requires encryption"
         try:
             self._run.values.decode(signal.value, kind)
         except BadValue as error:
