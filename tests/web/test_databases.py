@@ -16,7 +16,8 @@ from sqlalchemy.orm import Session
 
 from coord.errors import Misuse
 from coord.testing.local_cluster import wait_for
-from coord.workers import App, Outbox, Relay, State
+from coord.workers import App, Outbox, Relay, State, Unique
+from coord.workers.outbox.databases import execute
 
 pytestmark = pytest.mark.integration
 KINDS = ("sqlite", "postgresql", "mysql")
@@ -129,6 +130,60 @@ def test_relays_and_the_writer_together_enqueue_each_row_once(shop):
         wait_for(lambda: not shop.relay.waiting(), 60, str)
     assert shop.orders() == list(range(30))
     assert "outbox relay" not in [each.name for each in threading.enumerate()]
+
+
+@pytest.mark.parametrize("shop", ["postgresql"], indirect=True)
+def test_rows_of_one_key_take_effect_in_the_order_of_their_commits(shop):
+    own = shop.ship.options(unique=Unique(key="k", policy="replace"))
+    raw = psycopg.connect(shop.url, cursor_factory=psycopg.RawCursor)
+    with raw as last, psycopg.connect(shop.url) as first:
+        shop.outbox.add(last, own.call("added first"))
+        shop.outbox.add(first, own.call("committed first"))
+    assert (shop.relay.run_once(), shop.orders()) == (2, ["added first"])
+
+
+@pytest.mark.parametrize("shop", ["postgresql", "mysql"], indirect=True)
+def test_a_relay_does_not_overtake_another_that_has_an_earlier_row_of_the_key(shop):
+    own = shop.ship.options(unique=Unique(key="k", policy="replace"))
+    with closing(shop.relay._connect()) as other:
+        rows = [
+            shop.outbox.add(other, each) for each in (own.call(1), own.call(2), shop.ship.call(3))
+        ]
+        other.commit()
+        execute(
+            other, f"SELECT 1 FROM {shop.outbox.table.name} WHERE id = ? FOR UPDATE", [rows[0].id]
+        )
+        assert (shop.relay.run_once(), shop.orders()) == (1, [3])
+        other.rollback()
+    assert (shop.relay.run_once(), shop.orders()) == (2, [3, 2])
+
+
+@pytest.mark.parametrize("shop", ["sqlite", "postgresql"], indirect=True)
+def test_an_async_application_needs_no_second_driver(shop):
+    url = shop.by("aiosqlite" if shop.url.startswith("sqlite") else "asyncpg")
+
+    async def write():
+        engine = create_async_engine(url)
+        for order, database in enumerate((url, engine)):
+            async with AsyncSession(binds={Shop: engine}) as session, session.begin():
+                await shop.outbox.add_async(session, shop.ship.options(unique=Unique()).call(order))
+            assert await asyncio.to_thread(Relay(shop.outbox, database).run_once) == 1
+        await engine.dispose()
+
+    asyncio.run(write())
+    assert shop.orders() == [0, 1]
+
+
+@pytest.mark.parametrize("shop", ["sqlite"], indirect=True)
+def test_a_session_with_several_databases_must_tell_which_has_the_table(shop):
+    own, other = sqlalchemy.create_engine(shop.url), sqlalchemy.create_engine("sqlite://")
+    with Session(binds={Shop: own, App: other}) as session, session.begin():
+        with pytest.raises(Misuse, match="several databases"):
+            shop.outbox.add(session, shop.ship.call(0))
+        session.bind_table(shop.outbox.define_table(sqlalchemy.MetaData()), own)
+        shop.outbox.add(session, shop.ship.call(1))
+    assert (shop.relay.run_once(), shop.orders()) == (1, [1])
+    own.dispose()
 
 
 def test_the_commands_create_count_and_relay(start, environment, tmp_path):

@@ -15,6 +15,7 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
 from coord.workers.overview.findings import LATE_MS
 from coord.workers.overview.reader import read_queues
+from coord.workers.overview.relays import RelayReport, read_reports
 from coord.workers.overview.run_health import RunHealth, read_run_health
 from coord.workers.overview.values import SCHEDULES_MAX
 from coord.workers.schedules.store import ScheduleStore
@@ -31,6 +32,7 @@ class JobNumbers:
         workers: number of living workers.
         schedules_late: number of schedules that are overdue by more than LATE_MS.
         runs: the health of schedules and pipelines.
+        relays: the last report on each outbox.
     """
 
     queues: tuple[QueueView, ...]
@@ -39,6 +41,7 @@ class JobNumbers:
     workers: int
     schedules_late: int
     runs: RunHealth = field(factory=RunHealth)
+    relays: tuple[RelayReport, ...] = ()
 
 
 async def count_jobs(store: JobStore) -> JobNumbers:
@@ -59,6 +62,7 @@ async def count_jobs(store: JobStore) -> JobNumbers:
         workers.count,
         late,
         runs,
+        await read_reports(store),
     )
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from coord.monitoring.metrics import Kind, Metric
 from coord.workers.jobs.states import State
 from coord.workers.monitoring.job_counts import JobNumbers
+from coord.workers.overview.relays import RelayReport
 from coord.workers.overview.run_health import ScheduleHealth
 from coord.workers.worker.worker import Worker
 
@@ -29,6 +30,10 @@ def _by_schedule(
     read: Callable[[ScheduleHealth], float],
 ) -> Callable[[JobNumbers], dict[str, float]]:
     return lambda numbers: {each.schedule.name: read(each) for each in numbers.runs.schedules}
+
+
+def _by_outbox(read: Callable[[RelayReport], float]) -> Callable[[JobNumbers], dict[str, float]]:
+    return lambda numbers: {each.name: read(each) for each in numbers.relays}
 
 
 def _ended(worker: Worker) -> dict[str, float]:
@@ -78,6 +83,16 @@ OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
     Metric("coord_limit_full", GAUGE, "Whether a limit currently admits no job.",
            lambda it: {name: is_full for name, (_, is_full) in it.limits.items()},
            labels=("limit",)),
+    Metric("coord_outbox_rows", GAUGE, "Rows that wait for the relay.",
+           _by_outbox(lambda it: it.rows), labels=("outbox",)),
+    Metric("coord_outbox_rows_set_aside", GAUGE, "Rows that could not be enqueued.",
+           _by_outbox(lambda it: it.set_aside), labels=("outbox",)),
+    Metric("coord_outbox_oldest_row_seconds", GAUGE, "How long the oldest row has waited.",
+           _by_outbox(lambda it: it.oldest_ms / 1000), labels=("outbox",)),
+    Metric("coord_outbox_relay_failing", GAUGE, "Whether an error stops the relay.",
+           _by_outbox(lambda it: bool(it.failure)), labels=("outbox",)),
+    Metric("coord_outbox_report_timestamp_seconds", GAUGE, "When a relay last reported.",
+           _by_outbox(lambda it: it.unix_ms / 1000), labels=("outbox",)),
     Metric("coord_workers", GAUGE, "Workers that are alive.", lambda it: it.workers),
     Metric("coord_schedules_late", GAUGE, "Schedules that are overdue by more than ten seconds.",
            lambda it: it.schedules_late),

@@ -11,10 +11,12 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
+from coord.client.portal import Portal
 from coord.errors import ErrorCode, Misuse
 
 Connect = Callable[[], Any]
-_DIALECTS = {
+DIALECTS = ("postgresql", "mysql", "sqlite")
+_DRIVERS = {
     "sqlite3": "sqlite", "aiosqlite": "sqlite",
     "psycopg": "postgresql", "psycopg2": "postgresql", "pg8000": "postgresql",
     "asyncpg": "postgresql",
@@ -24,6 +26,44 @@ _DIALECTS = {
 _MARKS = {"sqlite3": "?", "aiosqlite": "?", "mariadb": "?", "asyncpg": "${}", "sqlalchemy": ":p{}"}
 _ASYNC = ("aiosqlite", "asyncpg", "aiomysql", "asyncmy")
 _SQLITE_WAIT_S = 30.0
+# Behind PgBouncer, each transaction may get another session, with other prepared statements.
+_UNPREPARED: dict[str, dict[str, Any]] = {
+    "psycopg": {"prepare_threshold": None},
+    "asyncpg": {
+        "statement_cache_size": 0,
+        "prepared_statement_cache_size": 0,
+        "prepared_statement_name_func": str,
+    },
+}
+
+
+class _Blocking:
+    """A connection of an async engine, for a relay. It has an event loop and a pool of its own."""
+
+    def __init__(self, engine: Any) -> None:
+        from sqlalchemy.ext.asyncio import create_async_engine
+
+        # The connections of the engine's own pool belong to the event loop of the application.
+        self._engine = create_async_engine(engine.url, pool=engine.pool.recreate())
+        self.dialect, self._portal = engine.dialect, Portal()
+        try:
+            self._connection = self._portal.run(self._engine.connect().start())
+        except BaseException:
+            self._portal.stop()
+            raise
+
+    def execute(self, *statement: Any) -> Any:
+        return self._portal.run(self._connection.execute(*statement))
+
+    def commit(self) -> None:
+        self._portal.run(self._connection.commit())
+
+    def close(self) -> None:
+        try:
+            self._portal.run(self._connection.close())
+            self._portal.run(self._engine.dispose())
+        finally:
+            self._portal.stop()
 
 
 def library_of(connection: Any) -> str:
@@ -32,11 +72,13 @@ def library_of(connection: Any) -> str:
     Raises:
         Misuse: it is none of a known library, or it has no transaction of its own.
     """
+    if isinstance(connection, _Blocking):
+        return "sqlalchemy"
     name = type(connection).__name__
     if not name.endswith(("Engine", "Pool")):
         for kind in type(connection).__mro__:
             library = kind.__module__.partition(".")[0]
-            if library in (*_DIALECTS, "django", "sqlalchemy"):
+            if library in (*_DRIVERS, "django", "sqlalchemy"):
                 return library
     detail = f"{name} is no connection or session of PostgreSQL, MySQL or SQLite"
     raise Misuse(f"{detail}; give the one whose transaction you commit", ErrorCode.INVALID_OPTION)
@@ -52,14 +94,46 @@ def dialect_of(connection: Any) -> str:
     if library == "django":
         found = connection.vendor
     elif library == "sqlalchemy":
-        bound = connection.get_bind() if hasattr(connection, "get_bind") else connection
-        found = bound.dialect.name
+        found = (connection.get_bind() if _is_session(connection) else connection).dialect.name
     else:
         found = library
-    dialect = str(_DIALECTS.get(found, found))
-    if dialect not in _DIALECTS.values():
+    dialect = str(_DRIVERS.get(found, found))
+    if dialect not in DIALECTS:
         raise Misuse(f"{dialect}: PostgreSQL, MySQL or SQLite", ErrorCode.INVALID_OPTION)
     return dialect
+
+
+def bound(connection: Any, table: str) -> Any:
+    """Return the connection of a session of SQLAlchemy for a table; any other as it is.
+
+    Raises:
+        Misuse: the session has several databases, and does not tell which one has the table.
+    """
+    if not _is_session(connection):
+        return connection
+    return connection.connection(bind_arguments=_bind_arguments(connection, table))
+
+
+async def bound_async(connection: Any, table: str) -> Any:
+    """See `bound`."""
+    return await bound(connection, table) if _is_session(connection) else connection
+
+
+def _is_session(connection: Any) -> bool:
+    return hasattr(connection, "get_bind")
+
+
+def _bind_arguments(session: Any, table: str) -> dict[str, Any]:
+    session = session() if callable(session) else session  # a scoped_session
+    session = getattr(session, "sync_session", session)
+    binds = getattr(session, "binds", None) or getattr(session, "_Session__binds", {})  # 2.1, 2.0
+    named = {bind for key, bind in binds.items() if getattr(key, "fullname", "") == table}
+    if not named and (session.bind is not None or not binds):
+        return {}
+    if len(found := named or set(binds.values())) > 1:
+        way_out = "add outbox.define_table(metadata) to its binds, or give one of its connections"
+        raise Misuse(f"the session has several databases: {way_out}", ErrorCode.INVALID_OPTION)
+    return {"bind": found.pop()}
 
 
 def is_async(connection: Any) -> bool:
@@ -71,31 +145,41 @@ def is_async(connection: Any) -> bool:
 def execute(connection: Any, statement: str, values: Sequence[object] = ()) -> list[Sequence[Any]]:
     """Run a statement with ? for its values, and return the rows that it selects."""
     library = library_of(connection)
-    statement, selects = _marked(statement, library), statement.startswith("SELECT")
+    statement, selects = _marked(statement, connection), statement.startswith("SELECT")
     if library == "sqlalchemy":
         result = connection.execute(*_for_sqlalchemy(statement, values))
         return list(result) if selects else []
     with closing(connection.cursor()) as cursor:
         cursor.execute(statement, tuple(values))
         rows = cursor.fetchall() if selects else ()
+    return _tuples(rows)
+
+
+async def execute_async(
+    connection: Any, statement: str, values: Sequence[object] = ()
+) -> list[Sequence[Any]]:
+    """See `execute`."""
+    library = library_of(connection)
+    statement, selects = _marked(statement, connection), statement.startswith("SELECT")
+    if library == "sqlalchemy":
+        result = await connection.execute(*_for_sqlalchemy(statement, values))
+        return list(result) if selects else []
+    if library == "asyncpg":
+        return list(await connection.fetch(statement, *values))
+    async with connection.cursor() as cursor:
+        await cursor.execute(statement, tuple(values))
+        return _tuples(await cursor.fetchall()) if selects else []
+
+
+def _tuples(rows: Sequence[Any]) -> list[Sequence[Any]]:
     return [tuple(row.values()) if isinstance(row, dict) else row for row in rows]
 
 
-async def execute_async(connection: Any, statement: str, values: Sequence[object] = ()) -> None:
-    """Run a statement that selects nothing; see `execute`."""
-    library = library_of(connection)
-    statement = _marked(statement, library)
-    if library == "sqlalchemy":
-        await connection.execute(*_for_sqlalchemy(statement, values))
-    elif library == "asyncpg":
-        await connection.execute(statement, *values)
-    else:
-        async with connection.cursor() as cursor:
-            await cursor.execute(statement, tuple(values))
-
-
-def _marked(statement: str, library: str) -> str:
-    mark, numbers = _MARKS.get(library, "%s"), itertools.count(1)
+def _marked(statement: str, connection: Any) -> str:
+    cursors = getattr(getattr(connection, "cursor_factory", None), "__mro__", ())
+    is_raw = any(each.__name__.endswith("RawCursor") for each in cursors)  # of psycopg
+    mark = "${}" if is_raw else _MARKS.get(library_of(connection), "%s")
+    numbers = itertools.count(1)
     return re.sub(r"\?", lambda _: mark.format(next(numbers)), statement)
 
 
@@ -110,33 +194,54 @@ def connector(database: Any) -> Connect:
     Raises:
         Misuse: it names no database, or the library for it is not installed.
     """
-    if hasattr(database, "raw_connection") and not hasattr(database, "sync_engine"):
+    if hasattr(database, "sync_engine"):
+        return partial(_Blocking, database)
+    if hasattr(database, "raw_connection"):
         connect: Connect = database.connect
         return connect
     if callable(database):
         return partial(database)
     scheme, colon, rest = str(database).strip().partition(":")
     if not isinstance(database, str) or not colon:
-        detail = "a database is a URL, a blocking engine, or a function that connects"
+        detail = "a database is a URL, an engine, or a function that connects"
         raise Misuse(f"{detail}; such as sqlite:///shop.db", ErrorCode.INVALID_OPTION)
     try:
         return _from_url(scheme.lower(), rest)
+    except Misuse:
+        raise
     except ImportError as error:
         detail = f"{scheme}: needs the package {error.name}; install it"
-        raise Misuse(detail, ErrorCode.INVALID_OPTION) from None
+    except ValueError:  # its text may have the password
+        detail = f"{scheme}: no URL of a database; in a password, write / as %2F and @ as %40"
+    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+
+
+def database_name(database: Any) -> str:
+    """Return a name for reports, without the password; "" for a function that connects."""
+    if hasattr(database, "url"):
+        database = database.url.database
+    if not isinstance(database, str):
+        return ""
+    return re.sub(r"//[^/]*@", "//", database.strip()).partition("?")[0].rpartition("/")[2]
 
 
 def _from_url(scheme: str, rest: str) -> Connect:
     library = importlib.import_module
+    if (
+        scheme.startswith(("postgres", "mysql", "mariadb"))
+        and "+" not in scheme
+        and "@" in urlsplit(rest).path
+    ):
+        raise ValueError  # the driver would name a part of the password as a wrong port
     if scheme == "django":
         return partial(_of_django, library("django.db").connections, rest or "default")
-    if scheme == "sqlite":
+    if scheme in ("sqlite", "sqlite+aiosqlite"):
         path = Path(unquote(rest.removeprefix("///"))).absolute()
         if not path.is_file():  # it would be created, and the relay would wait at the wrong one
             raise Misuse(f"there is no database {path}", ErrorCode.INVALID_OPTION)
         return partial(library("sqlite3").connect, path, timeout=_SQLITE_WAIT_S)
     if scheme in ("postgres", "postgresql"):
-        return partial(library("psycopg").connect, f"postgresql:{rest}")
+        return partial(library("psycopg").connect, f"postgresql:{rest}", **_UNPREPARED["psycopg"])
     if scheme in ("mysql", "mariadb") and not (url := urlsplit(rest)).query:
         user, password, name = (
             unquote(each or "") for each in (url.username, url.password, url.path)
@@ -148,7 +253,14 @@ def _from_url(scheme: str, rest: str) -> Connect:
         )  # fmt: skip
     sqlalchemy = library("sqlalchemy")
     try:
-        return connector(sqlalchemy.create_engine(f"{scheme}:{rest}"))
+        dialect = sqlalchemy.make_url(f"{scheme}:{rest}").get_dialect()
+        create = (
+            library("sqlalchemy.ext.asyncio").create_async_engine
+            if dialect.is_async
+            else sqlalchemy.create_engine
+        )
+        options = {"connect_args": _UNPREPARED.get(dialect.driver, {})}
+        return connector(create(f"{scheme}:{rest}", poolclass=sqlalchemy.NullPool, **options))
     except sqlalchemy.exc.ArgumentError:  # its text may have the password
         raise Misuse(f"{scheme}: no URL of a database", ErrorCode.INVALID_OPTION) from None
 

@@ -2,6 +2,7 @@
 
 import time
 import uuid
+from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
 
 from attrs import field, frozen
@@ -13,9 +14,17 @@ from coord.workers.facade.app import App
 from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.new_job import NewJob
-from coord.workers.outbox.databases import dialect_of, execute, execute_async, is_async
+from coord.workers.jobs.order import order_limit
+from coord.workers.outbox.databases import (
+    bound,
+    bound_async,
+    dialect_of,
+    execute,
+    execute_async,
+    is_async,
+)
 from coord.workers.outbox.receipts import enqueue_rows, receipts_of
-from coord.workers.outbox.rows import TABLE, Table, encode_row
+from coord.workers.outbox.rows import TABLE, Row, Table, encode_row, is_row_id, keys_of
 
 R = TypeVar("R")
 
@@ -32,6 +41,7 @@ class Pending(Generic[R]):
     _app: App = field(repr=False)
     _new: NewJob = field(repr=False)
     _returns: Any = field(repr=False)
+    _time_us: int = field(default=0, repr=False)
 
     async def enqueue_async(self) -> AsyncJobHandle[R]:
         """Enqueue it now, without waiting for the relay. Call this only after the commit.
@@ -39,10 +49,14 @@ class Pending(Generic[R]):
         It is still enqueued once, however often this is called and whatever the relay does.
 
         Raises:
+            Misuse: it has an order key, whose order only the relay can keep.
             CoordError: it may not be enqueued yet; the relay will do it.
         """
-        store = await self._app.store()
-        found = (await enqueue_rows(store, {self.id: self._new}))[self.id]
+        if order_limit(self._new.job):
+            detail = "a row with an order key is left to the relay; call relay.wake() instead"
+            raise Misuse(detail, ErrorCode.INVALID_OPTION)
+        store, row = await self._app.store(), Row(self.id, self._time_us, self._new)
+        found = (await enqueue_rows(store, [row], is_ahead=True))[self.id]
         if not isinstance(found, JobId):
             raise Misuse(found, ErrorCode.INVALID_OPTION)
         return AsyncJobHandle(store, found, self._returns, codecs=self._app.codecs)
@@ -60,39 +74,57 @@ class Outbox:
     """
 
     def __init__(self, app: App, table: str = TABLE) -> None:
-        """Each space needs a table of its own."""
+        """Applications with different spaces can share a table; each needs a relay."""
         self.app = app
         self.table = Table(table)
 
     def create_table(self, connection: Any) -> None:
-        """Create the table, unless it exists."""
-        for statement in self.table.create(dialect_of(_of_kind(connection, "create_table"))):
+        """Create the table, and on PostgreSQL its trigger, unless they exist."""
+        connection = bound(_of_kind(connection, "create_table"), self.table.name)
+        for statement in self.table.create(dialect_of(connection)):
             execute(connection, statement)
 
     async def create_table_async(self, connection: Any) -> None:
         """Create the table on an async connection."""
-        for statement in self.table.create(dialect_of(_of_kind(connection, "create_table_async"))):
+        connection = await bound_async(_of_kind(connection, "create_table_async"), self.table.name)
+        for statement in self.table.create(dialect_of(connection)):
             await execute_async(connection, statement)
 
-    def add(self, connection: Any, call: Call[R]) -> Pending[R]:
+    def define_table(self, metadata: Any) -> Any:
+        """Add the table to a `MetaData` of SQLAlchemy, for Alembic and `create_all`; return it."""
+        from sqlalchemy import event
+
+        if (table := metadata.tables.get(self.table.name)) is None:
+            table = self.table.for_sqlalchemy(metadata)
+            event.listen(table, "after_create", lambda _, made, **__: self.create_table(made))
+        return table
+
+    def add(self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
         """Add a job to the transaction of a connection. Delays count from now.
+
+        `row_id` is for callers that need the id beforehand: `uuid4().hex`, as by default.
 
         Raises:
             Misuse: the job could never be enqueued, or this is no blocking connection; nothing was
                 written.
             Exception: whatever a hook or the database raises.
         """
-        _of_kind(connection, "add")
+        connection = bound(_of_kind(connection, "add"), self.table.name)
         with Sending([call]).within(self.app.hooks) as calls:
-            pending, values = self._row(self.app.new_jobs(calls)[0], call)
+            (new,), clock = self.app.new_jobs(calls), self.table.clock(dialect_of(connection))
+            now = execute(connection, clock) if keys_of(new) else []
+            pending, values = self._row(new, call, now, row_id)
             execute(connection, self.table.insert, values)
         return pending
 
-    async def add_async(self, connection: Any, call: Call[R]) -> Pending[R]:
+    async def add_async(self, connection: Any, call: Call[R], *, row_id: str = "") -> Pending[R]:
         """Add a job to the transaction of an async connection; see `add`."""
-        _of_kind(connection, "add_async")
+        connection = await bound_async(_of_kind(connection, "add_async"), self.table.name)
         with Sending([call]).within(self.app.hooks) as calls:
-            pending, values = self._row((await self.app.new_jobs_async(calls))[0], call)
+            (new,) = await self.app.new_jobs_async(calls)
+            clock = self.table.clock(dialect_of(connection))
+            now = await execute_async(connection, clock) if keys_of(new) else []
+            pending, values = self._row(new, call, now, row_id)
             await execute_async(connection, self.table.insert, values)
         return pending
 
@@ -104,10 +136,16 @@ class Outbox:
         """Return the job for the id of a row, blocking; see `find_async`."""
         return self.app.wait(self.find_async(row))
 
-    def _row(self, new: NewJob, call: Call[R]) -> tuple[Pending[R], tuple[str, int, str]]:
+    def _row(
+        self, new: NewJob, call: Call[R], now: Sequence[Sequence[int]], row_id: str
+    ) -> tuple[Pending[R], tuple[str, int, str]]:
+        """Return a row and its values; `now` is what `Table.clock` has selected, if anything."""
         check_job(new.job)
-        pending: Pending[R] = Pending(uuid.uuid4().hex, self.app, new, call.returns)
-        return pending, (pending.id, time.time_ns() // 1000, encode_row(new))
+        if row_id and not is_row_id(row_id):
+            raise Misuse(f"row_id {row_id!r:.100}: 32 hexadecimal digits", ErrorCode.INVALID_OPTION)
+        row, time_us = row_id or uuid.uuid4().hex, now[0][0] if now else time.time_ns() // 1000
+        pending: Pending[R] = Pending(row, self.app, new, call.returns, time_us)
+        return pending, (row, time_us, encode_row(new, self.app.places.space))
 
 
 def _of_kind(connection: Any, method: str) -> Any:

@@ -3,6 +3,9 @@
 The receipt must outlive its row, however long the relay is down, so it first gets a long lease.
 Once the row is deleted, it is only kept for the sake of relays that have read the row before, and
 of restored backups.
+
+Relays keep the order of the rows of one key, but a program may enqueue its own row ahead of them.
+If the later call counts, as with debounce, that row leaves a mark, to which earlier ones give way.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,78 +14,168 @@ from msgspec.structs import replace
 
 from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
-from coord.protocol.requests import RangeReply
+from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import Contended
 from coord.workers.jobs.errors import DuplicateJob
+from coord.workers.jobs.headers import ROW_ID
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.store import JobStore
+from coord.workers.outbox.rows import Row
 
 ROW_KEPT_MS_MAX = 90 * DAY_MS  # the longest time between enqueuing a row and deleting it
 
 
 async def receipts_of(store: JobStore, rows: Sequence[str]) -> dict[str, JobId]:
     """Return the jobs of those rows that have been enqueued, by row."""
-    prefixes = [_prefix(store, row) for row in rows]
-    reply = await store.client.txn(success=[ops.get(at, prefix=True, limit=1) for at in prefixes])
-    return {
-        row: JobId.parse(found.kvs[0].key.removeprefix(prefix).decode())
-        for row, prefix, found in zip(rows, prefixes, reply.replies, strict=True)
-        if isinstance(found, RangeReply) and found.kvs
-    }
+    return await _jobs_at(
+        store, {row: ops.get(_prefix(store, row), prefix=True, limit=1) for row in rows}
+    )
 
 
-async def enqueue_rows(store: JobStore, rows: Mapping[str, NewJob]) -> dict[str, JobId | str]:
-    """Enqueue the rows that have no receipt; return for each row its job, or why it has none.
+async def enqueue_rows(
+    store: JobStore, rows: Sequence[Row], *, is_ahead: bool = False, kept_ms: int = ROW_KEPT_MS_MAX
+) -> dict[str, JobId | str]:
+    """Enqueue the rows that have no receipt, in order; return their jobs, or why they have none.
 
     A row whose unique key is taken gets the job that has the key, unless its policy says otherwise.
+    Rows that share a key with an earlier one that was refused are left out.
+
+    Args:
+        store: the jobs of the space.
+        rows: the rows, oldest first.
+        is_ahead: whether earlier rows with the same keys may still wait.
+        kept_ms: how long to keep the receipts.
 
     Raises:
         CoordError: some may have been enqueued; the call can be repeated.
     """
-    done: dict[str, JobId | str] = dict(await receipts_of(store, list(rows)))
-    missing = [row for row in rows if row not in done]
+    done: dict[str, JobId | str] = dict(await receipts_of(store, [row.id for row in rows]))
+    missing = [row for row in rows if row.id not in done]
     if not missing:
         return done
-    lease = await store.site.leases.lease_for(ROW_KEPT_MS_MAX, len(missing))
-    noted = [_noted(rows[row], _prefix(store, row), lease) for row in missing]
+    lease = await store.site.leases.lease_for(kept_ms, len(missing))
     try:
-        return done | dict(zip(missing, await store.enqueue_many(noted), strict=True))
+        return done | await _enqueue(store, missing, lease, is_ahead=is_ahead)
     except (Misuse, Refused, Contended) as error:
         if error.code is ErrorCode.LEASE_NOT_FOUND:
             store.site.leases.forget()
         if error.code in (ErrorCode.LEASE_NOT_FOUND, ErrorCode.NO_SPACE):
             raise
         if len(missing) == 1:
-            return done | await _after_error(store, missing[0], error)
+            return done | await _after_error(store, missing[0], lease, error)
+    blocked: set[str] = set()
     for half in (missing[: len(missing) // 2], missing[len(missing) // 2 :]):
-        done |= await enqueue_rows(store, {row: rows[row] for row in half})
+        free = []
+        for row in half:
+            if blocked.isdisjoint(row.keys):
+                free.append(row)
+            else:
+                blocked |= row.keys
+        done |= await enqueue_rows(store, free, is_ahead=is_ahead, kept_ms=kept_ms)
+        blocked.update(*(row.keys for row in free if not isinstance(done.get(row.id), JobId)))
     return done
 
 
-async def _after_error(store: JobStore, row: str, error: Exception) -> dict[str, JobId | str]:
+async def _enqueue(
+    store: JobStore, rows: Sequence[Row], lease: int, *, is_ahead: bool
+) -> dict[str, JobId]:
+    jobs = await _superseding(store, rows)
+    news = {
+        row.id: _guarded(store, row, lease, is_ahead=is_ahead) for row in rows if row.id not in jobs
+    }
+    jobs.update(zip(news, await store.enqueue_many(news.values()), strict=True))
+    unique = {row.id: jobs[row.id] for row in rows if row.new.job.unique}
+    return jobs | await _count_as(store, unique, lease)
+
+
+async def _after_error(
+    store: JobStore, row: Row, lease: int, error: Exception
+) -> Mapping[str, JobId | str]:
     if isinstance(error, DuplicateJob):
-        return {row: error.job_id}
-    if found := await receipts_of(store, [row]):  # somebody else was faster
-        return dict(found)
+        return await _count_as(store, {row.id: error.job_id}, lease)
+    # Somebody else may have been faster.
+    if found := await receipts_of(store, [row.id]) or await _superseding(store, [row]):
+        return await _count_as(store, found, lease)
     if isinstance(error, Contended):
         raise error
-    return {row: str(error)}
+    return {row.id: str(error)}
 
 
-async def shorten_receipts(store: JobStore, jobs: Mapping[str, JobId], kept_ms: int) -> None:
-    """Keep the receipts of deleted rows only for so much longer."""
-    lease = await store.site.leases.lease_for(kept_ms, len(jobs))
-    keys = (_prefix(store, row) + job_id.encode() for row, job_id in jobs.items())
-    await store.client.txn(success=[ops.put(key, lease=lease) for key in keys])
+async def _count_as(store: JobStore, jobs: Mapping[str, JobId], lease: int) -> dict[str, JobId]:
+    """Give rows that have changed nothing a receipt for another job; return all their receipts."""
+    steps = [
+        ops.txn([ops.missing(at, prefix=True)], [ops.put(at + job_id.encode(), lease=lease)])
+        for at, job_id in ((_prefix(store, row), job_id) for row, job_id in jobs.items())
+    ]
+    if steps:
+        await store.client.txn(success=steps)
+    return await receipts_of(store, list(jobs))
+
+
+async def _superseding(store: JobStore, rows: Sequence[Row]) -> dict[str, JobId]:
+    """Return the jobs of later rows to which some rows give way."""
+    ranges = {row.id: _later_marks(store, row) for row in rows if _gives_way(row)}
+    return await _jobs_at(
+        store, {row: ops.get(low, range_end=high, limit=1) for row, (low, high) in ranges.items()}
+    )
+
+
+async def _jobs_at(store: JobStore, reads: Mapping[str, TxnOp]) -> dict[str, JobId]:
+    replies = (await store.client.txn(success=list(reads.values()))).replies if reads else ()
+    return {
+        row: JobId.parse(found.kvs[0].key.rpartition(b"/")[2].decode())
+        for row, found in zip(reads, replies, strict=True)
+        if isinstance(found, RangeReply) and found.kvs
+    }
+
+
+async def shorten_receipts(
+    store: JobStore, jobs: Sequence[tuple[Row, JobId]], kept_ms: int
+) -> None:
+    """Keep the receipts of deleted rows only for so much longer, and delete their marks."""
+    steps: list[TxnOp] = []
+    for row, job_id in jobs:
+        lease = await store.site.leases.lease_for(kept_ms + lookup_ms(row.new))
+        steps.append(ops.put(_prefix(store, row.id) + job_id.encode(), lease=lease))
+    ends = {_marks(store, row): _later_marks(store, row)[0] for row, _ in jobs if _gives_way(row)}
+    steps += (ops.delete(low, range_end=high) for low, high in ends.items())
+    await store.client.txn(success=steps)
+
+
+def lookup_ms(new: NewJob) -> int:
+    """Return how long programs may ask for the result of a job by the id of its row."""
+    job = new.job
+    delay_ms = max(0, job.due_unix_ms - job.created_unix_ms)
+    return delay_ms + job.result_ttl_ms if ROW_ID in job.headers else 0
 
 
 def _prefix(store: JobStore, row: str) -> bytes:
     return store.places.outbox + row.encode() + b"/"
 
 
-def _noted(new: NewJob, prefix: bytes, lease: int) -> NewJob:
+def _gives_way(row: Row) -> bool:
+    return bool(row.new.job.unique) and row.new.when_taken.prefers_later
+
+
+def _marks(store: JobStore, row: Row) -> bytes:
+    return store.places.outbox + f"ahead/{row.new.job.unique}/".encode()
+
+
+def _later_marks(store: JobStore, row: Row) -> tuple[bytes, bytes]:
+    marks = _marks(store, row)
+    return marks + b"%016x" % (row.time_us + 1), ops.prefix_end(marks)
+
+
+def _guarded(store: JobStore, row: Row, lease: int, *, is_ahead: bool) -> NewJob:
+    new, receipts = row.new, [_prefix(store, row.id)]
+    guards = [ops.missing(receipts[0], prefix=True)]
+    if _gives_way(row):
+        low, high = _later_marks(store, row)
+        guards.append(replace(ops.missing(low), range_end=high))
+        receipts += [_marks(store, row) + b"%016x/" % row.time_us] if is_ahead else []
     # Nobody is there to be told of a duplicate, and one must not fail the others of its batch.
     policy = WhenTaken.KEEP if new.when_taken is WhenTaken.REJECT else new.when_taken
-    guards = (ops.missing(prefix, prefix=True),)
-    return replace(new, when_taken=policy, note=prefix, guards=guards, note_lease=lease)
+    return replace(
+        new, when_taken=policy, receipts=tuple(receipts), guards=tuple(guards), note_lease=lease
+    )

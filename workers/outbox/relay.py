@@ -3,26 +3,31 @@
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import accumulate
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from attrs import frozen
 
 from coord.aliases import Duration, to_ms, to_seconds
-from coord.errors import CoordError
+from coord.errors import CoordError, ErrorCode
 from coord.protocol.limits import MIB
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.new_job import NewJob
-from coord.workers.outbox.databases import connector, dialect_of, execute
+from coord.workers.outbox.databases import connector, database_name, dialect_of, execute
 from coord.workers.outbox.outbox import Outbox
 from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
-from coord.workers.outbox.rows import decode_row
+from coord.workers.outbox.rows import Row, decode_row, short_hash, split_keys
+from coord.workers.overview.relays import REPORT_S, RelayReport, write_report
 
+R = TypeVar("R")
 BATCH_ROWS = 500  # with their receipts, they fit into one transaction of the cluster
 BATCH_BYTES = 8 * MIB
 ASIDE_S = 60.0  # then a row is tried again: a new release may know its job
+STUCK_S = 2.0  # rows wait so long behind one that another relay does not let go
+OTHER_SPACE = "it is for another space, whose relay has not taken it"
 _ERROR_CHARS_MAX = 1_000
 
 log = logging.getLogger("coord.workers")
@@ -61,8 +66,8 @@ class Relay:
         Args:
             outbox: the application and the table.
             database: a URL such as "postgresql://host/shop", "mysql://…", "sqlite:///shop.db" or
-                "django:ALIAS"; an engine of SQLAlchemy; or a function that returns a new blocking
-                connection.
+                "django:ALIAS"; a URL or engine of SQLAlchemy, also an async one; or a function that
+                returns a new blocking connection.
             every: the pause after finding no row, or after an error. A database cannot tell of a
                 commit without slowing all commits down.
             receipts: for so long after its deletion, a restored row is not enqueued again.
@@ -77,6 +82,10 @@ class Relay:
         self._outbox = outbox
         self._connect = connector(database)
         self._every_s, self._receipts_ms = every_s, receipts_ms
+        self._name = "@".join(filter(None, (self._table.name, database_name(database))))
+        self._next_report_s = 0.0
+        self._left: set[str] = set()
+        """The rows of the last batch that waited for another relay."""
         self._connection: Any = None
         self._woken = threading.Event()
         self._is_stopping = False
@@ -91,7 +100,8 @@ class Relay:
         before = self.relayed
         try:
             while not self._is_stopping and self._relay_some():
-                continue
+                if self._thread is not None:  # a backlog may take long
+                    self._report()
         finally:
             if self._thread is None:
                 self._disconnect()
@@ -113,6 +123,7 @@ class Relay:
                     log.warning("the rows of %s are enqueued again", self._table.name)
                 failure = ""
             if not self._is_stopping:
+                self._report(failure.partition(":")[0])
                 self._woken.wait(self._every_s)
         self._disconnect()
         self._thread = None
@@ -131,9 +142,16 @@ class Relay:
         self._alone(self._outbox.create_table)
 
     def waiting(self) -> list[Waiting]:
-        """Return what is in the table, by reason."""
-        rows = self._alone(lambda connection: execute(connection, self._table.summary))
-        return [Waiting(why or "", count, time.time() - us / 1e6) for why, count, us in rows]
+        """Return what is in the table, by reason; rows of other spaces only if they are late."""
+        rows = self._alone(
+            lambda connection: execute(connection, self._table.summary, [self._space])
+        )
+        now_s = time.time()
+        return [
+            Waiting((why or "") if is_own else OTHER_SPACE, count, now_s - us / 1e6)
+            for is_own, why, count, us in rows
+            if is_own or (not why and now_s - us / 1e6 > ASIDE_S)
+        ]
 
     def __enter__(self) -> Self:
         self._is_stopping = False
@@ -144,6 +162,32 @@ class Relay:
     def __exit__(self, *_: object) -> None:
         self.stop()
         self._running.join()
+
+    @property
+    def _space(self) -> str:
+        return short_hash(self._app.places.space)
+
+    def _report(self, failure: str = "") -> None:
+        """Tell the cluster how the table is doing, now and then."""
+        if time.monotonic() < self._next_report_s:
+            return
+        try:
+            found = self.waiting()
+        except Exception as error:  # noqa: BLE001 - each driver has errors of its own
+            found, failure = [], type(error).__name__
+        report = RelayReport(
+            self._name,
+            self._app.timer.now_unix_ms(),
+            rows=sum(each.rows for each in found),
+            set_aside=sum(each.rows for each in found if each.reason),
+            oldest_ms=round(1000 * max((each.oldest_s for each in found), default=0)),
+            failure=failure,
+        )
+        try:
+            self._in_cluster(write_report, report)
+        except CoordError as error:  # `coord doctor` tells of missing reports
+            log.info("the relay of %s cannot report: %s", self._name, error)
+        self._next_report_s = time.monotonic() + REPORT_S
 
     def _alone(self, work: Callable[[Any], Any]) -> Any:
         """Do work in a transaction of its own connection, beside a relay that runs."""
@@ -156,15 +200,14 @@ class Relay:
             connection.close()
 
     def _relay_some(self) -> bool:
-        """Relay a batch in one transaction, and return whether there was one."""
+        """Relay a batch in one transaction, and return whether to go on at once."""
         try:
             if self._connection is None:
                 self._connection = self._connect()
-                if dialect_of(self._connection) == "mysql":
-                    # Otherwise its locks would also cover the gaps, and hold up the writers.
-                    level = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED"
-                    execute(self._connection, level)
-                    self._connection.commit()
+                self._connection.commit()  # what has set it up
+            if dialect_of(self._connection) != "sqlite":
+                # At a higher level, relays fail each other, and MySQL's locks hold up the writers.
+                execute(self._connection, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
             jobs = self._batch(self._connection)
             self._connection.commit()
         except BaseException:
@@ -173,34 +216,76 @@ class Relay:
         if jobs:
             self.relayed += len(jobs)
             try:
-                self._app.wait(self._shorten(jobs))
+                self._in_cluster(shorten_receipts, jobs, self._receipts_ms)
             except CoordError as error:
                 log.warning("%d receipts are kept longer than needed: %s", len(jobs), error)
-        return jobs is not None
+        return jobs is not None and not self._left
 
-    def _batch(self, connection: Any) -> dict[str, JobId] | None:
+    def _batch(self, connection: Any) -> list[tuple[Row, JobId]] | None:
         """Enqueue the oldest rows and delete them; return their jobs, None without any row."""
         table, now_us = self._table, time.time_ns() // 1000
-        sizes = execute(connection, table.take(dialect_of(connection), BATCH_ROWS), [now_us])
+        take = table.take(dialect_of(connection), BATCH_ROWS)
+        sizes = execute(connection, take, [now_us, self._space])
         before = accumulate((size for _, size in sizes), initial=0)
         ids = [row for (row, _), sum_ in zip(sizes, before, strict=False) if sum_ < BATCH_BYTES]
         if not ids:
             return None
-        read = {
-            row: self._job(text) for row, text in execute(connection, table.read(len(ids)), ids)
-        }
-        news = {row: new for row, new in read.items() if isinstance(new, NewJob)}
-        done = {**read, **(self._app.wait(self._enqueue(news)) if news else {})}
-        jobs = {row: found for row, found in done.items() if isinstance(found, JobId)}
+        rows, invalid = [], {}
+        for row, time_us, text in execute(connection, table.read(len(ids)), ids):
+            if isinstance(new := self._job(text), NewJob):
+                rows.append(Row(row, time_us, new))
+            else:
+                invalid[row] = new
+        self._set_aside(connection, invalid, now_us)
+        rows = self._in_turn(connection, rows, now_us)
+        done = self._in_cluster(enqueue_rows, rows)
+        refused = {row: why for row, why in done.items() if not isinstance(why, JobId)}
+        self._set_aside(connection, refused, now_us)
+        jobs = [(row, job) for row in rows if isinstance(job := done.get(row.id), JobId)]
         if jobs:
-            execute(connection, table.delete(len(jobs)), list(jobs))
-        reasons = {row: str(why)[:_ERROR_CHARS_MAX] for row, why in done.items() if row not in jobs}
-        for row, why in reasons.items():
-            text = why.encode("ascii", "backslashreplace").decode()
-            execute(connection, table.set_aside, (now_us + int(ASIDE_S * 1e6), text, row))
-        for why in dict.fromkeys(reasons.values()):
-            log.warning("rows of %s are set aside: %s", table.name, why)
+            execute(connection, table.delete(len(jobs)), [row.id for row, _ in jobs])
         return jobs
+
+    def _in_turn(self, connection: Any, rows: list[Row], now_us: int) -> list[Row]:
+        """Return the rows that need not wait for an earlier one with the same key.
+
+        Rows behind one that is set aside are postponed with it. Rows behind one that another relay
+        has locked are left to that relay at first, and then postponed, so that others can pass.
+        """
+        was_left, self._left = self._left, set()
+        if not (keyed := [row.id for row in rows if row.keys]):
+            return rows
+        earlier: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)
+        values = [rows[-1].time_us, self._space, *keyed]
+        for keys, time_us, retry_us in execute(
+            connection, self._table.predecessors(len(keyed)), values
+        ):
+            for key in split_keys(keys):
+                earlier[key].append((time_us, retry_us))
+        free, postponed = [], defaultdict[int, list[str]](list)
+        for row in rows:
+            retries = [at for key in row.keys for us, at in earlier[key] if us < row.time_us]
+            if not retries:
+                free.append(row)
+                continue
+            for key in row.keys:
+                earlier[key].append((row.time_us, max(retries)))
+            if max(retries) > now_us:
+                postponed[max(retries)].append(row.id)
+            elif row.id in was_left:
+                postponed[now_us + int(STUCK_S * 1e6)].append(row.id)
+            else:
+                self._left.add(row.id)
+        for retry_us, ids in postponed.items():
+            execute(connection, self._table.postpone(len(ids)), [retry_us, *ids])
+        return free
+
+    def _set_aside(self, connection: Any, reasons: dict[str, str], now_us: int) -> None:
+        for row, why in reasons.items():
+            text = why[:_ERROR_CHARS_MAX].encode("ascii", "backslashreplace").decode()
+            execute(connection, self._table.set_aside, (now_us + int(ASIDE_S * 1e6), text, row))
+        for why in dict.fromkeys(reasons.values()):
+            log.warning("rows of %s are set aside: %.1000s", self._table.name, why)
 
     def _job(self, text: str) -> NewJob | str:
         """Return the job of a row, or why it cannot be enqueued."""
@@ -209,11 +294,19 @@ class Relay:
             return "it is not a job"
         return new if self._app.find(new.job.name) else f"no job function named {new.job.name!r}"
 
-    async def _enqueue(self, news: dict[str, NewJob]) -> dict[str, JobId | str]:
-        return await enqueue_rows(await self._app.store(), news)
+    def _in_cluster(self, work: Callable[..., Awaitable[R]], *given: object) -> R:
+        """Run a coroutine function that takes the job store first."""
 
-    async def _shorten(self, jobs: dict[str, JobId]) -> None:
-        await shorten_receipts(await self._app.store(), jobs, self._receipts_ms)
+        async def run() -> R:
+            store = await self._app.store()
+            try:
+                return await work(store, *given)
+            except CoordError as error:
+                if error.code is ErrorCode.LEASE_NOT_FOUND:  # as after a restore
+                    store.site.leases.forget()
+                raise
+
+        return self._app.wait(run())
 
     def _disconnect(self) -> None:
         connection, self._connection = self._connection, None

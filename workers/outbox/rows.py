@@ -1,8 +1,10 @@
 """The table of an outbox: its statements, and a job as the text of a row."""
 
 import base64
+import hashlib
 import json
 import re
+from typing import Any
 
 import msgspec
 from attrs import field, frozen
@@ -11,9 +13,19 @@ from coord.errors import ErrorCode, Misuse
 from coord.recipes.parts.decoding import UNREADABLE
 from coord.workers.jobs.job import decode_job, encode_job
 from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.jobs.order import order_limit
 
 TABLE = "coord_outbox"
 _NAME = re.compile(r"([A-Za-z_]\w{0,50}\.)?[A-Za-z_]\w{0,50}", re.ASCII)
+# A row begins with hashes of its space and its keys. Their fixed width lets plain SQL read them.
+_HASH_CHARS = 16
+_NO_KEY = "-" * _HASH_CHARS
+_SPACE, _KEYS = '{"space":"', '","keys":"'
+_KEYS_AT = len(_SPACE) + _HASH_CHARS + 1
+_NAMES_SPACE = "SUBSTR(job, 3, 5) = 'space'"
+_IN_SPACE = f"(NOT {_NAMES_SPACE} OR SUBSTR(job, {len(_SPACE) + 1}, {_HASH_CHARS}) = ?)"
+_HAS_KEYS = f"SUBSTR({{}}job, {_KEYS_AT + 3}, 4) = 'keys'"
+_POSTGRES_NOW_US = "CAST(EXTRACT(EPOCH FROM clock_timestamp()) * 1000000 AS BIGINT)"
 
 
 def _checked(name: str) -> str:
@@ -27,7 +39,8 @@ def _checked(name: str) -> str:
 class Table:
     """The statements for one table, with ? for their parameters.
 
-    Rows are not read "after the last one": neither numbers nor times follow the order of commits.
+    Rows are not read "after the last one": a transaction can become visible after a later one.
+    Those with a unique key or an order key have the time of the database, which orders them.
     """
 
     name: str = field(default=TABLE, converter=_checked)
@@ -36,7 +49,7 @@ class Table:
         """Return the statements that create the table, unless it exists."""
         schema, dot, table = self.name.rpartition(".")
         columns = (
-            "id VARCHAR(32) PRIMARY KEY, created_us BIGINT NOT NULL,"
+            "id VARCHAR(32) NOT NULL PRIMARY KEY, created_us BIGINT NOT NULL,"
             f" job {'MEDIUMTEXT' if dialect == 'mysql' else 'TEXT'} NOT NULL,"
             " retry_us BIGINT NOT NULL DEFAULT 0, attempts INTEGER NOT NULL DEFAULT 0, error TEXT"
         )
@@ -46,7 +59,56 @@ class Table:
         on = (
             f"{schema}{dot}{index} ON {table}" if dialect == "sqlite" else f"{index} ON {self.name}"
         )
-        return [f"{start} ({columns})", f"CREATE INDEX IF NOT EXISTS {on} (created_us)"]
+        trigger = [self._commit_trigger()] if dialect == "postgresql" else []
+        return [f"{start} ({columns})", f"CREATE INDEX IF NOT EXISTS {on} (created_us)", *trigger]
+
+    def _commit_trigger(self) -> str:
+        """Return the statement that gives rows with keys the time of their commit."""
+        return f"""DO $outer$ BEGIN IF NOT EXISTS (
+            SELECT FROM pg_trigger
+            WHERE tgrelid = to_regclass('{self.name}') AND tgname = 'coord_commit_time'
+        ) THEN
+            CREATE OR REPLACE FUNCTION {self.name}_committed() RETURNS trigger AS $body$ BEGIN
+                UPDATE {self.name} SET created_us = {_POSTGRES_NOW_US} WHERE id = NEW.id;
+                RETURN NULL;
+            END $body$ LANGUAGE plpgsql;
+            CREATE CONSTRAINT TRIGGER coord_commit_time AFTER INSERT ON {self.name}
+            DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN ({_HAS_KEYS.format("NEW.")})
+            EXECUTE FUNCTION {self.name}_committed();
+        END IF; END $outer$"""
+
+    def for_sqlalchemy(self, metadata: Any) -> Any:
+        """Return the same table as `create` makes, as a part of SQLAlchemy's metadata."""
+        import sqlalchemy as sa
+        from sqlalchemy.dialects.mysql import MEDIUMTEXT
+
+        schema, _, table = self.name.rpartition(".")
+        return sa.Table(
+            table,
+            metadata,
+            sa.Column("id", sa.String(32), primary_key=True),
+            sa.Column("created_us", sa.BigInteger, nullable=False),
+            sa.Column(
+                "job", sa.Text().with_variant(MEDIUMTEXT, "mysql", "mariadb"), nullable=False
+            ),
+            sa.Column("retry_us", sa.BigInteger, nullable=False, server_default=sa.text("0")),
+            sa.Column("attempts", sa.Integer, nullable=False, server_default=sa.text("0")),
+            sa.Column("error", sa.Text),
+            sa.Index(f"{table}_created", "created_us"),
+            schema=schema or sa.BLANK_SCHEMA,
+        )
+
+    def clock(self, dialect: str) -> str:
+        """Return the statement that selects the time of the database, in microseconds.
+
+        That of SQLite selects nothing, but takes the lock for writing. The time of this machine
+        then follows the order of commits.
+        """
+        return {
+            "postgresql": f"SELECT {_POSTGRES_NOW_US}",
+            "mysql": "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
+            "sqlite": f"DELETE FROM {self.name} WHERE 0",
+        }[dialect]
 
     @property
     def insert(self) -> str:
@@ -54,14 +116,32 @@ class Table:
         return f"INSERT INTO {self.name} (id, created_us, job) VALUES (?, ?, ?)"
 
     def take(self, dialect: str, limit: int) -> str:
-        """Return the statement that locks the oldest rows, with their sizes; it takes the time."""
-        due = f"FROM {self.name} WHERE retry_us <= ? ORDER BY created_us LIMIT {limit}"
+        """Return the statement that locks and sizes the oldest rows; it takes time and space."""
+        due = f"FROM {self.name} WHERE retry_us <= ? AND {_IN_SPACE}"
         locking = "" if dialect == "sqlite" else " FOR UPDATE SKIP LOCKED"
-        return f"SELECT id, LENGTH(job) {due}{locking}"
+        return f"SELECT id, LENGTH(job) {due} ORDER BY created_us LIMIT {limit}{locking}"
 
     def read(self, count: int) -> str:
         """Return the statement that reads rows in order; it takes their ids."""
-        return f"SELECT id, job FROM {self.name} WHERE id IN ({_marks(count)}) ORDER BY created_us"
+        found = f"FROM {self.name} WHERE id IN ({_marks(count)})"
+        return f"SELECT id, created_us, job {found} ORDER BY created_us"
+
+    def predecessors(self, count: int) -> str:
+        """Return the statement that finds the keys of earlier rows outside a batch.
+
+        It takes the time of the batch's last row, the space and the ids. It selects keys, the time
+        of their first row, and the latest time for another attempt.
+        """
+        keys = f"SUBSTR(job, {_KEYS_AT + len(_KEYS)}, {2 * _HASH_CHARS})"
+        return (
+            f"SELECT {keys}, MIN(created_us), MAX(retry_us) FROM {self.name} WHERE created_us < ?"
+            f" AND {_IN_SPACE} AND {_HAS_KEYS.format('')} AND id NOT IN ({_marks(count)})"
+            " GROUP BY 1"
+        )
+
+    def postpone(self, count: int) -> str:
+        """Return the statement that lets rows wait; it takes the time and their ids."""
+        return f"UPDATE {self.name} SET retry_us = ? WHERE id IN ({_marks(count)})"
 
     def delete(self, count: int) -> str:
         """Return the statement that deletes rows; it takes their ids."""
@@ -75,8 +155,44 @@ class Table:
 
     @property
     def summary(self) -> str:
-        """Returns the number of rows and the time of the oldest, for each reason."""
-        return f"SELECT error, COUNT(*), MIN(created_us) FROM {self.name} GROUP BY error"
+        """Takes the space; selects whether rows are in it, reason, number and oldest time."""
+        columns = f"{_IN_SPACE}, error, COUNT(*), MIN(created_us)"
+        return f"SELECT {columns} FROM {self.name} GROUP BY 1, 2"
+
+
+@frozen
+class Row:
+    """A job in an outbox; `time_us` orders the rows that share a key."""
+
+    id: str
+    time_us: int
+    new: NewJob
+
+    @property
+    def keys(self) -> set[str]:
+        """The hashes of its unique key and its order key, as far as it has them."""
+        return split_keys(keys_of(self.new))
+
+
+def is_row_id(text: str) -> bool:
+    """Tell whether a text can be the id of a row."""
+    return re.fullmatch("[0-9a-f]{32}", text) is not None
+
+
+def short_hash(name: bytes) -> str:
+    """Return a space or a key as rows name it."""
+    return hashlib.sha256(name).hexdigest()[:_HASH_CHARS]
+
+
+def keys_of(new: NewJob) -> str:
+    """Return the unique key and the order key as rows name them; "" if the job has neither."""
+    keys = (new.job.unique, order_limit(new.job))
+    return "".join(short_hash(key.encode()) if key else _NO_KEY for key in keys if any(keys))
+
+
+def split_keys(text: str) -> set[str]:
+    """Return the hashes in a text of `keys_of`."""
+    return {text[:_HASH_CHARS], text[_HASH_CHARS:]} - {"", _NO_KEY}
 
 
 def _marks(count: int) -> str:
@@ -94,14 +210,15 @@ class _Row(msgspec.Struct, frozen=True, omit_defaults=True):
     packed: str = ""
 
 
-def encode_row(new: NewJob) -> str:
+def encode_row(new: NewJob, space: bytes) -> str:
     """Return a job as JSON in ASCII, which a database of any character set keeps as it is."""
     value = encode_job(new.job)
     job, packed = (value, b"") if value[:1] == b"{" else (b"", base64.b64encode(value))
     row = _Row(
         new.queue, new.priority, new.when_taken, new.wait_max_ms, job.decode(), packed.decode()
     )
-    return json.dumps(msgspec.to_builtins(row), separators=(",", ":"))
+    head = {"space": short_hash(space)} | ({"keys": keys} if (keys := keys_of(new)) else {})
+    return json.dumps(head | msgspec.to_builtins(row), separators=(",", ":"))
 
 
 def decode_row(text: str) -> NewJob | None:

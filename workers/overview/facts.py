@@ -22,6 +22,7 @@ from coord.workers.jobs.transitions import due_unix_ms
 from coord.workers.limits.store import LimitStore, LimitView
 from coord.workers.overview.flow_findings import find_flow_findings
 from coord.workers.overview.reader import read_members, read_overview
+from coord.workers.overview.relays import RelayReport, read_reports
 from coord.workers.overview.run_health import RunHealth, read_run_health
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explanation import order_reason
@@ -74,6 +75,7 @@ class Facts:
         cluster: facts about the members.
         flows: what is wrong with durable functions.
         runs: the health of schedules and pipelines.
+        relays: the last report on each outbox.
     """
 
     unix_ms: int
@@ -89,6 +91,7 @@ class Facts:
     cluster: ClusterFacts = field(factory=ClusterFacts)
     flows: tuple[Finding, ...] = ()
     runs: RunHealth = field(factory=RunHealth)
+    relays: tuple[RelayReport, ...] = ()
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -120,6 +123,7 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
             counts=await _counts(store),
             cluster=cluster,
             flows=await find_flow_findings(store),
+            relays=await read_reports(store),
             runs=await read_run_health(store.site),
         )
     except CoordError as error:
@@ -138,6 +142,7 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
         limits=tuple(await LimitStore(store.client, store.places, store.site.timer).list()),
         due_unix_ms=await _soonest_due(store),
         cluster=ClusterFacts(listed=overview.listed),
+        relays=await read_reports(store),
         runs=await read_run_health(store.site),
     )
 

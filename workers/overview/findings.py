@@ -11,6 +11,7 @@ from coord.workers.jobs.error_groups import ErrorGroup
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.states import State
 from coord.workers.overview.facts import Facts, QueueFacts, free_slots
+from coord.workers.overview.relays import relay_findings
 from coord.workers.overview.run_findings import run_findings
 from coord.workers.overview.text import span_text
 from coord.workers.overview.values import Overview
@@ -38,6 +39,7 @@ def findings(facts: Facts) -> list[Finding]:
         found += run_findings(facts.runs, facts.unix_ms)
         found += _limits(facts)
         found += facts.flows
+        found += relay_findings(facts.relays, facts.unix_ms)
     order = list(Severity)
     return sorted(found, key=lambda finding: order.index(finding.severity))
 

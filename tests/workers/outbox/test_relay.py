@@ -1,14 +1,20 @@
 """A job is there if and only if its transaction has committed, and then once; on SQLite."""
 
+import json
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 
+import msgspec
 import pytest
 
-from coord.errors import MaybeDone, Misuse
-from coord.workers import App, Kit, Outbox, Relay, State, Unique
+from coord.errors import MaybeDone, Misuse, Refused
+from coord.workers import App, Job, Kit, NewJob, Outbox, Relay, State, Unique, WhenTaken
+from coord.workers.jobs.store import JobStore
 from coord.workers.outbox import relay as relay_module
 from coord.workers.outbox.relay import BATCH_ROWS
+from coord.workers.outbox.rows import decode_row, encode_row
+from coord.workers.overview.relays import RelayReport, read_reports, relay_findings
 
 app = App()
 outbox = Outbox(app)
@@ -143,6 +149,91 @@ def test_the_unique_key_limits_and_delay_of_a_job_apply(kit, db, url):
         (State.LATER, ("order.1",)), (State.LATER, ("order.2",)),
     ]  # fmt: skip
     assert outbox.find(rows[0].id) == outbox.find(rows[1].id)
+
+
+def commit(db, call):
+    pending = outbox.add(db, call)
+    db.commit()
+    return pending
+
+
+def results(kit):
+    kit.advance(minutes=1)
+    return [each.args["order"] for each in kit.jobs(state=State.DONE)]
+
+
+@pytest.mark.parametrize(
+    ("policy", "ran"),
+    [("reject", [1, 3]), ("keep", [1, 3]), ("replace", [2, 3]), ("debounce", [2, 3])],
+)
+def test_a_row_that_met_another_job_is_not_applied_again(kit, db, url, policy, ran):
+    own = ship.options(unique=Unique(key="k", policy=policy), delay=1)
+    for order in (1, 2, 3):
+        commit(db, own.call(order)).enqueue()
+        kit.advance(seconds=order // 2 * 2)
+    assert (Relay(outbox, url).run_once(), results(kit)) == (3, ran)
+
+
+@pytest.mark.parametrize("policy", ["replace", "debounce"])
+@pytest.mark.parametrize("has_run", [False, True])
+def test_a_row_gives_way_to_a_later_one_that_was_enqueued_first(kit, db, url, policy, has_run):
+    own = ship.options(unique=Unique(key="k", policy=policy), delay=1)
+    first, last = commit(db, own.call(1)), commit(db, own.call(2)).enqueue()
+    kit.advance(seconds=2 * has_run)
+    assert (Relay(outbox, url).run_once(), results(kit), outbox.find(first.id)) == (2, [2], last.id)
+    kit.advance(days=2)
+    assert kit.client.get(app.places.outbox, prefix=True).count == 0
+
+
+def test_a_refused_row_is_kept_and_holds_up_only_its_own_key(kit, db, url, monkeypatch):
+    for order, key in enumerate("abab"):
+        pending = commit(db, ship.options(order=key).call(order))
+    with pytest.raises(Misuse, match="left to the relay"):
+        pending.enqueue()
+    enqueue_many = JobStore.enqueue_many
+
+    async def refusing(store, news):
+        if any(new.job.args["order"] == 0 for new in news):
+            raise Refused("no room")
+        return await enqueue_many(store, news)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(JobStore, "enqueue_many", refusing)
+        assert Relay(outbox, url).run_once() == 2
+    db.execute("UPDATE coord_outbox SET retry_us = 0")  # a minute later
+    db.commit()
+    assert (Relay(outbox, url).run_once(), results(kit)) == (2, [1, 3, 0, 2])
+
+
+def test_rows_of_another_space_are_left_and_the_doctor_learns_of_late_ones(kit, db, url):
+    Outbox(App(space="billing/")).add(db, ship.call(1))
+    commit(db, ship.call(2))
+    relay = Relay(outbox, url)
+    assert (relay.run_once(), orders(kit), relay.waiting()) == (1, [2], [])
+    db.execute("UPDATE coord_outbox SET created_us = 0")
+    db.commit()
+    relay._report()
+    reports = app.wait(read_reports(app.wait(app.store())))
+    (now,), (later,) = (relay_findings(reports, kit.now_unix_ms + ms) for ms in (0, 61_000))
+    assert (now.about, now.text[:17]) == ("outbox coord_outbox@ä shop.db", "rows set aside: 1")
+    assert later.text.startswith("no relay has run")
+
+
+def test_stored_rows_and_reports_stay_readable(kit, db, url):
+    golden = json.loads((Path(__file__).parents[2] / "golden/outbox-2.json").read_text())
+    new = NewJob("default", Job("ship", {"order": 1}, unique="u"), 4, WhenTaken.KEEP)
+    assert (encode_row(new, b"shop/"), decode_row(golden["row"])) == (golden["row"], new)
+    assert msgspec.convert(golden["report"], RelayReport) == RelayReport("t@db", 1, 2, 3, 4, "E")
+    db.execute(outbox.table.insert, ("old", 0, golden["row without a space"]))
+    db.commit()
+    assert (Relay(outbox, url).run_once(), orders(kit)) == (1, [1])
+
+
+@pytest.mark.parametrize("scheme", ["mysql", "postgresql"])
+def test_a_mistyped_url_does_not_show_its_password(scheme):
+    with pytest.raises(Misuse, match="%2F") as raised:
+        Relay(outbox, f"{scheme}://ann:secret/x@127.0.0.1/shop")
+    assert ("secret" in str(raised.value), raised.value.__context__) == (False, None)
 
 
 def test_mistakes_are_named_before_anything_is_written(tmp_path):

@@ -1,0 +1,77 @@
+"""What the relays of outboxes report, for `coord doctor` and the metrics.
+
+A report outlives its relay, so that the absence of a newer one can be noticed.
+"""
+
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from coord.diagnostics.finding import Finding, error, warning
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.jobs.job import DAY_MS
+from coord.workers.jobs.store import JobStore
+from coord.workers.overview.text import span_text
+
+REPORT_S = 10.0
+LATE_MS = 60_000
+KEPT_MS = 7 * DAY_MS
+REPORTS_MAX = 1_000
+
+
+class RelayReport(msgspec.Struct, frozen=True):
+    """The state of one table.
+
+    Attributes:
+        name: the table and its database.
+        unix_ms: when a relay reported it.
+        rows: how many rows wait, including those that are set aside.
+        set_aside: how many of them could not be enqueued.
+        oldest_ms: the age of the oldest.
+        failure: the class of the error that stops the relay; "" for none.
+    """
+
+    name: str
+    unix_ms: int
+    rows: int = 0
+    set_aside: int = 0
+    oldest_ms: int = 0
+    failure: str = ""
+
+
+async def write_report(store: JobStore, report: RelayReport) -> None:
+    """Store a report in place of the last one of its name."""
+    lease = await store.site.leases.lease_for(KEPT_MS)
+    key = _prefix(store) + report.name.encode()
+    await store.client.put(key, msgspec.json.encode(report), lease=lease)
+
+
+async def read_reports(store: JobStore) -> tuple[RelayReport, ...]:
+    """Return the reports of a space, by name."""
+    found = []
+    for kv in (await store.client.get(_prefix(store), prefix=True, limit=REPORTS_MAX)).kvs:
+        try:
+            found.append(msgspec.json.decode(kv.value, type=RelayReport))
+        except UNREADABLE:
+            continue  # not a report
+    return tuple(found)
+
+
+def relay_findings(reports: Iterable[RelayReport], now_unix_ms: int) -> Iterator[Finding]:
+    """Yield what is wrong with outboxes."""
+    for each in reports:
+        about, silent_ms = f"outbox {each.name}", now_unix_ms - each.unix_ms
+        if silent_ms > LATE_MS:
+            yield error(about, f"no relay has run for {span_text(silent_ms)}; its jobs may wait")
+        elif each.failure:
+            yield error(about, f"its relay fails with {each.failure}; see the relay's log")
+        elif each.set_aside:
+            yield warning(about, f"rows set aside: {each.set_aside}; see coord outbox status")
+        elif each.oldest_ms > LATE_MS:
+            yield warning(
+                about, f"rows waiting: {each.rows}, for up to {span_text(each.oldest_ms)}"
+            )
+
+
+def _prefix(store: JobStore) -> bytes:
+    return store.places.outbox + b"relay/"
