@@ -78,7 +78,9 @@ class OpenTelemetry(Hooks):
     def around_run(self, context: Context) -> Iterator[None]:
         """See Hooks."""
         began_s, common = time.perf_counter(), _of_attempt(context.queue, context.job)
-        span, outer = self._start(JobId.parse(context.id), context.job, context.attempt)
+        span, outer = self._start(
+            JobId.parse(context.id), context.job, context.attempt, context.age_ms
+        )
         token = otel_context.attach(trace.set_span_in_context(span, outer))
         if (ids := span.get_span_context()).is_valid:
             context.log_fields.update(
@@ -100,7 +102,8 @@ class OpenTelemetry(Hooks):
 
     def after_loss(self, loss: Loss) -> None:
         """See Hooks. The span of the attempt has died with it, so this one stands for it."""
-        span, _ = self._start(loss.id, loss.job, loss.attempt)
+        age_ms = time.time() * 1000 - loss.job.created_unix_ms
+        span, _ = self._start(loss.id, loss.job, loss.attempt, age_ms)
         span.set_attribute("error.type", "lost")
         span.set_status(StatusCode.ERROR, loss.cause)
         span.end()
@@ -120,11 +123,13 @@ class OpenTelemetry(Hooks):
                 if hasattr(each, "force_flush"):
                     each.force_flush(_FLUSH_MS)
 
-    def _start(self, job_id: JobId, job: Job, attempt: int) -> tuple[Span, otel_context.Context]:
+    def _start(
+        self, job_id: JobId, job: Job, attempt: int, age_ms: float
+    ) -> tuple[Span, otel_context.Context]:
         """Start the span of an attempt; also return the context of its job, with its baggage."""
         outer = propagate.extract(job.headers, otel_context.Context())
         sender = trace.get_current_span(outer).get_span_context()
-        is_late = time.time() * 1000 - job.created_unix_ms > CHILD_WITHIN_MS
+        is_late = age_ms > CHILD_WITHIN_MS
         own = {"messaging.message.id": str(job_id), "coord.job.attempt": attempt}
         group = {"messaging.message.conversation_id": job.group} if job.group else {}
         span = self._tracer.start_span(

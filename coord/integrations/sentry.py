@@ -1,14 +1,14 @@
 """Reports failed jobs to Sentry, and the jobs of schedules to its cron monitors.
 
-It works with versions 2 and 3 of `sentry_sdk`. Traces are left to OpenTelemetry.
+A fatal exception is reported where it is raised, because only there it has its frames. Every other
+death, and the end of every check-in, follows the stored outcome. For `sentry_sdk` 2 and 3.
 """
 
 import hashlib
 import math
 import re
-import time
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 import msgspec
@@ -17,12 +17,15 @@ from sentry_sdk.crons import capture_checkin
 from sentry_sdk.utils import event_from_exception
 
 from coord.recipes.parts.decoding import UNREADABLE
+from coord.workers.app.call import Call
 from coord.workers.app.context import Context, Retry
-from coord.workers.app.hooks import Hooks, Loss
+from coord.workers.app.hooks import EndedJob, Hooks, Loss
 from coord.workers.errors import SoftLimitExceeded
-from coord.workers.jobs.encoded import described_args
+from coord.workers.jobs.encoded import described, described_args
 from coord.workers.jobs.headers import SCHEDULE_RULE, trace_id_of
-from coord.workers.jobs.job import Job, JobId, own_args
+from coord.workers.jobs.job import Job, JobId, own_args, wait_ms
+from coord.workers.jobs.states import State
+from coord.workers.jobs.tracebacks import headline
 from coord.workers.schedules.schedule import Cron, Every, ScheduleRule
 from coord.workers.schedules.times import debian_line
 
@@ -30,6 +33,10 @@ __all__ = ["Sentry"]
 _FLUSH_S = 1.5  # within a stopping worker's time for hooks
 _MINUTE_MS = 60_000
 _CRON_FIELDS = 5
+_WAITS_SUMMED = 100  # of a job's backoff; later ones count as the longest
+_IS_VERSION_2 = sentry_sdk.VERSION.startswith("2.")
+# Their frames pass arguments and results along.
+_PLUMBING = ("coord.", "asgiref.", "asyncio.", "concurrent.", "contextlib.", "django.dispatch.")
 
 
 class Sentry(Hooks):
@@ -57,35 +64,48 @@ class Sentry(Hooks):
         self._monitors = {monitors} if isinstance(monitors, str) else monitors
         self._monitor_config = dict(monitor_config or {})
 
+    def before_enqueue(self, call: Call[object]) -> Call[object]:
+        """See Hooks: the job continues the trace of its caller."""
+        if not sentry_sdk.is_initialized() or not (parent := sentry_sdk.get_traceparent()):
+            return call
+        given = call.options.headers.get("baggage", "").split(",")
+        others = (each for each in given if not each.strip().startswith("sentry-"))
+        baggage = ",".join(filter(None, (*others, sentry_sdk.get_baggage())))
+        return call.with_headers({"sentry-trace": parent, "baggage": baggage})
+
     @contextmanager
     def around_run(self, context: Context) -> Iterator[None]:
         """See Hooks."""
         job_id, job = JobId.parse(context.id), context.job
-        with self._scope(job_id, job, context.attempt) as scope:
+        steering = None
+        with self._scope(job_id, job, context.attempt) as scope, _span(job_id, job):
             if context.attempt == 1 and not job.was_started:
                 self._check_in(job_id, job, "in_progress")
-            began_s = time.monotonic()
             try:
                 yield
             except BaseException as error:
-                is_fatal = context.is_fatal(error)
-                if self._is_wanted(context, error) and (is_fatal or self._every_attempt):
-                    if isinstance(error, SoftLimitExceeded):  # it strikes at any line
-                        scope.fingerprint = ["coord", "soft limit", job.name]
-                    _capture(error)
-                if is_fatal:
-                    self._check_in(job_id, job, "error", time.monotonic() - began_s)
-                raise
-            self._check_in(job_id, job, "ok", time.monotonic() - began_s)
+                if context.is_failure(error):
+                    self._report(context, scope, error)
+                    raise
+                steering = error  # a snooze or a stop must not mark the span as failed
+        if steering is not None:
+            raise steering
 
     def after_loss(self, loss: Loss) -> None:
         """See Hooks."""
-        with self._scope(loss.id, loss.job, loss.attempt) as scope:
-            if loss.is_fatal or self._every_attempt:
-                scope.fingerprint = ["coord", "lost", loss.job.name]
-                sentry_sdk.capture_message(f"job {loss.job.name}: {loss.cause}", "error")
-            if loss.is_fatal:
-                self._check_in(loss.id, loss.job, "error")
+        if self._every_attempt and not loss.is_fatal:
+            with self._scope(loss.id, loss.job, loss.attempt) as scope:
+                _capture_cause(scope, loss.job, loss.cause)
+
+    def after_outcome(self, ended: EndedJob) -> None:
+        """See Hooks."""
+        job, is_news = ended.job, ended.state is State.DEAD and __name__ not in ended.reported_by
+        if is_news or SCHEDULE_RULE in job.headers:
+            with self._scope(ended.id, job, ended.attempt) as scope:
+                if is_news:
+                    _capture_cause(scope, job, ended.cause)
+                status = "ok" if ended.state is State.DONE else "error"
+                self._check_in(ended.id, job, status, ended.took_ms / 1000 or None)
 
     @contextmanager
     def around_process(self) -> Iterator[None]:
@@ -95,15 +115,25 @@ class Sentry(Hooks):
         finally:
             sentry_sdk.flush(_FLUSH_S)
 
-    def _is_wanted(self, context: Context, error: BaseException) -> bool:
-        if isinstance(error, Retry) and not (error.cause or error.__cause__ or error.__context__):
-            return False
-        return context.is_failure(error) and (self._expected or not context.is_expected(error))
+    def _report(self, context: Context, scope: Any, error: BaseException) -> None:
+        is_bare_retry = isinstance(error, Retry) and not (
+            error.cause or error.__cause__ or error.__context__
+        )
+        if not (context.is_fatal(error) or (self._every_attempt and not is_bare_retry)):
+            return
+        if self._expected or not context.is_expected(error):
+            if isinstance(error, SoftLimitExceeded):  # it strikes at any line
+                scope.fingerprint = ["coord", "soft limit", context.name]
+            _capture(error)
+        context.reported_by.add(__name__)
 
     @contextmanager
     def _scope(self, job_id: JobId, job: Job, attempt: int) -> Iterator[Any]:
         with sentry_sdk.isolation_scope() as scope:
             scope.clear_breadcrumbs()
+            # Also for the events of other integrations, such as that for logging.
+            scope.add_event_processor(_without_plumbing_variables)
+            sentry_sdk.continue_trace(dict(job.headers))
             tags = {"name": job.name, "queue": job_id.queue, "id": job_id, "attempt": attempt}
             for name, value in tags.items():
                 scope.set_tag(f"coord.job.{name}", str(value))
@@ -133,9 +163,56 @@ class Sentry(Hooks):
             )
 
 
+def _span(job_id: JobId, job: Job) -> AbstractContextManager[Any]:
+    """Return the span of an attempt, within the trace of its job."""
+    data = {"messaging.message.id": str(job_id), "messaging.destination.name": job_id.queue}
+    span: AbstractContextManager[Any]
+    if _IS_VERSION_2:
+        transaction = sentry_sdk.continue_trace(
+            dict(job.headers), "queue.process", job.name, "task"
+        )
+        for name, value in data.items():
+            transaction.set_data(name, value)
+        span = sentry_sdk.start_transaction(transaction)
+    else:
+        data["sentry.op"] = "queue.process"
+        span = sentry_sdk.start_span(name=job.name, attributes=data, parent_span=None)
+    return span
+
+
+def _without_plumbing_variables(event: dict[str, Any], hint: object) -> dict[str, Any]:
+    for part in ("exception", "threads"):
+        for each in event.get(part, {}).get("values", ()):
+            for frame in (each.get("stacktrace") or {}).get("frames", ()):
+                if f"{frame.get('module')}.".startswith(_PLUMBING):
+                    frame.pop("vars", None)
+    return event
+
+
+def _capture_cause(scope: Any, job: Job, cause: str) -> None:
+    """Report a failure of which there is no exception."""
+    text = described(headline(cause))
+    kind = re.split(r"[:,\d]", text)[0].strip()
+    scope.fingerprint = ["coord", kind, job.name]
+    # What is wrong with an argument may quote it.
+    sentry_sdk.capture_message(
+        f"job {job.name}: {kind if kind == 'bad arguments' else text}", "error"
+    )
+
+
+def _runtime_ms(job: Job) -> int:
+    """Return the longest time from the first start of a job to its end; 0 if it has no limit."""
+    if job.total_limit_ms or not job.hard_limit_ms:
+        return job.total_limit_ms
+    summed = min(job.attempts_max, _WAITS_SUMMED)
+    waits_ms = sum(wait_ms(job.backoff, attempt, lambda: 0) for attempt in range(1, summed))
+    waits_ms += (job.attempts_max - summed) * job.backoff.max_ms
+    return job.hard_limit_ms * job.attempts_max + waits_ms
+
+
 def _capture(error: BaseException) -> None:
     given: dict[str, Any] = {"mechanism": {"type": "coord", "handled": False}}
-    if sentry_sdk.VERSION.startswith("2."):
+    if _IS_VERSION_2:
         given["client_options"] = sentry_sdk.get_client().options
     sentry_sdk.capture_event(*event_from_exception(error, **given))
 
@@ -148,7 +225,7 @@ def _config_of(job: Job) -> dict[str, Any] | None:
         return None
     if rule.calendar is not None:  # Sentry would report each day off as missed
         return None
-    limit_ms = job.total_limit_ms or job.hard_limit_ms * job.attempts_max
+    limit_ms = _runtime_ms(job)
     config: dict[str, Any] = {"max_runtime": math.ceil(limit_ms / _MINUTE_MS)} if limit_ms else {}
     if isinstance(rule, Cron) and len(rule.line.split()) <= _CRON_FIELDS:
         line = debian_line(rule.line)

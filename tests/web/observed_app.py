@@ -68,3 +68,6 @@ def die(how: str) -> None:
 @app.job
 def hang() -> None:
     threading.Event().wait()
+
+
+app.job(name="hang_once", run_in="thread", restartable=False)(hang)

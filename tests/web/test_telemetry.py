@@ -4,7 +4,9 @@ import functools
 import json
 import subprocess
 import sys
-from datetime import UTC, datetime, timedelta
+import uuid
+from contextlib import contextmanager
+from datetime import timedelta
 
 import pytest
 import sentry_sdk
@@ -22,6 +24,7 @@ from coord.workers import (
     Backoff,
     Context,
     Flow,
+    Hooks,
     Job,
     Kit,
     NoRetry,
@@ -31,7 +34,6 @@ from coord.workers import (
     Snooze,
 )  # fmt: skip
 
-NOW = datetime.now(UTC).isoformat()
 WORKER = ("-m", "coord.cli", "worker", "start", "-A", "observed_app", "-c", "1", "--ttl", "2")
 AUTOMATIC = ("-c", "from opentelemetry.instrumentation.auto_instrumentation import run; run()")
 NO_EXPORT = {f"OTEL_{each}_EXPORTER": "none" for each in ("TRACES", "METRICS", "LOGS")}
@@ -72,7 +74,7 @@ def test_a_request_its_job_and_a_spawned_job_are_one_trace(observer, caplog):
     def first(ctx: Context) -> None:
         ctx.spawn(second.call())
 
-    with Kit(app, start=NOW) as kit:
+    with Kit(app) as kit:
         with observer.tracers.get_tracer("shop").start_as_current_span("request"):
             handle = first.enqueue()
         kit.run()
@@ -102,7 +104,7 @@ def test_each_attempt_has_a_span_with_the_same_link_and_is_counted(observer):
         if errors:
             raise errors.pop(0)
 
-    with Kit(app, start=NOW) as kit:
+    with Kit(app) as kit:
         app.enqueue_many([shaky.call()])
         kit.advance(seconds=1)
     (sent,), attempts = observer.spans("PRODUCER"), observer.spans("CONSUMER")
@@ -127,8 +129,9 @@ def test_each_attempt_has_a_span_with_the_same_link_and_is_counted(observer):
 def test_an_old_job_and_one_without_headers_begin_traces_of_their_own(observer):
     app = App()
     job = app.job(name="f")(lambda: None)
-    with Kit(app, start="2020-01-01T00:00:00") as kit:
-        job.enqueue()
+    with Kit(app) as kit:
+        job.options(delay=timedelta(hours=2)).enqueue()
+        kit.advance(hours=2)
         app.jobs.enqueue("default", Job("f"))
         kit.run()
     assert [(span.parent, len(span.links)) for span in observer.spans("CONSUMER")] == [
@@ -145,7 +148,12 @@ def sent():
         def capture_envelope(self, envelope):
             items.extend((item.type, item.payload.json) for item in envelope.items)
 
-    sentry_sdk.init(transport=Keeping(), default_integrations=False, auto_session_tracking=False)
+    sentry_sdk.init(
+        transport=Keeping(),
+        traces_sample_rate=1,
+        default_integrations=False,
+        auto_session_tracking=False,
+    )
     yield lambda kind: [payload for its, payload in items if its == kind]
     sentry_sdk.get_client().close()
     sentry_sdk.get_global_scope().set_client(None)
@@ -155,7 +163,7 @@ def test_sentry_gets_one_event_for_a_dead_job_and_none_for_what_only_steers(sent
     app = App(hooks=[Sentry()])
     errors = {
         "snooze": [Snooze(1)],
-        "retry": [Retry(), Retry()],
+        "retry": [Retry()],
         "no": [NoRetry()],
         "once": [OSError()],
     }
@@ -216,6 +224,56 @@ def test_a_monitor_gets_two_check_ins_for_each_due_time(sent):
     )
 
 
+@pytest.mark.parametrize("how", ["result", "retry", "limit", "hook", "raise"])
+def test_each_way_to_die_gives_one_event_and_a_failed_check_in(sent, how):
+    class Outer(Hooks):
+        @contextmanager
+        def around_run(self, context):
+            yield
+            if how == "hook":
+                raise OSError("at the commit")
+
+    app = App(hooks=[Outer(), Sentry(monitors=True)])
+
+    @app.job(
+        max_attempts=2, backoff=Backoff(600_000), hard_limit=30, total_limit=60 * (how == "limit")
+    )
+    def report() -> object:
+        if how in ("result", "hook"):
+            return object()
+        raise Retry if how == "retry" else OSError
+
+    with Kit(app) as kit:
+        app.schedule("nightly", "0 3 * * *", report)
+        kit.advance(days=1)
+    assert len(sent("event")) == 1
+    assert [each["status"] for each in sent("check_in")] == ["in_progress", "error"]
+    assert sent("check_in")[0]["monitor_config"]["max_runtime"] == (1 if how == "limit" else 11)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_an_event_is_in_the_trace_of_its_request_and_has_no_argument(sent, is_async):
+    app, secret = App(hooks=[Sentry()]), uuid.uuid4().hex
+
+    def register(password):
+        del password
+        raise OSError
+
+    async def register_async(password):
+        del password
+        raise OSError
+
+    job = app.job(max_attempts=1)(register_async if is_async else register)
+    with Kit(app) as kit:
+        with sentry_sdk.isolation_scope():
+            sentry_sdk.continue_trace({"sentry-trace": f"{'a' * 32}-{'b' * 16}-1"})
+            job.enqueue(secret)
+        kit.run()
+    (event,) = sent("event")
+    assert event["contexts"]["trace"]["trace_id"] == "a" * 32
+    assert secret not in json.dumps(event)
+
+
 def lines(path):
     return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
 
@@ -264,7 +322,7 @@ def test_attempts_that_end_with_their_process_are_reported(start, endpoints, tmp
     assert [each["message"].partition(",")[0] for each in lines(tmp_path / "event")] == [
         "job die: child process killed by SIGKILL",
         "job hang: hard limit of 50 ms exceeded",
-        "job die: its worker was lost",
+        "job die: its worker was lost once",
     ]
     begun, ended = lines(tmp_path / "check_in")
     assert (begun["status"], ended["status"], ended["check_in_id"]) == (
