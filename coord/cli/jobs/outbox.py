@@ -15,6 +15,7 @@ from coord.cli.exits import ExitCode
 from coord.cli.jobs.application import app_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import CoordError
+from coord.process.parent_death import die_with_parent
 from coord.workers.facade.load import load_app
 from coord.workers.outbox.outbox import Outbox
 from coord.workers.outbox.relay import Relay
@@ -40,16 +41,23 @@ def _with_relay(command: Callable[..., int]) -> Callable[..., int]:
 
     @click.argument("database", envvar="COORD_OUTBOX_DATABASE")
     @click.option("--table", default=TABLE, show_default=True, help="The table of the outbox.")
+    @click.option("--space", help="Job space. Default: the application's.")
+    @click.option(
+        "--include",
+        multiple=True,
+        metavar="MODULE",
+        help="Also import this module. May be repeated.",
+    )
     @app_option(required=True)
     @cluster_options
     @functools.wraps(command)
     def run(app: str, database: str, table: str, endpoints: str | None, **given: Any) -> int:
         del given["timeout_ms"]
-        with load_app(app) as loaded:
+        with load_app(app, given.pop("include")) as loaded:
             given_access: Any = {
                 name: value for name, value in access().items() if value is not None
             }
-            loaded.configure(endpoints or None, **given_access)
+            loaded.configure(endpoints or None, space=given.pop("space"), **given_access)
             relay = Relay(Outbox(loaded, table), database, every_s=given.pop("every_s", 1.0))
             try:
                 return command(relay, **given)
@@ -84,8 +92,9 @@ def create(relay: Relay) -> int:
     show_default=True,
     help="Seconds between looks at an empty table.",
 )
+@click.option("--parent-pid", type=int, hidden=True)
 @_with_relay
-def relay_(relay: Relay, once: bool) -> int:
+def relay_(relay: Relay, once: bool, parent_pid: int | None) -> int:
     """Enqueue the rows in DATABASE and delete them, until TERM or Ctrl-C.
 
     It outlasts outages of the database and the cluster. Several relays may run at once.
@@ -94,6 +103,8 @@ def relay_(relay: Relay, once: bool) -> int:
     Example:
         coord outbox relay -A shop.jobs postgresql://db/shop
     """
+    if parent_pid is not None:
+        die_with_parent(parent_pid, signal.SIGKILL)
     logging.basicConfig(format="%(asctime)s [%(levelname)s] %(message)s")
     if once:
         relay.run_once()

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 import structlog
 
 from coord import aio
+from coord.cli.jobs.relay_process import RelayProcess
 from coord.client import ops
 from coord.errors import CoordError
 from coord.protocol.requests import RangeReply
@@ -18,9 +19,26 @@ RETRY_S = 1.0
 
 
 async def end_when_empty(
-    client: aio.Client, places: KeyLayout, queues: Sequence[str], shutdown: Shutdown
+    client: aio.Client,
+    places: KeyLayout,
+    queues: Sequence[str],
+    shutdown: Shutdown,
+    relays: Sequence[RelayProcess] = (),
 ) -> None:
-    """Let a worker drain as soon as no job of some queues is ready, running or behind a limit."""
+    """Let a worker drain as soon as no job of some queues is ready, running or behind a limit.
+
+    Raises:
+        ClickException: one of the relays, whose outboxes must be empty too, has failed.
+    """
+    try:
+        await _until_empty(client, places, queues)
+        while sum([await each.run_once() for each in relays]):
+            await _until_empty(client, places, queues)
+    finally:
+        shutdown.request(Urgency.DRAIN)
+
+
+async def _until_empty(client: aio.Client, places: KeyLayout, queues: Sequence[str]) -> None:
     named = [queue for queue in queues if not is_pattern(queue)]
     patterns = [queue for queue in queues if is_pattern(queue)]
     matches: list[str] = []
@@ -37,7 +55,6 @@ async def end_when_empty(
                 found = await queues_with_jobs(client, places, patterns, reply.revision)
                 if matches := found[:QUEUES_MAX]:
                     continue
-                shutdown.request(Urgency.DRAIN)
                 return
             # The queues cannot be empty before this one key is gone.
             async with await client.watch(

@@ -7,6 +7,7 @@ import math
 import os
 import re
 import secrets
+import signal
 import socket
 import sys
 from collections.abc import AsyncIterator, Sequence
@@ -20,6 +21,7 @@ from coord import aio
 from coord.cli.access import access_options, hand_on
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.init_process import stay_as_init
+from coord.cli.jobs.relay_process import RelayProcess
 from coord.cli.jobs.reload import call_on_change
 from coord.cli.jobs.until_empty import end_when_empty
 from coord.cli.own_store import own_store
@@ -31,6 +33,7 @@ from coord.client.settings import ReadFrom, endpoints_from, names_cluster
 from coord.config import LOG_FORMATS, LOG_LEVELS
 from coord.monitoring.address import http_address_fault
 from coord.process.echo import end_if_unread
+from coord.process.parent_death import die_with_parent
 from coord.protocol.limits import LEASE_TTL_MS_MAX
 from coord.recipes.parts.timer import SteadyTimer
 from coord.workers.errors import AppNotLoaded
@@ -226,7 +229,17 @@ def _http(context: click.Context, parameter: click.Parameter, value: str | None)
 @click.option(
     "--until-empty", is_flag=True, help="End when no job of its queues is ready or running."
 )
+@click.option(
+    "--relay",
+    multiple=True,
+    metavar="DATABASE",
+    help="Also run `coord outbox relay` for this database. May be repeated.",
+)
+@click.option(
+    "--relay-table", metavar="TABLE", help="The table of that outbox. Default: coord_outbox."
+)
 @click.option("--space", help="Job space: the prefix of all job keys. Default: the application's.")
+@click.option("--parent-pid", type=int, hidden=True)
 @access_options
 @click.option(
     "--endpoints",
@@ -255,9 +268,11 @@ def start(**options: Any) -> int:
     """
     if options["only_steward"] and options["no_steward"]:
         raise click.UsageError("--only-steward and --no-steward are mutually exclusive")
-    if options["app"] is None and not options["only_steward"]:
+    if options["app"] is None and (options["relay"] or not options["only_steward"]):
         context = click.get_current_context()
         raise click.MissingParameter(ctx=context, param=context.command.params[0])
+    if options["parent_pid"] is not None:
+        die_with_parent(options["parent_pid"], signal.SIGTERM)
     if sys.platform == "linux" and os.getpid() == 1:
         stay_as_init()
     if sys.platform == "darwin":
@@ -277,7 +292,9 @@ def start(**options: Any) -> int:
         serving = {
             name: options[name] for name in ("endpoints", "read_from", "reload", "until_empty")
         }
-        tally = run(_work(settings, options["listen_http"], log, **serving))
+        tally = run(
+            _work(settings, options["listen_http"], log, _relays(settings, options), **serving)
+        )
         log.msg(_line(_summary(settings.name, tally)))
     except AppNotLoaded as error:
         raise click.UsageError(f"cannot import the app {error}") from error
@@ -328,10 +345,22 @@ def _settings(
     )
 
 
+def _relays(settings: WorkerSettings, options: dict[str, Any]) -> list[RelayProcess]:
+    given = [
+        ("app", options["app"]),
+        ("space", options["space"]),
+        ("table", options["relay_table"]),
+    ]
+    given += [("include", each) for each in settings.crew.include]
+    flags = [f"--{name}={value}" for name, value in given if value]
+    return [RelayProcess(each, flags) for each in options["relay"]]
+
+
 async def _work(
     settings: WorkerSettings,
     listen_http: str | None,
     worker_log: WorkerLog,
+    relays: Sequence[RelayProcess],
     *,
     endpoints: str | None,
     read_from: ReadFrom,
@@ -354,7 +383,10 @@ async def _work(
         about = f"worker {settings.name}: {work}, on {cluster}"
         worker_log.msg(_line(about))
         _rarely_collect()
-        async with _reloading(worker, reload), _served(worker, client, settings, listen_http):
+        async with (
+            _reloading(worker, relays, reload),
+            _served(worker, client, settings, listen_http),
+        ):
             await pool.start()
             own = pool.application.endpoints
             if own and set(own).isdisjoint(endpoints_from(endpoints, {})):
@@ -364,12 +396,21 @@ async def _work(
                 places = settings.places
                 if places is PLACES_OF_APP:
                     places = KeyLayout(pool.application.space or places.space)
-                ending = asyncio.create_task(
-                    end_when_empty(client, places, settings.queues, shutdown)
-                )
-                stack.callback(ending.cancel)
+                beside = [end_when_empty(client, places, settings.queues, shutdown, relays)]
+            else:
+                beside = [each.run() for each in relays]
+            for work in beside:
+                stack.push_async_callback(_cancel, asyncio.create_task(work))
             await worker.run()
     return worker.tally
+
+
+async def _cancel(task: asyncio.Task[None]) -> None:
+    """End a task, and raise its error if it has failed."""
+    task.cancel()
+    await asyncio.wait((task,))
+    if not task.cancelled():
+        task.result()
 
 
 def _line(text: str) -> bytes:
@@ -401,10 +442,17 @@ async def _served(
 
 
 @contextlib.asynccontextmanager
-async def _reloading(worker: Worker, reload: bool) -> AsyncIterator[None]:
+async def _reloading(
+    worker: Worker, relays: Sequence[RelayProcess], reload: bool
+) -> AsyncIterator[None]:
+    def restart() -> None:
+        worker.restart_children()
+        for each in relays:
+            each.restart()
+
     watching: asyncio.Task[None] | None = None
     if reload:
-        watching = asyncio.create_task(call_on_change(Path.cwd(), worker.restart_children))
+        watching = asyncio.create_task(call_on_change(Path.cwd(), restart))
     try:
         yield
     finally:

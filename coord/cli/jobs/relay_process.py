@@ -1,0 +1,69 @@
+"""`coord worker start --relay`: a relay in a process of its own, which ends with the worker.
+
+The worker itself must not import the application, and its children may be killed for any job.
+"""
+
+import asyncio
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+import click
+import structlog
+
+RESTART_S = 5.0
+
+log = structlog.get_logger("workers")
+
+
+class RelayProcess:
+    """Runs `coord outbox relay` with some options for a database."""
+
+    def __init__(self, database: str, options: Sequence[str]) -> None:
+        self._database = database
+        self._options = options
+        self._process: asyncio.subprocess.Process | None = None
+
+    async def run(self) -> None:
+        """Keep it running until cancelled."""
+        while True:
+            code, _ = await self._run()
+            if code:
+                log.error("the relay has ended, and is started again", exit_code=code)
+                await asyncio.sleep(RESTART_S)
+
+    async def run_once(self) -> int:
+        """Enqueue the rows that are there, and return their number.
+
+        Raises:
+            ClickException: the relay has failed.
+        """
+        code, output = await self._run("--once")
+        if code:
+            raise click.ClickException("the relay has failed, so rows of the outbox may be left")
+        return int(output.rpartition(b" rows enqueued")[0].split()[-1])
+
+    def restart(self) -> None:
+        """Let it import the application again."""
+        if self._process is not None:
+            with suppress(ProcessLookupError):
+                self._process.terminate()
+
+    async def _run(self, *more: str) -> tuple[int | None, bytes]:
+        process = self._process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "coord.cli", "outbox", "relay", f"--parent-pid={os.getpid()}"),
+            *self._options,
+            *more,
+            env=os.environ | {"COORD_OUTBOX_DATABASE": self._database},  # it may have a password
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=asyncio.subprocess.PIPE if more else None,
+            start_new_session=True,  # Ctrl-C is for the worker
+        )
+        try:
+            output, _ = await process.communicate()
+        finally:
+            with suppress(ProcessLookupError):
+                process.kill()  # receipts make that safe at any time
+            await process.wait()
+        return process.returncode, output
