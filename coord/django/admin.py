@@ -1,54 +1,143 @@
-"""A page in Django's admin for superusers: the queues, their dead jobs, and the way to the console.
+"""Pages in Django's admin: queues, outboxes and jobs, which can be retried and cancelled.
 
-It has no model, so it joins the default site by wrapping two of its methods.
+Jobs are no model, so the pages join the default site by wrapping two of its methods.
 """
 
+from functools import partial
 from typing import Any
 
-from django.contrib import admin
+from django.contrib import admin, messages
 from django.core.exceptions import PermissionDenied
+from django.db.models import Count, Min
+from django.http import Http404
+from django.shortcuts import redirect
 from django.template.response import TemplateResponse
 from django.urls import path, reverse
 
-from coord.django import framework
-from coord.django.backend import Backend
+from coord.django.backend import Backend, coord_backends
+from coord.django.models import OutboxRow
+from coord.django.results import moment
 from coord.errors import CoordError
-from coord.workers.jobs.states import State
+from coord.workers.jobs.encoded import described, described_args
+from coord.workers.jobs.states import ENDED, State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.tracebacks import headline
+from coord.workers.views.job_text import attempts_of
 
 STATES = (State.READY, State.HELD, State.LATER, State.PARKED, State.DEAD, State.DONE)
 DEAD_SHOWN = 5  # of each queue
+JOBS_LISTED = 100
+VIEW, CHANGE = "coord.view_job", "coord.change_job"
 CONSOLE_URL = "http://127.0.0.1:7480"
 
 
 def add_page(site: Any) -> None:
-    """Add the page to an admin site."""
+    """Add the pages to an admin site."""
     get_urls, get_app_list = site.get_urls, site.get_app_list
 
-    def page(request: Any) -> Any:
-        if not request.user.is_superuser:
-            raise PermissionDenied
-        backends = [
-            each for each in framework.root.task_backends.all() if isinstance(each, Backend)
-        ]
-        shown = {"title": "Jobs", "states": STATES, "backends": list(map(_overview, backends))}
-        return TemplateResponse(
-            request, "admin/coord/jobs.html", site.each_context(request) | shown
-        )
-
     def with_url() -> list[Any]:
-        return [path("coord/", site.admin_view(page), name="coord_jobs"), *get_urls()]
+        pages = (
+            ("coord/", _overviews, "jobs"),
+            ("coord/<alias>/queues/<queue>/<state>/", _job_list, "job_list"),
+            ("coord/<alias>/jobs/<job_id>/", _job, "job"),
+        )
+        own = [
+            path(route, site.admin_view(partial(_serve, site, page, name)), name=f"coord_{name}")
+            for route, page, name in pages
+        ]
+        return [*own, *get_urls()]
 
     def with_link(request: Any, app_label: str | None = None) -> list[Any]:
         found: list[Any] = get_app_list(request, app_label)
-        if app_label is not None or not request.user.is_superuser:
+        if app_label is not None or not _may_view(request):
             return found
         url = reverse("admin:coord_jobs", current_app=site.name)
         link = {"name": "Queues", "object_name": "queues", "admin_url": url, "view_only": True}
         return [*found, {"name": "Jobs", "app_label": "coord", "app_url": url, "models": [link]}]
 
     site.get_urls, site.get_app_list = with_url, with_link
+
+
+def _may_view(request: Any) -> bool:
+    return any(map(request.user.has_perm, (VIEW, CHANGE)))
+
+
+def _serve(site: Any, page: Any, template: str, request: Any, **given: str) -> Any:
+    """Render what a page returns; None means that it has acted, and is to be loaded again."""
+    if not _may_view(request):
+        raise PermissionDenied
+    request.current_app = site.name
+    try:
+        shown = page(request, **given)
+    except CoordError as error:
+        messages.error(request, str(error))
+        return redirect(reverse("admin:coord_jobs", current_app=site.name))
+    if shown is None:
+        return redirect(request.path)
+    return TemplateResponse(
+        request, f"admin/coord/{template}.html", site.each_context(request) | given | shown
+    )
+
+
+def _backend(alias: str) -> Backend:
+    for each in coord_backends():
+        if each.alias == alias:
+            return each
+    raise Http404
+
+
+def _job_list(request: Any, alias: str, queue: str, state: str) -> dict[str, Any]:
+    if (wanted := {each.label: each for each in STATES}.get(state)) is None:
+        raise Http404
+    page = _backend(alias).app.jobs.list(queue, wanted, JOBS_LISTED, request.GET.get("after", ""))
+    jobs = [(each.id, each.name, moment(each.created_unix_ms)) for each in page.jobs]
+    return {"title": f"Jobs of {queue}: {state}", "jobs": jobs, "after": page.after}
+
+
+def _job(request: Any, alias: str, job_id: str) -> dict[str, Any] | None:
+    jobs, may_change = _backend(alias).app.jobs, request.user.has_perm(CHANGE)
+    if request.method == "POST":
+        if not may_change:
+            raise PermissionDenied
+        by = request.user.get_username()
+        if "retry" in request.POST:
+            jobs.replay(job_id, by=by)
+            messages.success(request, "The job is back in its queue.")
+        elif "cancel" in request.POST:
+            state = jobs.cancel(job_id, f"cancelled by {by}", by=by)
+            outcome = "asked to stop" if state is State.HELD else state.label
+            messages.success(request, f"The job is {outcome}.")
+        return None
+    if (found := jobs.find(job_id)) is None:
+        raise Http404
+    return {
+        "title": found.name,
+        "state": found.state.label,
+        "enqueued": moment(found.created_unix_ms),
+        "arguments": described_args(found.args or {}).items(),
+        "attempts": [
+            (each.number, described(each.cause), described(each.log)) for each in attempts_of(found)
+        ],
+        "can_retry": may_change and found.state is State.DEAD,
+        "can_cancel": may_change and found.state not in ENDED,
+    }
+
+
+def _overviews(request: Any) -> dict[str, Any]:
+    backends = coord_backends()
+    databases = sorted({alias for each in backends for alias in each.outbox_databases})
+    return {
+        "title": "Jobs",
+        "states": STATES,
+        "backends": list(map(_overview, backends)),
+        "outboxes": list(map(_outbox, databases)),
+    }
+
+
+def _outbox(alias: str) -> tuple[str, list[tuple[str | None, int, object]]]:
+    reasons = OutboxRow.objects.using(alias).values_list("error")
+    found = reasons.annotate(Count("id"), Min("created_us"))
+    return alias, [(why, count, moment(oldest_us / 1000)) for why, count, oldest_us in found]
 
 
 def _overview(backend: Backend) -> dict[str, Any]:
@@ -70,7 +159,11 @@ async def _queue(store: JobStore, name: str) -> dict[str, Any]:
         for each in page.jobs
         if each.job is not None and each.job.history
     ]
-    return {"name": name, "counts": [counts.get(state, 0) for state in STATES], "dead": dead}
+    return {
+        "name": name,
+        "counts": [(state.label, counts.get(state, 0)) for state in STATES],
+        "dead": dead,
+    }
 
 
 add_page(admin.site)

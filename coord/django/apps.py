@@ -4,7 +4,7 @@ from django.apps import AppConfig
 
 
 class CoordConfig(AppConfig):  # type: ignore[misc]
-    """It has no models."""
+    """Its one table is the outbox."""
 
     name = "coord.django"
     label = "coord"

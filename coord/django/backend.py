@@ -2,37 +2,73 @@
 
 import importlib
 import threading
-import time
+import uuid
 from collections.abc import Iterator, Mapping
 from datetime import timedelta
+from functools import cached_property
 from typing import Any, ClassVar
 
 from asgiref.sync import sync_to_async
+from attrs import evolve
 from django.apps import apps
 from django.conf import settings
 from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.utils.module_loading import import_string, module_has_submodule
 
 from coord.client.credentials import Access
 from coord.config import address_fault
-from coord.django import framework
-from coord.django.framework import BaseTaskBackend, InvalidTask, normalize_json, signals
-from coord.django.options import DEFAULTS, TaskWithOptions, options_of
-from coord.django.results import new_result, result_for, unchecked
+from coord.django.commits import enqueue_at_commit, open_transaction, take_shortcut
+from coord.django.framework import (
+    IS_BACKPORT,
+    MAIN,
+    Framework,
+    framework_of,
+    frameworks,
+    is_task,
+    normalize_json,
+)
+from coord.django.options import DEFAULTS, OF_FUNCTION, function_options, options_of, task_class
+from coord.django.results import (
+    change,
+    new_result,
+    result_for,
+    set_running,
+    unchecked,
+    waiting_result,
+)
 from coord.django.running import job_function
+from coord.django.schedules import check_schedules, scheduled_tasks
 from coord.errors import Misuse
 from coord.workers.app.call import Call
 from coord.workers.facade.app import App
 from coord.workers.facade.django_setup import DjangoConnections
+from coord.workers.facade.load import import_all
+from coord.workers.jobs.headers import ROW_ID
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.options import JobOptions
+from coord.workers.jobs.states import State
+from coord.workers.outbox.outbox import Outbox, Pending
+from coord.workers.outbox.rows import decode_row, is_row_id
+from coord.workers.worker_registry import read_entry
 
 QUEUE_CHARS_MAX = 41  # Django's ids have at most 63 characters, and ours 22 beside the queue
-_OF_APP = ("endpoints", "space", "hooks", "codecs", "include", *Access.__annotations__)
-_OPTIONS = (*_OF_APP, "defaults", "console_url")
+_OF_APP = (
+    "endpoints",
+    "space",
+    "hooks",
+    "codecs",
+    "include",
+    "bind_queues",
+    *Access.__annotations__,
+)
+_OPTIONS = (*_OF_APP, "defaults", "console_url", "enqueue", "databases", "schedules")
+_MODES = ("outbox", "on_commit", "immediate")
+_BaseTaskBackend: Any = MAIN.BaseTaskBackend
 
 
 class _Shared:
@@ -46,9 +82,18 @@ class _Shared:
         for name in ("hooks", "codecs"):
             given[name] = [_instance(each) for each in given.get(name, ())]
         self.options = dict(options)
+        self.mode = options.get("enqueue", "immediate")
+        if self.mode not in _MODES:
+            raise ImproperlyConfigured(f"enqueue {self.mode!r}: one of {', '.join(_MODES)}")
+        named = options.get("databases") or DEFAULT_DB_ALIAS
+        self.databases: tuple[str, ...] = (named,) if isinstance(named, str) else tuple(named)
+        if unknown := sorted(set(self.databases) - {DEFAULT_DB_ALIAS, *settings.DATABASES}):
+            raise ImproperlyConfigured(f"databases: {unknown[0]!r} is not in DATABASES")
         self.app = App(**given)
-        self.app.add_hooks(DjangoConnections())
-        self.defaults = DEFAULTS.changed(options.get("defaults", {}))
+        self.app.add_hooks(DjangoConnections(self.app))
+        defaults = dict(options.get("defaults", {}))
+        self.of_function = {name: defaults.pop(name, usual) for name, usual in OF_FUNCTION.items()}
+        self.defaults = DEFAULTS.changed(defaults)
         self.tasks: dict[str, Any] = {}
         self.validated: dict[str, tuple[Any, JobOptions]] = {}
 
@@ -58,10 +103,17 @@ def _instance(given: object) -> object:
     return found() if isinstance(found, type) else found
 
 
-class Backend(BaseTaskBackend):  # type: ignore[misc]
+class _TaskClass:
+    """A class attribute that depends on the framework of each backend."""
+
+    def __get__(self, backend: "Backend | None", owner: type) -> type[Any]:
+        return task_class(MAIN if backend is None else backend._framework)
+
+
+class Backend(_BaseTaskBackend):  # type: ignore[misc]
     """Runs tasks on coord. Creating it opens no connection."""
 
-    task_class = TaskWithOptions
+    task_class = _TaskClass()
     supports_defer = supports_async_task = supports_get_result = supports_priority = True
     _all_shared: ClassVar[dict[str, _Shared]] = {}
     _sharing = threading.RLock()
@@ -70,6 +122,24 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
     def app(self) -> App:
         """The application that has its tasks."""
         return self._shared.app
+
+    @property
+    def tasks(self) -> Mapping[str, Any]:
+        """The tasks that have been imported, by path."""
+        return self._shared.tasks
+
+    @property
+    def outbox_databases(self) -> tuple[str, ...]:
+        """The databases to whose outbox `enqueue` writes; none if it uses no outbox."""
+        return self._shared.databases if self._shared.mode == "outbox" else ()
+
+    @cached_property
+    def _framework(self) -> Framework:
+        """The one that has created this backend; each has its own."""
+        for each in frameworks():
+            if self in each.root.task_backends.all(initialized_only=True):
+                return each
+        return MAIN
 
     @property
     def _shared(self) -> _Shared:
@@ -90,14 +160,18 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         shared = self._shared
         last, options = shared.validated.get(task.module_path, (None, shared.defaults))
         is_delayed = isinstance(task.run_after, timedelta)  # documented, but Django's check fails
-        super().validate_task(unchecked(task, run_after=None) if is_delayed else task)
+        framework, plain = (
+            framework_of(task),
+            unchecked(task, run_after=None) if is_delayed else task,
+        )
+        framework.BaseTaskBackend.validate_task(self, plain)
         try:
             if last is not task or is_delayed:
                 _check_queue(task.queue_name)
                 options = options_of(task, shared.defaults)
             self._declare(task)
         except Misuse as error:
-            raise InvalidTask(f"{task.module_path}: {error}") from None
+            raise framework.InvalidTask(f"{task.module_path}: {error}") from None
         shared.validated[task.module_path] = task, options
         return options
 
@@ -117,21 +191,59 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         return Call(task.module_path, stored, options, Any, True, self.app.codecs)
 
     def enqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
-        """Enqueue a task at once, also within a transaction; errors as for `App.enqueue`."""
-        call = self.call_of(task, args, kwargs)
-        return self.enqueued(task, call, self.app.enqueue(call).id)
+        """Enqueue a task when the option `enqueue` says; errors as for `App.enqueue`."""
+        shared, app = self._shared, self.app
+        databases = () if shared.mode == "immediate" else shared.databases
+        using = open_transaction(databases, skip_tests=app.is_borrowed)
+        if shared.mode == "outbox" and not app.is_borrowed:  # the kit has no relay
+            return self.add_to_outbox(task, args, kwargs, using or databases[0])[1]
+        call = self._dated_call(task, args, kwargs)
+        if using is None:
+            return self.enqueued(task, call, app.enqueue(call).id)
+        row_id = uuid.uuid4().hex
+        enqueue_at_commit(app, call.with_headers({ROW_ID: row_id}), row_id, using)
+        transaction.on_commit(lambda: self.enqueued(task, call, row_id), using, robust=True)
+        return self._new_result(task, call, row_id)
 
-    def enqueued(self, task: Any, call: Call[Any], job_id: JobId) -> Any:
+    def add_to_outbox(
+        self, task: Any, args: Any, kwargs: Any, using: str
+    ) -> tuple[Pending[Any], Any]:
+        """Write the row for a task to the database `using`; return it, and the task's result.
+
+        Raises:
+            ImproperlyConfigured: a relay could not tell this backend's rows from another's.
+        """
+        self._check_own_space()
+        app, call, row_id = self.app, self._dated_call(task, args, kwargs), uuid.uuid4().hex
+        is_for_all = bool(self.outbox_databases)
+        sent = call.with_headers({ROW_ID: row_id}) if is_for_all else call
+        pending = Outbox(app).add(connections[using], sent, row_id=row_id)
+        # Only a relay knows the order of commits.
+        is_ordered = call.options.order or (
+            call.options.unique and is_for_all and not app.is_borrowed
+        )
+
+        def committed() -> None:
+            job_id = None if is_ordered else take_shortcut(app, pending)
+            self.enqueued(task, call, row_id if is_for_all else job_id or row_id)
+
+        if not (connections[using].in_atomic_block or transaction.get_autocommit(using)):
+            return pending, self.enqueued(task, call, row_id)  # nothing tells of a manual commit
+        transaction.on_commit(committed, using, robust=True)
+        return pending, self._new_result(task, call, row_id)
+
+    def enqueued(self, task: Any, call: Call[Any], job_id: str) -> Any:
         """Send the signal that a task is enqueued, and return its result."""
-        result = new_result(task, self.alias, job_id, call.args, time.time() * 1000)
-        signals.task_enqueued.send(type(self), task_result=result)
+        result = self._new_result(task, call, job_id)
+        framework_of(task).signals.task_enqueued.send(type(self), task_result=result)
         return result
 
     async def aenqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
         """Enqueue a task; see `enqueue`."""
-        call = self.call_of(task, args, kwargs)
-        handle = await self.app.enqueue_async(call)
-        result = new_result(task, self.alias, handle.id, call.args, time.time() * 1000)
+        if self._shared.mode != "immediate" and not self.app.is_borrowed:
+            return await sync_to_async(self.enqueue)(task, args, kwargs)  # where the connection is
+        call, signals = self._dated_call(task, args, kwargs), framework_of(task).signals
+        result = self._new_result(task, call, (await self.app.enqueue_async(call)).id)
         # `asend` takes a turn in Django's one thread, which its own line for the log is not worth.
         receivers = [each[0][0] for each in signals.task_enqueued.receivers]
         if receivers == [id(signals.log_task_enqueued)]:
@@ -146,38 +258,52 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
         Raises:
             TaskResultDoesNotExist: there is no such job any more, or it is not of a known task.
         """
-        return self._result(result_id, self.app.wait(self._find(result_id)))
+        # The row first, because it is deleted only after its job exists.
+        waiting = self._waiting(result_id)
+        return self._result(result_id, waiting, *self.app.wait(self._find(result_id)))
 
     async def aget_result(self, result_id: str) -> Any:
         """See `get_result`."""
-        found = await self._find(result_id)
-        if found is not None and (self.app.codecs or found.name not in self._shared.tasks):
-            return await sync_to_async(self._result, thread_sensitive=False)(result_id, found)
-        return self._result(result_id, found)
+        waiting = (
+            await sync_to_async(self._waiting)(result_id) if is_row_id(str(result_id)) else None
+        )
+        found, since_unix_ms = await self._find(result_id)
+        given = result_id, waiting, found, since_unix_ms
+        if waiting or (found and (self.app.codecs or found.name not in self.tasks)):
+            return await sync_to_async(self._result, thread_sensitive=False)(*given)
+        return self._result(*given)
 
     def discover(self) -> None:
-        """Import the module `tasks` of each installed app, and the URLs with their views."""
+        """Import the module or package `tasks` of each app, and the URLs with their views."""
         names = [
             f"{each.name}.tasks"
             for each in apps.get_app_configs()
             if module_has_submodule(each.module, "tasks")
         ]
-        for name in filter(
-            None, (*names, *self.app.include, getattr(settings, "ROOT_URLCONF", ""))
-        ):
-            for found in list(vars(importlib.import_module(name)).values()):
-                if type(found) in (framework.Task, TaskWithOptions):
-                    self._declare(found)  # also those of other backends, for `using(backend=...)`
+        modules = [importlib.import_module(name) for name in (*names, *self.app.include)]
+        for module in modules:
+            import_all(module)
+        if urls := getattr(settings, "ROOT_URLCONF", ""):
+            modules.append(importlib.import_module(urls))
+        found = [each for module in modules for each in vars(module).values() if is_task(each)]
+        # Also those of other backends, for `using(backend=...)`.
+        for task in (*found, *scheduled_tasks(self.options).values()):
+            self._declare(task)
 
     def check(self, **kwargs: Any) -> Iterator[Any]:
         """Yield what is wrong with the settings, without connecting."""
+        if self._framework is not MAIN:
+            return  # its twin reports the same
         for number, name in enumerate(("coord.django", "django_tasks"), 1):
-            if not apps.is_installed(name) and (number == 1 or framework.IS_BACKPORT):
+            if not apps.is_installed(name) and (number == 1 or IS_BACKPORT):
                 yield checks.Error(f"{name!r} is not in INSTALLED_APPS", id=f"coord.E00{number}")
         try:
             for address in self.app.endpoints:
                 if fault := address_fault("endpoint", address, reachable=True):
                     raise Misuse(fault)
+            if self.outbox_databases:
+                self._check_own_space()
+            check_schedules(self.options)
         except (Misuse, ImproperlyConfigured, ImportError) as error:
             yield checks.Error(f"OPTIONS of TASKS[{self.alias!r}]: {error}", id="coord.E003")
         for queue in sorted(self.queues, key=str):
@@ -185,6 +311,28 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
                 _check_queue(queue)
             except Misuse as error:
                 yield checks.Error(f"QUEUES of TASKS[{self.alias!r}]: {error}", id="coord.E004")
+        if "enqueue" not in self.options:
+            yield checks.Warning(
+                f"tasks of TASKS[{self.alias!r}] can run before their transaction has committed",
+                hint='Set "enqueue" in its OPTIONS to "outbox", "on_commit" or "immediate".',
+                id="coord.W001",
+            )
+
+    def _check_own_space(self) -> None:
+        """Refuse the outbox to all but the first cluster with a space, as rows name only that."""
+        apps_ = (each.app for each in coord_backends())
+        first = next((each for each in apps_ if each.places == self.app.places), self.app)
+        if first.endpoints != self.app.endpoints:
+            raise ImproperlyConfigured(f"for the outbox, {self.alias!r} needs a space of its own")
+
+    def _dated_call(self, task: Any, args: Any, kwargs: Any) -> Call[Any]:
+        return evolve(
+            self.call_of(task, args, kwargs), created_unix_ms=self.app.timer.now_unix_ms()
+        )
+
+    def _new_result(self, task: Any, call: Call[Any], result_id: str) -> Any:
+        created_unix_ms = call.created_unix_ms or self.app.timer.now_unix_ms()
+        return new_result(task, self.alias, result_id, call.args, created_unix_ms)
 
     def _declare(self, task: Any) -> None:
         shared, name = self._shared, task.module_path
@@ -193,29 +341,78 @@ class Backend(BaseTaskBackend):  # type: ignore[misc]
             if known is None or known.func is not task.func:
                 shared.tasks[name] = task
             if shared.app.find(name) is None:
-                run = job_function(lambda: shared.tasks[name], self.alias, type(self))
-                shared.app.job(name=name, queue=task.queue_name)(run)
+                own = function_options(task, shared.of_function)
+                run = job_function(
+                    lambda: shared.tasks[name],
+                    self.alias,
+                    type(self),
+                    restartable=own["restartable"],
+                )
+                shared.app.job(name=name, queue=task.queue_name, **own)(run)
 
-    async def _find(self, result_id: object) -> JobStatus | None:
-        try:
-            job_id = JobId.parse(str(result_id))
-        except Misuse:
-            return None
-        return await (await self.app.store()).find(job_id)
+    def _waiting(self, result_id: object) -> NewJob | None:
+        """Return the job of a result whose row is in the outbox."""
+        if is_row_id(str(result_id)) and not self.app.is_borrowed:
+            for alias in self.outbox_databases:
+                rows = apps.get_model("coord", "OutboxRow").objects.using(alias)
+                if row := rows.filter(pk=result_id).first():
+                    return decode_row(row.job)
+        return None
 
-    def _result(self, result_id: str, found: JobStatus | None) -> Any:
-        tasks = self._shared.tasks
-        if found is not None and found.name not in tasks:
+    async def _find(self, result_id: object) -> tuple[JobStatus | None, int]:
+        """Return the job of a result, and since when it runs if its worker has published that."""
+        if (job_id := await _job_id(self.app, str(result_id))) is None:
+            return None, 0
+        store = await self.app.store()
+        found = await store.find(job_id)
+        if found is None or found.state is not State.HELD:
+            return found, 0
+        reply = await store.client.get(store.places.workers + found.worker.encode())
+        jobs = (each for kv in reply.kvs if (entry := read_entry(kv.value)) for each in entry.jobs)
+        return found, next((each.started_unix_ms for each in jobs if each.id == job_id), 0)
+
+    def _result(
+        self, result_id: str, waiting: NewJob | None, found: JobStatus | None, since_unix_ms: int
+    ) -> Any:
+        if found is not None:
+            result = result_for(
+                found, self._task(result_id, found.name), self.alias, self.app.codecs
+            )
+            change(result, id=str(result_id))
+            if since_unix_ms:
+                set_running(result, since_unix_ms)
+            return result
+        if waiting is None:
+            raise self._framework.exceptions.TaskResultDoesNotExist(result_id)
+        task = self._task(result_id, waiting.job.name)
+        return waiting_result(task, self.alias, result_id, waiting, self.app.codecs)
+
+    def _task(self, result_id: str, name: str) -> Any:
+        if name not in self.tasks:
             self.discover()  # a stored name is never imported
-        if found is None or found.name not in tasks:
-            why = "" if found is None else f": {found.name} is not a task"
-            raise framework.exceptions.TaskResultDoesNotExist(f"{result_id}{why}")
-        return result_for(found, tasks[found.name], self.alias, self.app.codecs)
+        if name not in self.tasks:
+            missing = self._framework.exceptions.TaskResultDoesNotExist
+            raise missing(f"{result_id}: {name} is not a task")
+        return self.tasks[name]
+
+
+async def _job_id(app: App, result_id: str) -> JobId | None:
+    if is_row_id(result_id):
+        return await Outbox(app).find_async(result_id)
+    try:
+        return JobId.parse(result_id)
+    except Misuse:
+        return None
 
 
 def _check_queue(name: str) -> None:
     if len(check_name("queue", name)) > QUEUE_CHARS_MAX:
         raise Misuse(f"queue {name!r}: at most {QUEUE_CHARS_MAX} characters, for Django's ids")
+
+
+def coord_backends() -> list[Backend]:
+    """Return the backends in TASKS that are coord's."""
+    return [each for each in MAIN.root.task_backends.all() if isinstance(each, Backend)]
 
 
 def backend_of(alias: str) -> Backend:
@@ -224,7 +421,7 @@ def backend_of(alias: str) -> Backend:
     Raises:
         ImproperlyConfigured: there is none, or it is not coord's.
     """
-    found = framework.root.task_backends[alias]
+    found = MAIN.root.task_backends[alias]
     if not isinstance(found, Backend):
         raise ImproperlyConfigured(f"the BACKEND of TASKS[{alias!r}] is not coord.django.Backend")
     return found
@@ -242,3 +439,13 @@ def get_app(alias: str = "default") -> App:
 def call_of(task: Any, /, *args: Any, **kwargs: Any) -> Call[Any]:
     """Return the call of a task: for schedules, pipelines, `enqueue_many` and `spawn`."""
     return backend_of(task.backend).call_of(task, args, kwargs)
+
+
+def job_id_of(result: Any) -> JobId | None:
+    """Return the id of the job for a task's result; None while it waits for a commit or the relay.
+
+    Raises:
+        CoordError: the cluster cannot be asked.
+    """
+    app = get_app(result.backend)
+    return app.wait(_job_id(app, result.id))

@@ -1,20 +1,50 @@
-"""Django's framework for tasks under one set of names: that of Django 6, or its backport."""
+"""Django's framework for tasks and its backport, under one set of names.
 
+With Django 6, a project can have both, each with tasks, signals and exceptions of its own.
+"""
+
+import sys
+from functools import cache
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Any
 
-# With Django 6, the backport is another framework, whose tasks Django does not know.
+_BACKPORT = "django_tasks"
 IS_BACKPORT = find_spec("django.tasks") is None
-_NAME = "django_tasks" if IS_BACKPORT else "django.tasks"
 
-root: Any = import_module(_NAME)
-base: Any = import_module(f"{_NAME}.base")
-signals: Any = import_module(f"{_NAME}.signals")
-exceptions: Any = import_module(f"{_NAME}.exceptions")
-BaseTaskBackend: Any = import_module(f"{_NAME}.backends.base").BaseTaskBackend
-Task: Any = base.Task
-InvalidTask: Any = getattr(exceptions, "InvalidTaskError" if IS_BACKPORT else "InvalidTask")
+
+class Framework:
+    """The modules of one of the two."""
+
+    def __init__(self, name: str) -> None:
+        self.root: Any = import_module(name)
+        self.base: Any = import_module(f"{name}.base")
+        self.signals: Any = import_module(f"{name}.signals")
+        self.exceptions: Any = import_module(f"{name}.exceptions")
+        self.BaseTaskBackend: Any = import_module(f"{name}.backends.base").BaseTaskBackend
+        self.InvalidTask: Any = (
+            getattr(self.exceptions, "InvalidTask", None) or self.exceptions.InvalidTaskError
+        )
+
+
+_framework = cache(Framework)
+MAIN = _framework(_BACKPORT if IS_BACKPORT else "django.tasks")
 normalize_json: Any = import_module(
     "django_tasks.utils" if IS_BACKPORT else "django.utils.json"
 ).normalize_json
+
+
+def frameworks() -> tuple[Framework, ...]:
+    """Return those in use."""
+    has_both = not IS_BACKPORT and _BACKPORT in sys.modules
+    return (MAIN, _framework(_BACKPORT)) if has_both else (MAIN,)
+
+
+def is_task(found: object) -> bool:
+    """Tell whether this is a task, without evaluating a lazy object as `isinstance` would."""
+    return any(issubclass(type(found), each.base.Task) for each in frameworks())
+
+
+def framework_of(task: object) -> Framework:
+    """Return the framework of a task."""
+    return next((each for each in frameworks() if isinstance(task, each.base.Task)), MAIN)

@@ -2,15 +2,16 @@
 
 import dataclasses
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
+from functools import cache
 from typing import Any, TypeVar, Unpack
 
 import attrs
 from django.utils import timezone
 
 from coord.aliases import aliased
-from coord.django.framework import Task
+from coord.django.framework import MAIN, Framework
 from coord.workers.jobs.job import PRIORITY_DEFAULT, PRIORITY_MAX
 from coord.workers.jobs.option_types import OptionChanges
 from coord.workers.jobs.options import ARGS, OPTIONS, JobOptions, resolve_options
@@ -21,22 +22,43 @@ _PRIORITY_STEP = 20  # of Django's -100 to 100
 _OF_DJANGO = ("queue", "priority", "delay_ms", "at")  # queue_name, priority and run_after
 _OWN = tuple(name for name in OPTIONS if name not in _OF_DJANGO)
 
-TaskWithOptions: type[Any] = aliased(
-    dataclasses.make_dataclass(
+OF_FUNCTION = {"no_retry_for": (), "restartable": False}
+"""The options that stay with the job function, and their defaults."""
+
+
+@cache
+def task_class(framework: Framework) -> type[Any]:
+    """Return the class of tasks with the options that `@task(...)` passes on from Django 6.1."""
+    fields = [
+        (name, Any, dataclasses.field(default=None, hash=False)) for name in (*_OWN, *OF_FUNCTION)
+    ]
+    made = dataclasses.make_dataclass(
         "TaskWithOptions",
-        [(name, Any, dataclasses.field(default=None, hash=name != "headers")) for name in _OWN],
-        bases=(Task,),
+        fields,
+        bases=(framework.base.Task,),
         frozen=True,
         slots=True,
         kw_only=True,
     )
-)
-"""A task with the options that `@task(...)` passes on from Django 6.1."""
-TaskWithOptions.__module__ = __name__
+    made.__module__ = __name__
+    return aliased(made)
 
 
-def job_options(**options: Unpack[OptionChanges]) -> Callable[[F], F]:
+TaskWithOptions = task_class(MAIN)  # Django 6.1 lets users pickle tasks, which needs this name
+
+
+def job_options(
+    *,
+    no_retry_for: Iterable[type[BaseException]] | None = None,
+    restartable: bool | None = None,
+    **options: Unpack[OptionChanges],
+) -> Callable[[F], F]:
     """Give a task options of coord, with any version of Django and any backend; below `@task`.
+
+    Args:
+        no_retry_for: exception types after which the task is not retried.
+        restartable: let a task with one attempt begin again if its worker stops, instead of fail.
+        options: see JobOptions.
 
     Raises:
         Misuse: an option does not exist, or its value is invalid.
@@ -45,6 +67,7 @@ def job_options(**options: Unpack[OptionChanges]) -> Callable[[F], F]:
 
     def note(function: F) -> F:
         vars(function)["job_options"] = resolve_options(options)
+        vars(function).update(no_retry_for=no_retry_for, restartable=restartable)
         return function
 
     return note
@@ -57,7 +80,8 @@ def options_of(task: Any, defaults: JobOptions) -> JobOptions:
         Misuse: one is invalid.
     """
     own = {name: value for name in _OWN if (value := getattr(task, name, None)) is not None}
-    priority = PRIORITY_DEFAULT + round(task.priority / _PRIORITY_STEP)
+    sign = (task.priority > 0) - (task.priority < 0)
+    priority = PRIORITY_DEFAULT + (round(task.priority / _PRIORITY_STEP) or sign)
     changes = getattr(task.func, "job_options", {}) | own
     changes |= {"queue": task.queue_name, "priority": min(max(priority, 0), PRIORITY_MAX)}
     if task.run_after is not None:
@@ -65,6 +89,12 @@ def options_of(task: Any, defaults: JobOptions) -> JobOptions:
     if (unique := changes.get("unique", defaults.unique)) and unique.key == ARGS:
         changes["unique"] = attrs.evolve(unique, key=_arguments)
     return defaults.changed(changes)
+
+
+def function_options(task: Any, defaults: dict[str, Any]) -> dict[str, Any]:
+    """Return the options of a task's job function."""
+    given = ((name, getattr(each, name, None)) for each in (task.func, task) for name in defaults)
+    return defaults | {name: value for name, value in given if value is not None}
 
 
 def _moment(run_after: datetime | timedelta) -> datetime:

@@ -10,11 +10,12 @@ from django.conf import settings
 from django.utils import timezone
 from msgspec.structs import replace
 
-from coord.django.framework import base
+from coord.django.framework import framework_of
 from coord.workers.app.handle import result_of
 from coord.workers.codecs.chain import Codecs
 from coord.workers.jobs.job import Attempt
 from coord.workers.jobs.lookup import JobStatus
+from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
 from coord.workers.views.job_text import attempts_of
@@ -40,6 +41,7 @@ def new_result(
 ) -> Any:
     """Return the result of a task that has not been started, from the arguments of its job."""
     args, kwargs = stored.get("args"), stored.get("kwargs")
+    base = framework_of(task).base
     return base.TaskResult(
         task=task,
         id=str(job_id),
@@ -81,6 +83,27 @@ def change(frozen: Any, **fields: object) -> None:
         object.__setattr__(frozen, name, value)
 
 
+def set_status(result: Any, status: str, **fields: object) -> None:
+    """Change the status of a result, and other fields."""
+    change(result, status=framework_of(result.task).base.TaskResultStatus(status), **fields)
+
+
+def set_running(result: Any, since_unix_ms: float) -> None:
+    """Put the start of its present attempt into a result."""
+    since = moment(since_unix_ms)
+    set_status(result, "RUNNING", started_at=result.started_at or since, last_attempted_at=since)
+
+
+def waiting_result(
+    task: Any, alias: str, result_id: str, new: NewJob, codecs: Codecs | None
+) -> Any:
+    """Return the result for a row of the outbox."""
+    job = new.job
+    stored: dict[str, Any] = codecs.decode_args(job.name, job.args) if codecs else job.args
+    task = as_enqueued(task, alias, new.queue, stored.get("using"))
+    return new_result(task, alias, result_id, stored, job.created_unix_ms)
+
+
 def add_attempts(result: Any, ended: Sequence[Attempt], count: int, worker: str) -> None:
     """Put `count` attempts into a result: those that have ended, and the last one on `worker`."""
     by_number = {each.number: each.worker for each in ended} | ({count: worker} if worker else {})
@@ -88,20 +111,21 @@ def add_attempts(result: Any, ended: Sequence[Attempt], count: int, worker: str)
     change(
         result,
         worker_ids=[by_number.get(number, "") for number in range(1, count + 1)],
-        errors=[error_of(each.cause) for each in ended if each.cause],
+        errors=[error_of(result.task, each.cause) for each in ended if each.cause],
         started_at=moment(starts[0] if starts else 0),
         last_attempted_at=moment(starts[-1] if starts else 0),
     )
 
 
-def error_of(cause: str) -> Any:
+def error_of(task: Any, cause: str) -> Any:
     """Return the cause of a failed attempt as a TaskError."""
     named = (
         _CLASS.match(headline(cause[cause.find("Traceback") :])) if "Traceback" in cause else None
     )
     path = _NO_EXCEPTION if named is None else named[1]
-    return base.TaskError(
-        exception_class_path=path if "." in path else f"builtins.{path}", traceback=cause
+    return framework_of(task).base.TaskError(
+        exception_class_path=path if "." in path else f"builtins.{path}",
+        traceback=cause if named is None else cause.rstrip("\n") + "\n",
     )
 
 
@@ -115,13 +139,13 @@ def result_for(found: JobStatus, task: Any, alias: str, codecs: Codecs | None) -
     task = as_enqueued(task, alias, found.id.queue, stored.get("using"))
     result = new_result(task, alias, found.id, stored, found.created_unix_ms)
     add_attempts(result, ended, found.attempt, found.worker)
-    change(result, status=base.TaskResultStatus(_STATUS.get(found.state, "READY")))
+    set_status(result, _STATUS.get(found.state, "READY"))
     if ending is not None:
         change(result, finished_at=moment(ending.ended_unix_ms))
         if ending.state is State.DONE:
             change(result, _return_value=result_of(found.id, ending, codecs=codecs))
         elif not ending.attempt:
-            result.errors.append(error_of(ending.cause))
+            result.errors.append(error_of(task, ending.cause))
     return result
 
 

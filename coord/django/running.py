@@ -8,15 +8,26 @@ import traceback
 from collections.abc import Callable
 from typing import Any
 
-from coord.django.framework import base, normalize_json, signals
-from coord.django.results import add_attempts, as_enqueued, change, moment, new_result
-from coord.workers.app.context import Context
+from coord.django.framework import framework_of, normalize_json
+from coord.django.results import (
+    add_attempts,
+    as_enqueued,
+    moment,
+    new_result,
+    set_running,
+    set_status,
+)
+from coord.workers.app.context import Context, Snooze
+from coord.workers.jobs.headers import ROW_ID
 
 _Stored = dict[str, Any]
 
 
-def job_function(task: Callable[[], Any], alias: str, sender: type) -> Callable[..., Any]:
+def job_function(
+    task: Callable[[], Any], alias: str, sender: type, *, restartable: bool
+) -> Callable[..., Any]:
     """Return the function that runs a task, which may be declared again in the meantime."""
+    signals = framework_of(task()).signals
 
     def run(
         context: Context, args: list[Any], kwargs: _Stored, using: _Stored | None = None
@@ -26,7 +37,7 @@ def job_function(task: Callable[[], Any], alias: str, sender: type) -> Callable[
         try:
             value = normalize_json(_call(result))
         except BaseException as error:
-            _failed(result, context, error)
+            _failed(result, context, error, restartable=restartable)
             signals.task_finished.send(sender, task_result=result)  # its log reads the exception
             raise
         _succeeded(result, value)
@@ -41,7 +52,7 @@ def job_function(task: Callable[[], Any], alias: str, sender: type) -> Callable[
         try:
             value = normalize_json(await _call(result))
         except BaseException as error:
-            _failed(result, context, error)
+            _failed(result, context, error, restartable=restartable)
             await signals.task_finished.asend(sender, task_result=result)
             raise
         _succeeded(result, value)
@@ -55,32 +66,33 @@ def _started(
     task: Any, alias: str, context: Context, stored: _Stored, using: _Stored | None
 ) -> Any:
     task, job = as_enqueued(task, alias, context.queue, using), context.job
-    result = new_result(task, alias, context.id, stored, job.created_unix_ms)
-    add_attempts(result, job.history, context.attempt, f"{socket.gethostname()}-{os.getppid()}")
-    now = moment(time.time() * 1000)
-    started_at = result.started_at or now
-    change(
-        result, status=base.TaskResultStatus.RUNNING, started_at=started_at, last_attempted_at=now
+    result = new_result(
+        task, alias, job.headers.get(ROW_ID, context.id), stored, job.created_unix_ms
     )
+    add_attempts(result, job.history, context.attempt, f"{socket.gethostname()}-{os.getppid()}")
+    set_running(result, time.time() * 1000)
     return result
 
 
 def _call(result: Any) -> Any:
+    base = framework_of(result.task).base
     first = [base.TaskContext(task_result=result)] if result.task.takes_context else []
     return result.task.func(*first, *result.args, **result.kwargs)
 
 
 def _succeeded(result: Any, value: object) -> None:
-    status, now = base.TaskResultStatus.SUCCESSFUL, moment(time.time() * 1000)
-    change(result, status=status, finished_at=now, _return_value=value)
+    set_status(result, "SUCCESSFUL", finished_at=moment(time.time() * 1000), _return_value=value)
 
 
-def _failed(result: Any, context: Context, error: BaseException) -> None:
-    if context.is_failure(error):
+def _failed(result: Any, context: Context, error: BaseException, *, restartable: bool) -> None:
+    runs_once = not restartable and context.max_attempts == 1 and context.position is None
+    is_cut_off = runs_once and bool(context.stopping) and not isinstance(error, Snooze)
+    if is_cut_off or context.is_failure(error):
         path = f"{type(error).__module__}.{type(error).__qualname__}"
         text = "".join(traceback.format_exception(error))
-        result.errors.append(base.TaskError(exception_class_path=path, traceback=text))
-    if context.is_fatal(error):
-        change(result, status=base.TaskResultStatus.FAILED, finished_at=moment(time.time() * 1000))
+        kind = framework_of(result.task).base.TaskError
+        result.errors.append(kind(exception_class_path=path, traceback=text))
+    if is_cut_off or context.is_fatal(error):
+        set_status(result, "FAILED", finished_at=moment(time.time() * 1000))
     else:
-        change(result, status=base.TaskResultStatus.READY)
+        set_status(result, "READY")

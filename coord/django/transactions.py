@@ -1,20 +1,18 @@
 """Enqueues tasks and jobs together with the commit of a transaction."""
 
-import logging
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from django.db import DEFAULT_DB_ALIAS, connections, migrations, transaction
 
 from coord.django import framework
 from coord.django.backend import Backend
-from coord.errors import CoordError
+from coord.django.commits import take_shortcut
 from coord.workers.app.function import JobType
-from coord.workers.outbox.databases import dialect_of
+from coord.workers.facade.app import App
+from coord.workers.outbox.databases import DIALECTS
 from coord.workers.outbox.outbox import Outbox, Pending
 from coord.workers.outbox.rows import TABLE, Table
-
-log = logging.getLogger("coord.django")
 
 
 def enqueue_on_commit(task: Any, /, *args: Any, using: str | None = None, **kwargs: Any) -> None:
@@ -39,8 +37,8 @@ def enqueue_in_transaction(
 ) -> Pending[Any] | None:
     """Enqueue a task or a job function if, and only if, the transaction of `using` commits.
 
-    A row is written to the outbox, and the job is enqueued after the commit. If that fails, the
-    relay (`manage.py coord_relay`) does it; it also deletes the rows.
+    A row is written to the outbox, and the job is enqueued after the commit. If that fails or is
+    slow, the relay does it; it also deletes the rows.
 
     Returns:
         The row. None for a task of another backend, as in tests: it is enqueued on commit.
@@ -48,37 +46,29 @@ def enqueue_in_transaction(
     Raises:
         BadArguments, TypeError, Misuse: the job could never be enqueued; nothing was written.
     """
-    backend = None if isinstance(task, JobType) else task.get_backend()
-    if backend is None:
-        app, call = task.app, task.call(*args, **kwargs)
-    elif isinstance(backend, Backend):
-        app, call = backend.app, backend.call_of(task, args, kwargs)
-    else:
-        enqueue_on_commit(task, *args, using=using, **kwargs)
-        return None
-    pending = Outbox(app).add(connections[using or DEFAULT_DB_ALIAS], call)
-
-    def enqueue() -> None:
-        try:
-            job_id = pending.enqueue().id
-        except CoordError as error:
-            log.warning("%s is left to the relay: %s", call.name, error)
-            return
-        if backend is not None:
-            backend.enqueued(task, call, job_id)
-
-    transaction.on_commit(enqueue, using, robust=True)
-    return pending
+    using = using or DEFAULT_DB_ALIAS
+    if isinstance(task, JobType):
+        app, call = cast("App", task.app), task.call(*args, **kwargs)
+        pending = Outbox(app).add(connections[using], call)
+        if call.options.order is None:
+            transaction.on_commit(lambda: take_shortcut(app, pending), using, robust=True)
+        return pending
+    if isinstance(backend := task.get_backend(), Backend):
+        return backend.add_to_outbox(task, args, kwargs, using)[0]
+    enqueue_on_commit(task, *args, using=using, **kwargs)
+    return None
 
 
 def create_outbox(table: str = TABLE) -> Any:
     """Return the operation of a migration that creates the table of an outbox."""
 
     def create(apps: object, editor: Any) -> None:
-        for statement in Table(table).create(dialect_of(editor.connection)):
-            editor.execute(statement)
+        if editor.connection.vendor in DIALECTS:  # others can still use the rest of coord
+            for statement in Table(table).create(editor.connection.vendor):
+                editor.execute(statement)
 
     def drop(apps: object, editor: Any) -> None:
-        editor.execute(f"DROP TABLE {Table(table).name}")
+        if editor.connection.vendor in DIALECTS:
+            editor.execute(f"DROP TABLE IF EXISTS {Table(table).name}")
 
     return migrations.RunPython(create, drop, atomic=False)

@@ -2,7 +2,6 @@
 
 python manage.py migrate && python manage.py runserver
 python manage.py coord_worker
-python manage.py coord_relay
 """
 
 import os

@@ -16,6 +16,7 @@ from tests.databases import Database, is_installed, started_database
 HERE = Path(__file__).parent
 IS_INSTALLED = all(map(importlib.util.find_spec, ("django", "litestar", "sentry_sdk")))
 collect_ignore_glob = ["django_site/*"] if IS_INSTALLED else ["*"]
+collect_ignore = [] if os.environ.get("WEB_SERVICES") else ["services"]  # see `make test-web`
 
 
 @pytest.fixture(scope="session")
@@ -72,3 +73,14 @@ def start(
             return process
 
         yield python
+
+
+@pytest.fixture
+def manage(start, tmp_path):
+    """Return a function that runs a command of the Django project beside this file."""
+
+    def run(*arguments, **more):
+        code = start(str(HERE / "django_site/manage.py"), *arguments, **more).wait(300)
+        assert code == 0, (tmp_path / "log").read_text()
+
+    return run

@@ -12,26 +12,17 @@ pytestmark = pytest.mark.integration
 SITE = Path(__file__).with_name("django_site")
 
 
-@pytest.fixture
-def manage(start, tmp_path):
-    def run(*arguments, **more):
-        code = start(str(SITE / "manage.py"), *arguments, **more).wait(120)
-        assert code == 0, (tmp_path / "log").read_text()
-
-    return run
-
-
 def test_the_backend_passes_its_cases(manage, tmp_path):
     manage("test", "shop.cases")
-    assert "Ran 17 tests" in (tmp_path / "log").read_text()
+    assert "Ran 25 tests" in (tmp_path / "log").read_text()
 
 
 def test_declaring_a_task_opens_no_socket_even_before_django_is_set_up(start, tmp_path):
     script = """
         import sys
         sys.addaudithook(lambda event, _: event == "socket.__new__" and sys.exit("a socket"))
-        from coord.django.framework import root
-        @root.task
+        from coord.django.framework import MAIN
+        @MAIN.root.task
         def early(): ...
     """
     process = start("-c", textwrap.dedent(script), cwd=SITE, DJANGO_SETTINGS_MODULE="shop.settings")
@@ -46,9 +37,9 @@ def test_a_worker_runs_what_is_there_and_another_process_reads_the_results(manag
         open("ids", "w").write(" ".join(each.id for each in made))
     """
     read = """
-        from coord.django.framework import root
+        from coord.django.framework import MAIN
         ids = open("ids").read().split()
-        last, coroutine, failed = map(root.default_task_backend.get_result, ids)
+        last, coroutine, failed = map(MAIN.root.default_task_backend.get_result, ids)
         assert (last.return_value, coroutine.return_value) == (1, 1)  # queries of this job alone
         assert (failed.task.name, failed.args) == ("fail", ["interrupt"])
         assert failed.errors[0].exception_class is KeyboardInterrupt
@@ -60,9 +51,12 @@ def test_a_worker_runs_what_is_there_and_another_process_reads_the_results(manag
 
 
 @pytest.mark.foreign
+@pytest.mark.parametrize("pool", ["", "pool"])
 def test_jobs_of_all_kinds_go_on_after_the_server_has_ended_their_connections(
-    start, server, endpoints, tmp_path
+    start, server, endpoints, tmp_path, pool
 ):
+    if pool:
+        pytest.importorskip("psycopg_pool")
     database = server("postgresql")
     start(
         str(SITE / "manage.py"),
@@ -72,6 +66,7 @@ def test_jobs_of_all_kinds_go_on_after_the_server_has_ended_their_connections(
         "-c",
         "1",
         POSTGRES_PORT=str(database.port),
+        POOL=pool,
     )
     empty: dict[str, object] = {"args": [], "kwargs": {}}
     jobs = [Job(f"shop.tasks.{name}", empty, attempts_max=1) for name in ("query", "query_async")]

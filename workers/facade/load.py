@@ -39,9 +39,9 @@ def load_app(path: str, include: Iterable[str] = ()) -> App:
     else:
         found = _only_app(name)
     for each in dict.fromkeys((*found.include, *include)):
-        _import_all(_imported(each, each))
+        import_all(_imported(each, each))
     if uses_django and not any(isinstance(each, DjangoConnections) for each in found.hooks):
-        found.add_hooks(DjangoConnections())
+        found.add_hooks(DjangoConnections(found))
     return found
 
 
@@ -71,13 +71,13 @@ def _apps(module: ModuleType) -> dict[App, str]:
     return {found: name for name, found in vars(module).items() if isinstance(found, App)}
 
 
-def _import_all(module: ModuleType) -> None:
+def import_all(module: ModuleType) -> None:
     """Import all modules of a package, except tests and `__main__`, which runs when imported."""
     for _, name, _ in pkgutil.iter_modules(getattr(module, "__path__", ())):
         is_test = name in ("tests", "conftest") or name.startswith("test_")
         if name.isidentifier() and name != "__main__" and not is_test:
             below = f"{module.__name__}.{name}"
-            _import_all(_imported(below, below))
+            import_all(_imported(below, below))
 
 
 def _spec(name: str) -> object:

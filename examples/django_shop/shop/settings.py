@@ -14,6 +14,7 @@ TASKS = {
     "default": {
         "BACKEND": "coord.django.Backend",
         "OPTIONS": {
+            "enqueue": "outbox",
             "space": "django-shop/",
             "hooks": ["coord.integrations.opentelemetry.OpenTelemetry"],
         },

@@ -5,7 +5,6 @@ from django.shortcuts import redirect, render
 from django.urls import path
 from opentelemetry import trace
 
-from coord.django import enqueue_in_transaction
 from shop.models import Order
 from shop.tasks import ship
 
@@ -15,7 +14,7 @@ def orders(request):
         return render(request, "orders.html", {"orders": Order.objects.all()})
     with trace.get_tracer("shop").start_as_current_span("order"), transaction.atomic():
         order = Order.objects.create(item=request.POST["item"])
-        enqueue_in_transaction(ship, order.id)  # both are stored, or neither
+        ship.enqueue(order.id)  # both are stored, or neither
     return redirect("/")
 
 

@@ -1,14 +1,14 @@
-"""`manage.py coord_relay`: enqueue what `enqueue_in_transaction` has left, and delete its rows."""
+"""`manage.py coord_relay`: enqueue the rows of the outbox, without a worker."""
 
 from argparse import ArgumentParser
 from typing import Any
 
 from coord.django.backend import Backend
-from coord.django.management.handing_over import HandingOver
+from coord.django.management.base import ProcessCommand
 
 
-class Command(HandingOver):
-    """Becomes `coord outbox relay`."""
+class Command(ProcessCommand):
+    """Runs `coord outbox relay`."""
 
     help = "Enqueue the rows of the outbox, and delete them."
 
@@ -18,7 +18,7 @@ class Command(HandingOver):
         parser.add_argument("--database", default="default", help="An alias in DATABASES.")
         parser.add_argument("--once", action="store_true", help="End when the table is empty.")
 
-    def command(self, backend: Backend, options: dict[str, Any]) -> list[str]:
-        """See HandingOver."""
+    def prepare(self, backend: Backend, options: dict[str, Any]) -> list[str]:
+        """See ProcessCommand."""
         once = ["--once"] if options["once"] else []
         return ["outbox", "relay", f"django:{options['database']}", *once]

@@ -1,16 +1,22 @@
 """`manage.py coord_worker`: run the tasks of a backend."""
 
+import time
 from argparse import ArgumentParser, BooleanOptionalAction
 from typing import Any
 
 from django.conf import settings
 
 from coord.django.backend import Backend
-from coord.django.management.handing_over import HandingOver
+from coord.django.management.base import ProcessCommand
+from coord.django.schedules import apply_schedules, declared_schedules
+from coord.errors import MaybeDone, Refused, Unavailable
+
+RETRY_S = 1.0
+_OF_CONNECTION = ("--endpoints", "--space", "--user", "--cacert", "--cert", "--config")
 
 
-class Command(HandingOver):
-    """Becomes `coord worker start`."""
+class Command(ProcessCommand):
+    """Runs `coord worker start`."""
 
     help = "Run tasks. After --, all options of `coord worker start` work: coord_worker -- -c 8"
 
@@ -28,13 +34,44 @@ class Command(HandingOver):
             action=BooleanOptionalAction,
             help="Import the tasks again when a Python file changes. Default: DEBUG.",
         )
+        parser.add_argument("--no-relay", action="store_true", help="Leave the outbox to others.")
+        parser.add_argument(
+            "--no-schedules", action="store_true", help="Do not store the periodic tasks."
+        )
 
-    def command(self, backend: Backend, options: dict[str, Any]) -> list[str]:
-        """See HandingOver."""
-        queues = options["queues"] or ",".join(sorted(backend.queues)) or "default"
+    def prepare(self, backend: Backend, options: dict[str, Any]) -> list[str]:
+        """See ProcessCommand."""
+        if not options["no_schedules"]:
+            self._store_schedules(backend, options["more"])
+        queues = options["queues"] or ",".join(sorted(backend.queues)) or "*"
         reloads = settings.DEBUG if options["reload"] is None else options["reload"]
         flags = {"--reload": reloads, "--until-empty": options["until_empty"]}
         level = ("warning", "info", "debug", "debug")[options["verbosity"]]
         order = [] if options["queues"] else ["--fair"]
         chosen = [flag for flag, is_on in flags.items() if is_on]
+        if not options["no_relay"]:
+            chosen += [f"--relay=django:{alias}" for alias in backend.outbox_databases]
         return ["worker", "start", "--queues", queues, "--log-level", level, *order, *chosen]
+
+    def _store_schedules(self, backend: Backend, more: list[str]) -> None:
+        """Store the schedules; if there are any, wait for the cluster as the worker would."""
+        has_any = bool(declared_schedules(backend))
+        if any(each.partition("=")[0] in _OF_CONNECTION for each in more):
+            if has_any:
+                self._warn("the worker connects otherwise than the settings say")
+            return
+        while True:
+            try:
+                apply_schedules(backend)
+            except (Unavailable, MaybeDone) as error:
+                if has_any:
+                    self.stderr.write(f"waiting for the cluster, to store the schedules: {error}")
+                    time.sleep(RETRY_S)
+                    continue
+                self._warn(error)
+            except Refused as error:  # as for the role `worker`; tasks must run all the same
+                self._warn(error)
+            return
+
+    def _warn(self, why: object) -> None:
+        self.stderr.write(f"the schedules are not updated: {why}; run manage.py coord_schedules")

@@ -1,12 +1,10 @@
-"""The tables of the orders and of the outbox."""
+"""The table of the orders."""
 
 from django.db import migrations, models
 
-from coord.django import create_outbox
-
 
 class Migration(migrations.Migration):
-    """Creates both."""
+    """Creates it."""
 
     initial = True
     operations = (
@@ -23,5 +21,4 @@ class Migration(migrations.Migration):
                 ("state", models.TextField(default="ordered")),
             ],
         ),
-        create_outbox(),
     )

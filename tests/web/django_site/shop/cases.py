@@ -1,15 +1,19 @@
 """What Django promises of a backend, and what coord adds; run by Django's own test runner."""
 
+import asyncio
 import dataclasses
+import io
 import socket
 import unittest
 from datetime import UTC, datetime, timedelta
+from importlib.util import find_spec
 from unittest import mock
 
 import django
 from django.conf import settings
-from django.contrib.auth.models import User
+from django.contrib.auth.models import Permission, User
 from django.core import checks
+from django.core.management import CommandError, call_command
 from django.db import connections, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings
 from shop import tasks
@@ -21,11 +25,13 @@ from coord.django import (
     enqueue_in_transaction,
     enqueue_on_commit,
     get_app,
+    job_id_of,
 )  # fmt: skip
-from coord.django.framework import InvalidTask, exceptions, root, signals
+from coord.django.framework import IS_BACKPORT, MAIN
 from coord.errors import Unavailable
 from coord.workers import AsyncKit, DuplicateJob, Encryption, JobFailed, Kit, Outbox, Relay, State
 
+InvalidTask, exceptions, root, signals = MAIN.InvalidTask, MAIN.exceptions, MAIN.root, MAIN.signals
 START = datetime.now(UTC).replace(microsecond=0)
 
 
@@ -33,9 +39,14 @@ def with_tasks(**changes):
     return override_settings(TASKS={"default": settings.TASKS["default"] | changes})
 
 
+def with_options(**changes):
+    return with_tasks(OPTIONS=settings.TASKS["default"]["OPTIONS"] | changes)
+
+
 class InKit:
     def setUp(self):
         tasks.ran.clear()
+        root.default_task_backend.discover()  # other settings have given it a new application
         self.kit = self.enterContext(Kit(get_app(), start=START.isoformat()))
 
     def ended(self, result):
@@ -52,6 +63,7 @@ class Results(InKit, SimpleTestCase):
         with self.assertRaisesMessage(ValueError, "not finished"):
             result.return_value  # noqa: B018
         before = tasks.echo.get_result(result.id)
+        assert before.enqueued_at == result.enqueued_at
         assert self.ended(result).return_value == [[[1], "a"], {"two": 3}]
         for each in (before, tasks.echo.get_result(result.id)):
             assert (each.task, each.args, each.kwargs) == (result.task, result.args, result.kwargs)
@@ -70,6 +82,7 @@ class Results(InKit, SimpleTestCase):
             (error,) = result.errors
             assert (result.status, result.attempts, error.exception_class) == ("FAILED", 1, kind)
             assert "Traceback" in error.traceback
+            assert error.traceback.endswith("\n")
             assert logs.records[0].exc_info[0] is kind
             assert tasks.fail.get_result(result.id).args == [how]
 
@@ -137,12 +150,12 @@ class Results(InKit, SimpleTestCase):
         later = tasks.echo.using(run_after=START + timedelta(hours=1), priority=100).enqueue(
             "later"
         )
-        for priority in (0, -100, 20, 100, 0):
+        for priority in (-10, 0, -100, 2, 100, 0):
             tasks.echo.using(priority=priority).enqueue(priority)
         get_app().jobs.resume("default")
         assert self.ended(later).status == "READY"
         self.kit.advance(hours=1)
-        assert tasks.ran == [(100,), (20,), (0,), (0,), (-100,), ("later",)]
+        assert tasks.ran == [(100,), (2,), (0,), (0,), (-10,), (-100,), ("later",)]
         assert tasks.echo.get_result(later.id).task == later.task
 
     def test_what_cannot_run_is_refused_by_the_caller(self):
@@ -154,6 +167,22 @@ class Results(InKit, SimpleTestCase):
             assert len(tasks.echo.using(queue_name="q" * 41).enqueue().id) == 63
             with self.assertRaisesMessage(InvalidTask, "at most 41 characters"):
                 root.task(queue_name="q" * 42)(tasks.echo.func)
+
+    def test_some_exceptions_end_the_retries(self):
+        with self.assertLogs(level="ERROR"):
+            errors = self.ended(tasks.reserve.enqueue()).errors
+        assert [each.exception_class for each in errors] == [OSError, tasks.OutOfStock]
+
+    @unittest.skipIf(IS_BACKPORT or not find_spec("django_tasks"), "needs both frameworks")
+    def test_a_task_of_the_backport_has_its_signals_and_exceptions_on_django_6(self):
+        import django_tasks.signals
+
+        task, receiver = django_tasks.task(with_tasks), mock.Mock(spec=lambda **_: None)
+        django_tasks.signals.task_enqueued.connect(receiver)
+        assert isinstance(task.using(run_after=timedelta(1)).enqueue(), django_tasks.TaskResult)
+        receiver.assert_called_once()
+        with self.assertRaises(django_tasks.exceptions.TaskResultDoesNotExist):
+            task.get_result("nothing")
 
     def test_a_schedule_runs_a_task(self):
         get_app().schedule("s", timedelta(minutes=1), call_of(tasks.echo, "due"))
@@ -179,6 +208,26 @@ class Settings(SimpleTestCase):
                 assert b"secret" not in get_app().jobs.find(result.id).kv.value
         assert (found.args, found.return_value) == (["secret"], [["secret"], {}])
 
+    def test_a_test_cannot_start_a_worker_on_the_real_database(self):
+        for name in ("coord_worker", "coord_relay"):
+            with self.assertRaisesMessage(CommandError, "Kit"):
+                call_command(name)
+
+    def test_periodic_tasks_follow_the_code_and_the_time_zone(self):
+        schedules = {"nightly": {"task": "shop.tasks.echo", "when": "0 4 * * *", "args": [1]}}
+        tasks.ran.clear()
+        with with_options(schedules=schedules), self.settings(TIME_ZONE="Europe/Berlin"):
+            root.default_task_backend.discover()
+            with Kit(get_app(), start="2026-01-01T00:00:00") as kit:
+                call_command("coord_schedules", stdout=io.StringIO())
+                kit.advance(hours=3)
+                assert tasks.ran == ["new year", (1,)]
+                schedules.clear()
+                call_command("coord_schedules", stdout=io.StringIO())
+                assert [each.schedule.name for each in kit.schedules.list()] == [
+                    "shop.tasks.own_id"
+                ]
+
     def test_the_checks_name_wrong_settings_without_connecting(self):
         def found():
             with mock.patch.object(socket, "socket", side_effect=AssertionError):
@@ -186,9 +235,16 @@ class Settings(SimpleTestCase):
 
         assert found() == []
         with with_tasks(QUEUES=["a b"], OPTIONS={"endpoints": "tcp://host:port"}):
-            assert sorted(found()) == ["coord.E003", "coord.E004"], found()
-        with with_tasks(OPTIONS={"endpoint": ""}):
-            assert found() == ["coord.E003"]
+            assert sorted(found()) == ["coord.E003", "coord.E004", "coord.W001"], found()
+        for wrong in (
+            {"endpoint": ""},
+            {"enqueue": True},
+            {"databases": ["c"]},
+            {"schedules": {"s": {"task": "shop.tasks.ran", "when": "0 3 * * *"}}},
+            {"schedules": {"s": {"task": "shop.tasks.echo", "when": "0 25 * * *"}}},
+        ):
+            with with_options(**wrong):
+                assert found() == ["coord.E003"], wrong
         with self.modify_settings(INSTALLED_APPS={"remove": "coord.django"}):
             assert found() == ["coord.E001"]
 
@@ -228,8 +284,42 @@ class Transactions(InKit, TransactionTestCase):
         assert Relay(Outbox(get_app()), "django:b").run_once() == 2
         self.kit.run()
         assert tasks.ran == [("at the commit",), ("by the relay",)]
-        with connections["b"].schema_editor() as editor:
-            operation.reverse_code(None, editor)
+
+
+class PlainEnqueue(TransactionTestCase):
+    databases = frozenset({"default", "b"})
+
+    def test_it_waits_for_the_commit_and_its_result_keeps_its_id(self):
+        with with_options(enqueue="on_commit", databases=["default", "b"]):
+            root.default_task_backend.discover()
+            with Kit(get_app()) as kit:
+                with transaction.atomic(using="b"):
+                    result = tasks.own_id.using(
+                        run_after=datetime(2026, 1, 9, tzinfo=UTC)
+                    ).enqueue()
+                    with transaction.atomic(using="b"):
+                        tasks.echo.enqueue("never")
+                        transaction.set_rollback(True, using="b")
+                    assert (kit.jobs(), job_id_of(result)) == ([], None)
+                assert tasks.own_id.get_result(result.id) == result
+                assert [each.id for each in kit.jobs()] == [job_id_of(result)]
+                kit.advance(days=8, hours=20)
+                assert tasks.own_id.get_result(result.id).return_value == result.id
+
+    def test_with_the_outbox_it_does_not_wait_for_a_cluster_that_is_silent(self):
+        calls = []
+
+        async def silent(*given, **_):
+            calls.append(given)
+            await asyncio.Event().wait()
+
+        with with_options(enqueue="outbox"):
+            with mock.patch("coord.workers.Pending.enqueue_async", silent), transaction.atomic():
+                results = [tasks.echo.enqueue(number) for number in range(3)]
+            assert (len(calls), job_id_of(results[0])) == (1, None)
+            assert [tasks.echo.get_result(each.id) for each in results] == results
+            assert Relay(Outbox(get_app()), "django:default").run_once() == 3
+            assert [tasks.echo.get_result(each.id) for each in results] == results
 
 
 class Admin(InKit, TestCase):
@@ -248,3 +338,32 @@ class Admin(InKit, TestCase):
         page = self.client.get("/admin/coord/")
         self.assertContains(page, "shop.tasks.echo</a>: ValueError: &lt;b&gt;")
         self.assertContains(page, 'href="http://127.0.0.1:7480/"')
+
+    def test_staff_with_the_permission_can_retry_and_cancel(self):
+        self.kit.fail_next("shop.tasks.echo", ValueError("<b>"))
+        dead = self.ended(tasks.echo.enqueue())
+        later = tasks.echo.using(run_after=timedelta(days=1)).enqueue()
+        user, jobs = User.objects.create(username="ann", is_staff=True), "/admin/coord/default/jobs"
+        user.user_permissions.add(Permission.objects.get(codename="view_job"))
+        self.client.force_login(user)
+        self.assertContains(self.client.get("/admin/coord/default/queues/default/dead/"), dead.id)
+        self.assertContains(self.client.get(f"{jobs}/{dead.id}/"), "ValueError: &lt;b&gt;")
+        assert self.client.post(f"{jobs}/{dead.id}/", {"retry": ""}).status_code == 403
+        user.user_permissions.add(Permission.objects.get(codename="change_job"))
+        self.client.post(f"{jobs}/{dead.id}/", {"retry": ""})
+        self.client.post(f"{jobs}/{later.id}/", {"cancel": ""})
+        assert self.ended(dead).status == "SUCCESSFUL"
+        assert self.ended(later).errors[0].traceback == "cancelled by ann"
+        again = self.client.post(f"{jobs}/{dead.id}/", {"retry": ""}, follow=True)
+        self.assertContains(again, "only dead jobs")
+
+
+class AdminWithOutbox(TestCase):
+    databases = frozenset({"default", "b"})
+
+    def test_the_page_counts_the_rows_and_the_migration_is_complete(self):
+        call_command("makemigrations", "coord", check=True, dry_run=True, verbosity=0)
+        self.client.force_login(User.objects.create_superuser("root"))
+        with with_options(enqueue="outbox"):
+            tasks.echo.enqueue()
+            self.assertContains(self.client.get("/admin/coord/"), "1 row since")

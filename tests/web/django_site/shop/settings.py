@@ -35,10 +35,12 @@ if port := os.environ.get("POSTGRES_PORT"):
         "ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "test",
         "HOST": "127.0.0.1", "PORT": port, "CONN_MAX_AGE": None,
     }  # fmt: skip
+if os.environ.get("POOL"):
+    DATABASES["default"] |= {"CONN_MAX_AGE": 0, "OPTIONS": {"pool": True}}
 TASKS = {
     "default": {
         "BACKEND": "coord.django.Backend",
-        "QUEUES": ["default", "mail"],
-        "OPTIONS": {"space": f"{SCRATCH.name}/"},
+        "QUEUES": os.environ.get("QUEUES", "default mail").split(),
+        "OPTIONS": {"space": f"{SCRATCH.name}/", "enqueue": os.environ.get("ENQUEUE", "immediate")},
     }
 }

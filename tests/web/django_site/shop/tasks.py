@@ -1,14 +1,18 @@
 """Tasks of all kinds."""
 
+import os
+import sys
+import threading
+
 from asgiref.sync import sync_to_async
 from django.contrib.auth.models import User  # which fails before Django is set up
 from django.db import connection
 
-from coord.django import get_app, job_options
-from coord.django.framework import root
-from coord.workers import Backoff, Unique
+from coord.django import get_app, job_options, periodic
+from coord.django.framework import MAIN
+from coord.workers import Backoff, Unique, current_job
 
-task = root.task
+task = MAIN.root.task
 ran = []
 
 
@@ -52,6 +56,34 @@ def query():
 @task
 async def query_async():
     return await sync_to_async(query.func)()
+
+
+@task
+@job_options(max_attempts=3, backoff=Backoff(1), no_retry_for=[OutOfStock])
+def reserve():
+    current_job().progress(1, 2)
+    raise OutOfStock if current_job().attempt == 2 else OSError
+
+
+@periodic("0 3 1 1 *", args=["new year"])
+@task(takes_context=True)
+def own_id(context, text=""):
+    ran.append(text)
+    return context.task_result.id
+
+
+@task
+def newsletter():
+    with open("sent", "a") as file:
+        file.write(f"{os.environ['PYTHONPATH']} {sys.prepared_by_manage}\n")
+    threading.Event().wait()
+
+
+@task
+@job_options(unique=Unique(key="price", policy="debounce"))
+def publish(price):
+    with open("published", "a") as file:
+        file.write(f"{price} ")
 
 
 query_in_thread = get_app().job(name="query_in_thread", run_in="thread", attempts_max=1)(query.func)

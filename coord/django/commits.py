@@ -1,0 +1,93 @@
+"""Enqueues a call when a transaction commits: from memory, or through the outbox."""
+
+import asyncio
+import logging
+import time
+from collections.abc import Sequence
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from django.db import connections, transaction
+
+from coord.errors import CoordError, Refused
+from coord.workers.app.call import Call, Sending
+from coord.workers.facade.app import App
+from coord.workers.jobs.checks import check_job
+from coord.workers.jobs.job import DAY_MS, JobId
+from coord.workers.outbox.outbox import Pending
+from coord.workers.outbox.receipts import enqueue_rows, lookup_ms
+from coord.workers.outbox.rows import Row
+
+SHORTCUT_S = 0.25  # the longest that a request waits for the cluster
+PAUSE_S = 10.0  # after a failure, all rows are left to the relay for so long
+
+log = logging.getLogger("coord.django")
+
+
+def open_transaction(aliases: Sequence[str], *, skip_tests: bool = False) -> str | None:
+    """Return the first of some databases that is within `atomic`, perhaps not that of a test."""
+    for alias in filter(connections.settings.__contains__, aliases):
+        blocks = connections[alias].atomic_blocks
+        if any(not (skip_tests and each._from_testcase) for each in blocks):
+            return alias
+    return None
+
+
+def enqueue_at_commit(app: App, call: Call[Any], row_id: str, using: str) -> None:
+    """Enqueue a call after the commit, with a receipt by which `row_id` leads to its job."""
+    with Sending([call]).within(app.hooks) as calls:
+        (new,) = app.new_jobs(calls)
+    check_job(new.job)
+
+    async def enqueue() -> None:
+        row, kept_ms = Row(row_id, time.time_ns() // 1000, new), DAY_MS + lookup_ms(new)
+        found = (await enqueue_rows(await app.store(), [row], kept_ms=kept_ms))[row_id]
+        if not isinstance(found, JobId):
+            raise Refused(found)
+
+    transaction.on_commit(lambda: app.wait(enqueue()), using)
+
+
+class _Shortcut:
+    """A circuit breaker for enqueuing committed rows ahead of the relay."""
+
+    def __init__(self) -> None:
+        self._open_until_s = 0.0
+        self._tasks: set[asyncio.Task[JobId | None]] = set()
+
+    async def enqueue(self, pending: Pending[Any]) -> JobId | None:
+        now_s = time.monotonic()
+        if now_s < self._open_until_s:
+            return None
+        is_probe = self._open_until_s > 0  # nobody waits again until one has succeeded
+        task = asyncio.create_task(self._attempt(pending))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        await asyncio.wait((task,), timeout=0 if is_probe else SHORTCUT_S)
+        if task.done():
+            return task.result()
+        self._open_until_s = now_s + PAUSE_S
+        return None
+
+    async def _attempt(self, pending: Pending[Any]) -> JobId | None:
+        job_id = await _enqueue(pending)
+        self._open_until_s = 0.0 if job_id else time.monotonic() + PAUSE_S
+        return job_id
+
+
+_shortcuts: WeakKeyDictionary[App, _Shortcut] = WeakKeyDictionary()
+
+
+def take_shortcut(app: App, pending: Pending[Any]) -> JobId | None:
+    """Enqueue a committed row if the cluster answers quickly; None if it is left to the relay."""
+    if app.is_borrowed:  # a test must not depend on real time
+        return app.wait(_enqueue(pending))
+    return app.wait(_shortcuts.setdefault(app, _Shortcut()).enqueue(pending))
+
+
+async def _enqueue(pending: Pending[Any]) -> JobId | None:
+    try:
+        return (await pending.enqueue_async()).id
+    except CoordError as error:
+        log.warning("the row %s is left to the relay: %s", pending.id, error)
+        return None

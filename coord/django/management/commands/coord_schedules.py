@@ -1,0 +1,18 @@
+"""`manage.py coord_schedules`: store the periodic tasks, where workers may not."""
+
+from typing import Any
+
+from coord.django.backend import Backend
+from coord.django.management.base import BackendCommand
+from coord.django.schedules import apply_schedules
+
+
+class Command(BackendCommand):
+    """Does what `coord_worker` does first."""
+
+    help = "Store the schedules of periodic tasks, and remove those that have left the code."
+
+    def run(self, backend: Backend, options: dict[str, Any]) -> None:
+        """See BackendCommand."""
+        for change in apply_schedules(backend):
+            self.stdout.write(f"{change.name}: {change.action}")
