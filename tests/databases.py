@@ -106,3 +106,23 @@ def started_database(kind: str) -> Iterator[Database]:
             yield database
         finally:
             database.stop()
+
+
+@contextmanager
+def started_pooler(database: Database) -> Iterator[str]:
+    """Run PgBouncer in transaction mode, without prepared statements; yield its URL."""
+    port, config = free_base_port(1), database._log.with_name("pooler.ini")
+    version = subprocess.check_output([str(program("pgbouncer")), "--version"], text=True)
+    config.write_text(
+        f"[databases]\npostgres = host=127.0.0.1 port={database.port} user=test\n"
+        f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n"
+        "auth_type = any\npool_mode = transaction\ndefault_pool_size = 1\n"
+        + ("max_prepared_statements = 0\n" if int(version.split(".")[1]) > 20 else "")
+    )
+    with database._spawn(["pgbouncer", str(config)]) as process:
+        try:
+            log = database._log.read_text
+            wait_for(lambda: f"listening on 127.0.0.1:{port}" in log(), 60, log)
+            yield f"postgresql://test@127.0.0.1:{port}/postgres"
+        finally:
+            process.kill()

@@ -1,0 +1,93 @@
+"""`coord_worker` and the plugin for pytest, in real processes."""
+
+import textwrap
+
+from coord.testing.local_cluster import wait_for
+from coord.workers import App, Job, State
+from tests.web.test_django import SITE
+from tests.web.test_telemetry import WORKER, lines
+
+
+def test_a_task_that_is_cut_off_by_a_deploy_does_not_begin_again(
+    start, manage, environment, endpoints, tmp_path
+):
+    more, sent = {"ENQUEUE": "outbox", "QUEUES": ""}, tmp_path / "sent"
+    manage("migrate", "coord")
+    worker = start(str(SITE / "manage.py"), "coord_worker", "--", "-c1", "--grace=0", **more)
+    enqueue = "from shop.tasks import *; newsletter.using(queue_name='any').enqueue()"
+    manage("shell", "-c", enqueue, **more, COORD_ENDPOINTS=f"ipc://{tmp_path}/down")
+    wait_for(lambda: sent.exists() and sent.read_text(), 200, (tmp_path / "log").read_text)
+    worker.terminate()
+    assert worker.wait() == 0
+    assert sent.read_text() == f"{environment['PYTHONPATH']} True\n"
+    with App(endpoints, space=f"{tmp_path.name}/") as app:
+        (dead,) = app.jobs.every("any", State.DEAD)
+        assert "not restartable" in dead.job.history[-1].cause
+        assert [each.schedule.name for each in app.schedules.list()] == ["shop.tasks.own_id"]
+
+
+def test_call_command_returns_also_with_django_configurations(start, tmp_path):
+    (tmp_path / "classes.py").write_text(
+        "import configurations, shop.settings as base\n"
+        "names = {name: value for name, value in vars(base).items() if name.isupper()}\n"
+        "Dev = type('Dev', (configurations.Configuration,), names)\n"
+    )
+    script = f"""if True:
+        import sys, configurations
+        sys.path.append({str(SITE)!r})
+        configurations.setup()
+        from django.core.management import call_command
+        from shop.tasks import publish
+        call_command("migrate", "coord")
+        results = [publish.enqueue(price) for price in (1, 2, 3)]
+        call_command("coord_worker", "--", "-c1", until_empty=True)
+        print("the last is", publish.get_result(results[-1].id).status)
+    """
+    start(
+        "-c", script, DJANGO_SETTINGS_MODULE="classes", DJANGO_CONFIGURATION="Dev", ENQUEUE="outbox"
+    ).wait(300)
+    assert "the last is SUCCESSFUL" in (tmp_path / "log").read_text()
+    assert (tmp_path / "published").read_text().endswith("3 ")
+
+
+def test_a_job_that_is_killed_with_its_neighbour_does_not_begin_again(start, endpoints, tmp_path):
+    start(*WORKER, "-c2", "--ttl=30")
+    with App(endpoints, space=f"{tmp_path.name}/") as app:
+        for limit_ms in (0, 500):
+            app.jobs.enqueue("default", Job("hang_once", attempts_max=1, hard_limit_ms=limit_ms))
+        wait_for(lambda: len(lines(tmp_path / "event")) == 2, 120, (tmp_path / "log").read_text)
+        assert app.jobs.counts("default")[State.DEAD] == 2
+
+
+def test_the_plugin_gives_a_kit_and_guards_the_cluster(start, tmp_path):
+    cases = """
+        import contextlib, pytest
+        from shop.tasks import echo, query
+
+        def test_with_database(db, kit):
+            result = query.enqueue()
+            kit.run()
+            assert query.get_result(result.id).status == "SUCCESSFUL"
+
+        def test_without_database(kit):
+            result = echo.enqueue(1)
+            kit.run()
+            assert echo.get_result(result.id).return_value == [[1], {}]
+
+        def test_forgetful(transactional_db):
+            with contextlib.suppress(Exception):
+                echo.enqueue()
+
+        @pytest.mark.coord_cluster
+        def test_on_purpose(transactional_db):
+            echo.enqueue()
+    """
+    (tmp_path / "test_shop.py").write_text(textwrap.dedent(cases))
+    (tmp_path / "pytest.ini").write_text(
+        f"[pytest]\npythonpath = {SITE}\nDJANGO_SETTINGS_MODULE = shop.settings\n"
+        "coord_app = coord.django.backends:default\n"
+    )
+    start("-m", "pytest", "-q", ENQUEUE="outbox").wait(300)
+    log = (tmp_path / "log").read_text()
+    assert "4 passed, 1 error" in log, log
+    assert "ERROR test_shop.py::test_forgetful" in log
