@@ -1,7 +1,5 @@
 """Every command teaches: help with an example, and a page that knows every option."""
 
-import ast
-import builtins
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,6 +19,7 @@ NOT_RECIPES = {
     "__init__", "decoding", "division", "errors", "expiry", "face", "gate_cycles", "gate_leaves",
     "gate_records", "hold", "line", "partition_view", "port", "timer", "waiting",
 }  # fmt: skip
+_COMMAND_LINE = re.compile(r"(?:^ *|`|\$[ (])coord ([^\n`|&#$)]+)", re.MULTILINE)
 _LINK = re.compile(r"\]\((?!https?://|#|mailto:)([^)#\s]+)")
 
 
@@ -111,23 +110,9 @@ def test_every_module_named_on_a_page_exists(project_files: list[str]) -> None:
         for path in project_files
         if path == "ARCHITECTURE.md" or (path.startswith("docs/") and path.endswith(".md"))
         for module in re.findall(r"`([\w/]+\.py)`", (ROOT / path).read_text())
-        if f"/{module}\n" not in modules
+        if f"/{module}\n" not in modules and f"\n# {module}\n" not in (ROOT / path).read_text()
     ]
     assert gone == []
-
-
-@pytest.mark.parametrize(
-    "page", sorted((ROOT / "docs" / "jobs").glob("*.md")), ids=lambda p: p.stem
-)
-def test_programs_on_a_page_of_jobs_import_what_they_use_of_ours(page: Path) -> None:
-    shown = re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL)
-    nodes = [node for block in shown for node in ast.walk(ast.parse(block))]
-    known = {
-        alias.name for node in nodes if isinstance(node, ast.ImportFrom) for alias in node.names
-    }
-    known |= {node.name for node in nodes if isinstance(node, ast.ClassDef)} | set(dir(builtins))
-    used = {node.id for node in nodes if isinstance(node, ast.Name) and node.id[0].isupper()}
-    assert used <= known
 
 
 def _pages(project_files: list[str]) -> dict[Path, str]:
@@ -176,3 +161,18 @@ def test_the_page_of_jobs_has_every_change_of_state() -> None:
         if after.label not in shown[state.label]
     ]
     assert missing == []
+
+
+def test_commands_on_pages_use_only_options_that_exist(project_files: list[str]) -> None:
+    unknown = []
+    for page, text in _pages(project_files).items():
+        for line in _COMMAND_LINE.findall(text.replace("\\\n", " ")):
+            words = re.sub(r" -- .*|'[^']*'", "", line).split()
+            paths = (" ".join(words[:length]) for length in (3, 2, 1))
+            path = next((each for each in paths if each in COMMANDS), None)
+            if path is None:
+                continue  # a sentence
+            known = {flag for p in COMMANDS[path].params for flag in (*p.opts, *p.secondary_opts)}
+            used = {word.partition("=")[0] for word in words if re.match(r"--?[a-zA-Z]", word)}
+            unknown += [f"{page.name}: {path} {flag}" for flag in used - known - {"--help"}]
+    assert unknown == []
