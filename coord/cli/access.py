@@ -23,6 +23,7 @@ from coord.client.credentials import (
     TOKEN,
     USER,
     Access,
+    lasting_path,
     read_password,
 )
 from coord.client.settings import endpoints_from
@@ -111,6 +112,9 @@ def hand_on(environment: dict[str, str] | os._Environ[str], told: Access | None 
     told = access() if told is None else told
     if (password := told.get("password")) is not None:
         environment[PASSWORD] = password
+    elif file := told.get("password_file"):
+        environment.pop(PASSWORD, None)  # it would be used instead
+        environment[PASSWORD_FILE] = file
     if told.get("user"):
         environment.pop(TOKEN, None)  # it would be used instead
     variables = {USER: "user", TOKEN: "token", CACERT: "cacert", CERT: "cert", KEY: "key"}
@@ -130,6 +134,8 @@ def _log_in(endpoints: str | None, as_user: str | None, password_file: str | Non
         _refuse_secret(f"--user takes only the name (one with a colon needs {_WITH_COLON})")
     if user and not is_given and _is_at_terminal() and endpoints_from(endpoints, os.environ):
         password = click.prompt(f"Password of {user}", hide_input=True, err=True)
+    if password_file and (file := lasting_path(password_file)):
+        return Access(user=as_user, password=None, password_file=file)
     return Access(user=as_user, password=password)
 
 

@@ -2,7 +2,7 @@
 
 Hashing the password is slow. It is done outside of this module, once per salt, and reused for other
 nodes and later connections. After a refusal, the client does not try again until the node sends
-another salt, which means that the password was changed.
+another salt, which means that the password was changed, or the client gets another password.
 """
 
 import math
@@ -139,6 +139,18 @@ class Authenticator:
             if dialogue.salt == (salt, iterations) and not dialogue.is_proved:
                 self._prove(address, dialogue, now_ms)
 
+    def has_proved(self, salt: bytes, iterations: int) -> bool:
+        """Whether the last log-in that succeeded used the hash for this salt."""
+        return self._hashes.get((salt, iterations)) == self._proven
+
+    def retry(self, now_ms: float) -> None:
+        """Forget the hashes of the previous password, and log in again where that was tried."""
+        addresses = sorted({*self._refused, *self._dialogues})
+        self._hashes.clear()
+        self._refused.clear()
+        for address in addresses:
+            self._begin(address, now_ms)
+
     def _prove(self, address: str, dialogue: _Handshake, now_ms: float) -> None:
         salted = self._hashes[dialogue.salt]
         assert salted is not None
@@ -181,8 +193,8 @@ class Authenticator:
 
     def _give_up(self, address: str, frame: LogInRefused, now_ms: float) -> None:
         self._dialogues.pop(address, None)
-        user = self._credentials.user
-        detail = f"{frame.detail}; user {user!r}" if frame.detail else f"user {user!r}"
+        user = self._credentials.shown_user
+        detail = f"{frame.detail}; user {user}" if frame.detail else f"user {user}"
         # If the log-in worked before, the node has probably just started and does not know the user
         # yet.
         settings = self._settings

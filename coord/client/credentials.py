@@ -4,6 +4,7 @@ Passwords come from a file or the environment, never from the command line, whic
 machine can read.
 """
 
+import os
 from collections.abc import Mapping
 from typing import TypedDict
 
@@ -46,6 +47,10 @@ class Access(TypedDict, total=False):
     """Password of the user; default: COORD_PASSWORD, else the content of the file
     COORD_PASSWORD_FILE.
     """
+    password_file: str | None
+    """File with the password in its first line, if there is no `password`. Like
+    COORD_PASSWORD_FILE, it is read again when the user's password changes.
+    """
     cacert: str | None
     """PEM file of the certificate authorities to trust at tls:// addresses; default: COORD_CACERT,
     else those of the system.
@@ -66,6 +71,23 @@ class Credentials:
     password: str = attrs.field(default="", repr=False)
     token: Token | None = None
     """Logs the user in instead of a password."""
+    password_file: str = ""
+    """Where the password came from, if it can be read again."""
+
+    @property
+    def shown_user(self) -> str:
+        """The user for errors, without what follows a colon: it may be etcdctl's NAME:PASSWORD."""
+        name, colon, _ = self.user.partition(":")
+        return repr(f"{name}:***" if colon else name)
+
+    def refreshed(self) -> "Credentials":
+        """Return them with the password that is in the file now."""
+        if not self.password_file:
+            return self
+        try:
+            return attrs.evolve(self, password=read_password(self.password_file))
+        except Misuse:  # it is being replaced, or was removed after the start
+            return self
 
     @property
     def lack(self) -> str:
@@ -73,7 +95,7 @@ class Credentials:
         if self.user and (self.password or self.token):
             return ""
         if self.user:
-            return f"user {self.user!r} has no password: {_NAME_PASSWORD}"
+            return f"user {self.shown_user} has no password: {_NAME_PASSWORD}"
         if self.password:
             return f"a password needs a user: {_NAME_USER}"
         return f"give a user ({_NAME_USER}) and a password ({_NAME_PASSWORD})"
@@ -93,11 +115,11 @@ def credentials_from(access: Access, environment: Mapping[str, str]) -> Credenti
         return Credentials(token.user, token=token)
     user = environment.get(USER, "") if user is None else user
     user = normal_name("user", user) if user else ""
-    password = access.get("password")
+    password, file = access.get("password"), access.get("password_file")
     if password is None:
-        password = environment.get(PASSWORD, "")
-        if not password and environment.get(PASSWORD_FILE):
-            password = read_password(environment[PASSWORD_FILE])
+        password = "" if file else environment.get(PASSWORD, "")
+        if not password and (file := file or environment.get(PASSWORD_FILE)):
+            return Credentials(user, read_password(file), password_file=lasting_path(file))
     if not _is_text(password):
         raise _misuse("the password is not valid UTF-8")
     return Credentials(user, password)
@@ -126,6 +148,13 @@ def read_password(path: str) -> str:
     if not password:
         raise _misuse(f"{path}: no password on its first line")
     return password
+
+
+def lasting_path(path: str) -> str:
+    """Return the path at which any process can read a file again; "" for a pipe or descriptor."""
+    path = os.path.abspath(path)
+    is_descriptor = path.startswith(("/dev/stdin", "/dev/fd/", "/proc/"))
+    return path if os.path.isfile(path) and not is_descriptor else ""
 
 
 def _path(given: str | None, named: str | None) -> str:

@@ -19,6 +19,7 @@ from coord.client import ops
 from coord.client.channel import LoopChannel, LoopDialer
 from coord.client.clock import Alarm, boot_s
 from coord.client.core import TICK_MS, ClientCore
+from coord.client.credentials import Credentials
 from coord.client.embedded import EmbeddedPlace, place_of, start_if_gone
 from coord.client.event_loop import open_standard_files
 from coord.client.greenlets import compute_aside
@@ -47,6 +48,7 @@ _RESTART_PAUSE_S = 0.1  # interval for checking whether the embedded store must 
 _RESTART_PAUSE_S_MAX = 10.0  # the same interval if it cannot start
 _BLOCK_MS = 200.0  # a timer that is later than this shows a blocked loop
 FORKED = "this client belongs to the parent process; create a new one"
+_PASSWORD_POLL_S = 0.25
 
 
 class Driver:
@@ -66,6 +68,7 @@ class Driver:
         self._restart_fault = ""
         self._closed = False
         self._caller: LoopCaller | None = None
+        self._password_poll: asyncio.TimerHandle | None = None
         self._flushing_pid = 0  # the process in which a flush is scheduled
         self._linger: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -456,16 +459,18 @@ class Driver:
 
     def hash_password(self, salt: bytes, iterations: int) -> None:
         """Compute the hash on another thread, because it takes about 0.2 s."""
-        password, loop = self._settings.credentials.password, self._loop
-        if token := self._settings.credentials.token:
+        credentials, loop = self._settings.credentials.refreshed(), self._loop
+        if token := credentials.token:
             loop.call_soon(self._hashed, salt, iterations, token.secret)
             return
         caller = self._caller = self._caller or LoopCaller(loop)
 
         def compute() -> None:
-            salted = scram.salted(password, salt, iterations)
+            salted = scram.salted(credentials.password, salt, iterations)
             with contextlib.suppress(RuntimeError):  # the loop was closed, but not the client
                 caller.call_soon(self._hashed, salt, iterations, salted)
+                if credentials.password_file:
+                    caller.call_soon(self._follow_password, credentials, salt, iterations)
 
         compute_aside(compute)
 
@@ -473,6 +478,20 @@ class Driver:
         if self.is_running:
             now_ms = self.now_ms()
             self._core.hashed(salt, iterations, salted, now_ms)
+            self._flush_now(now_ms)
+
+    def _follow_password(self, tried: Credentials, salt: bytes, iterations: int) -> None:
+        """Poll the password's file until a node accepts it: the cluster may get a new one first."""
+        if self._password_poll is not None:
+            self._password_poll.cancel()
+        if not self.is_running or self._core.log_ins.has_proved(salt, iterations):
+            return
+        if tried.refreshed() == tried:
+            again = (self._follow_password, tried, salt, iterations)
+            self._password_poll = self._loop.call_later(_PASSWORD_POLL_S, *again)
+        else:
+            now_ms = self.now_ms()
+            self._core.log_ins.retry(now_ms)
             self._flush_now(now_ms)
 
     # --- turns ---

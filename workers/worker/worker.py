@@ -231,6 +231,10 @@ class Worker:
             _go_on_unless_cancelled()
             log.warning("cluster unavailable", worker=settings.name, error=str(error))
             await self._unless_stopped(asyncio.sleep(RETRY_S, result=True))
+        except ExceptionGroup as failures:
+            if (refusal := _refused_log_in(failures)) is None:
+                raise
+            raise refusal from None  # every task reports the same
         finally:
             self._session = None
 
@@ -291,6 +295,14 @@ class Worker:
             self.shutdown.request(Urgency.STOP)
         elif self._session is not None:
             self._session.publish_stacks()
+
+
+def _refused_log_in(error: Exception) -> Refused | None:
+    """Return the failed log-in among the errors of a session's tasks, if there is one."""
+    if isinstance(error, ExceptionGroup):
+        return next(filter(None, map(_refused_log_in, error.exceptions)), None)
+    codes = (ErrorCode.LOG_IN_FAILED, ErrorCode.LOG_IN_NEEDED)
+    return error if isinstance(error, Refused) and error.code in codes else None
 
 
 def _go_on_unless_cancelled() -> None:

@@ -112,6 +112,10 @@ def test_what_a_command_was_told_is_handed_on_to_its_processes(tmp_path) -> None
     assert not tls_from({}, handed).verifies
 
 
+def test_an_error_hides_what_follows_a_colon_in_the_user() -> None:
+    assert "'root:***' has no password" in credentials_from({"user": "root:sesame"}, {}).lack
+
+
 def test_a_colon_is_part_of_the_name_if_the_password_comes_another_way(tmp_path: Path) -> None:
     (tmp_path / "password").write_text("secret")
     for done in (
