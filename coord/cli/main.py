@@ -18,6 +18,7 @@ from coord.cli.commands import COMMANDS as COMMANDS
 from coord.cli.commands import GROUPS
 from coord.cli.exits import HELP, ExitCode, exit_code
 from coord.errors import CoordError
+from coord.process.terminal import escaped, escaping_output
 from coord.version import VERSION
 
 if TYPE_CHECKING:
@@ -74,7 +75,8 @@ class CommandLine(click.Group):
             return super().main(args, prog_name, complete_var, standalone_mode=False, **extra)
         show_what_can_be_shown()
         try:
-            result = super().main(args, prog_name, complete_var, standalone_mode=False, **extra)
+            with escaping_output():
+                result = super().main(args, prog_name, complete_var, standalone_mode=False, **extra)
         except click.exceptions.NoArgsIsHelpError as error:
             click.echo(error.format_message())
             sys.exit(ExitCode.MISUSE)
@@ -130,7 +132,7 @@ def _one_line(error: click.ClickException) -> str:
 
 
 def _complain(message: str) -> None:
-    click.echo(f"coord: {message}", err=True)
+    click.echo(f"coord: {escaped(message)}", err=True)
 
 
 @click.command(cls=CommandLine, name="coord", epilog=HELP)

@@ -13,6 +13,7 @@ from typing import Any
 
 import click
 
+from coord.process.terminal import escaped, escaped_for
 from coord.protocol.model import KeyValue
 
 PIPED_WIDTH = 200  # width of a table if the output is not a terminal
@@ -43,8 +44,8 @@ def write_out(
 
 
 def print_bytes(*lines: bytes) -> None:
-    """Write each line as it is, with a newline after it."""
-    click.echo(b"".join(line + b"\n" for line in lines), nl=False)
+    """Write each line with a newline after it; only on a terminal, control codes are escaped."""
+    click.echo(escaped_for(sys.stdout, b"".join(line + b"\n" for line in lines)), nl=False)
 
 
 def print_json(value: object) -> None:
@@ -55,14 +56,15 @@ def print_json(value: object) -> None:
 def print_table(columns: Iterable[str], rows: Iterable[Iterable[object]]) -> None:
     """Write a table; in colour only on a terminal."""
     # Only here, because importing it takes longer than most commands.
-    from rich.console import Console
     from rich.table import Table
+
+    from coord.cli.rich_console import EscapingConsole
 
     table = Table(*columns, header_style="bold")
     for row in rows:
         table.add_row(*(_cell(value) for value in row))
     width = None if sys.stdout.isatty() else PIPED_WIDTH
-    Console(file=sys.stdout, highlight=False, width=width).print(table)
+    EscapingConsole(width=width).print(table)
 
 
 def print_kvs_table(kvs: Iterable[KeyValue]) -> None:
@@ -111,4 +113,4 @@ def _lease(lease: int) -> str:
 
 def _cell(value: object) -> str:
     text = readable(value) if isinstance(value, bytes) else str(value)
-    return text.replace("[", "\\[")
+    return escaped(text).replace("[", "\\[")

@@ -20,6 +20,7 @@ from coord.client.shield import outlasting
 from coord.old_names.renamed import add_old_names
 from coord.process.echo import Echo
 from coord.process.parent_death import Guard
+from coord.process.terminal import escaped_for
 from coord.workers.child_protocol import (
     Configure,
     Failed,
@@ -257,7 +258,7 @@ class ChildProcess(asyncio.SubprocessProtocol):
         """See asyncio.SubprocessProtocol."""
         if fd == _OUTPUT:
             self.output.add(data)
-            self._echo.write(data)
+            self._echo.write(escaped_for(sys.stderr, data))
             return
         try:
             for body in self._frames.feed(data):

@@ -11,6 +11,7 @@ import functools
 import logging
 import math
 import re
+import sys
 import time
 from collections.abc import Callable, MutableMapping
 from datetime import UTC, datetime
@@ -23,6 +24,7 @@ from attrs import Factory, define
 from coord.monitoring.histogram import Histogram, doubling
 from coord.old_names.renamed import add_old_names
 from coord.process.echo import LAST_WORDS_S, Echo
+from coord.process.terminal import escaped_for
 from coord.workers.jobs.headers import trace_id_of
 from coord.workers.jobs.states import State
 from coord.workers.jobs.tracebacks import headline
@@ -189,7 +191,7 @@ class WorkerLog:
     def _pass_on(self) -> None:
         lines, self._lines = self._lines, []
         if lines:
-            self._echo.write(b"".join(lines))
+            self._echo.write(escaped_for(sys.stderr, b"".join(lines)))
 
 
 class RepeatThrottle:

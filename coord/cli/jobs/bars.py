@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol, Self
 
 import click
-from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, TaskID, TextColumn, TimeRemainingColumn
 from rich.progress import Progress as RichProgress
 
+from coord.cli.rich_console import EscapingConsole
 from coord.recipes.progress import Progress
 from coord.workers.jobs.states import State
 
@@ -129,8 +129,8 @@ class Drawn:
             BarColumn(),
             MofNCompleteColumn(),
             TimeRemainingColumn(),
-            TextColumn("{task.fields[message]}"),
-            console=Console(stderr=True),
+            TextColumn("{task.fields[message]}", markup=False),
+            console=EscapingConsole(stderr=True),
         )
         self._all = self._rich.add_task("all", total=len(jobs), message="", visible=len(jobs) > 1)
 

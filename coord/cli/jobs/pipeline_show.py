@@ -4,7 +4,6 @@ import asyncio
 import sys
 
 import click
-from rich.console import Console
 from rich.progress import BarColumn, TaskID, TextColumn
 from rich.progress import Progress as RichProgress
 
@@ -12,7 +11,9 @@ from coord.cli.arguments import SECONDS
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.jobs.redraw import APART_S, watch_option
 from coord.cli.output import Format, print_json, write_out
+from coord.cli.rich_console import EscapingConsole
 from coord.errors import ErrorCode, Unavailable
+from coord.process.terminal import clear_screen
 from coord.workers.errors import PipelineFailed
 from coord.workers.jobs.store import JobStore
 from coord.workers.pipelines.progress import PipelineProgress
@@ -56,7 +57,7 @@ async def show(store: JobStore, form: Format, id_: str, watch: bool) -> None:
         while run.state not in RUN_ENDED:
             await progress.change()
             if sys.stdout.isatty():
-                click.clear()
+                clear_screen()
             run = await show_now()
             await asyncio.sleep(APART_S)
 
@@ -111,7 +112,7 @@ async def _draw(progress: PipelineProgress) -> None:
             await asyncio.sleep(LINES_APART_S)
             await progress.change()
     columns = (TextColumn("{task.description}"), BarColumn(), TextColumn("{task.fields[said]}"))
-    with RichProgress(*columns, console=Console(stderr=True)) as bars:
+    with RichProgress(*columns, console=EscapingConsole(stderr=True)) as bars:
         known: dict[str, TaskID] = {}
         while True:
             for name, rollup in {**progress.stages, "all": progress.rollup}.items():

@@ -15,6 +15,7 @@ from typing import Any
 
 import click
 
+from coord.process.terminal import clear_screen
 from coord.recipes.parts.interfaces import KeyStore, UntilCompacted, next_batch
 
 APART_S = 0.25
@@ -54,7 +55,7 @@ async def shown(
                     raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE))
                 changed.clear()
                 if sys.stdout.isatty():
-                    click.clear()
+                    clear_screen()
                 await show()
                 sys.stdout.flush()
                 await asyncio.sleep(APART_S)

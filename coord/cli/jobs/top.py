@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 import click
-from rich.console import Console, Group
+from rich.console import Group
 from rich.live import Live
 from rich.table import Table
 from rich.text import Text
@@ -22,6 +22,7 @@ from rich.text import Text
 from coord.cli.arguments import SECONDS
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.output import PIPED_WIDTH, Format, print_json, write_out
+from coord.cli.rich_console import EscapingConsole
 from coord.client.tasks import first_of
 from coord.errors import CoordError, ErrorCode
 from coord.recipes.parts.interfaces import Following, next_batch
@@ -66,7 +67,7 @@ async def top(store: JobStore, form: Format, interval_ms: int, once: bool) -> No
         print_json(as_json(await read_overview(store), Rates({}, {})))
     elif once or form is Format.SIMPLE or not sys.stdout.isatty():
         width = None if sys.stdout.isatty() else PIPED_WIDTH
-        console = Console(file=sys.stdout, highlight=False, width=width)
+        console = EscapingConsole(width=width)
         now = await read_overview(store)
         console.print(screen(now, Rates({}, {}), "", now.unix_ms))
     else:
@@ -138,7 +139,12 @@ async def _until_change(
 
 async def _live(store: JobStore, interval_ms: int) -> None:
     timer = store.site.timer
-    with Live(screen=True, auto_refresh=False, vertical_overflow="crop") as live, _keys() as left:
+    with (
+        Live(
+            console=EscapingConsole(), screen=True, auto_refresh=False, vertical_overflow="crop"
+        ) as live,
+        _keys() as left,
+    ):
 
         def draw(overview: Overview | None, ended: Rates, trouble: str) -> None:
             now_unix_ms = timer.now_unix_ms()

@@ -28,6 +28,7 @@ from coord.cli.exits import ExitCode
 from coord.cli.recipes.reaper import HEARD, NOT_EXECUTABLE, NOT_FOUND
 from coord.process.exits import wait_for_exit
 from coord.process.parent_death import Guard
+from coord.process.terminal import escaped_for
 
 GRACE_S = 5.0
 IS_LINUX = sys.platform == "linux"
@@ -176,7 +177,7 @@ def lost(what: str) -> ExitCode:
 
 def write_lines(*lines: bytes) -> None:
     """Write lines to stdout without delay or conversion."""
-    sys.stdout.buffer.write(b"".join(line + b"\n" for line in lines))
+    sys.stdout.buffer.write(escaped_for(sys.stdout, b"".join(line + b"\n" for line in lines)))
     sys.stdout.buffer.flush()
 
 

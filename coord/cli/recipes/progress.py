@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 import msgspec
-from rich.console import Console
 from rich.live import Live as LiveDisplay
 from rich.progress_bar import ProgressBar
 from rich.table import Table
@@ -15,6 +14,7 @@ from rich.text import Text
 
 from coord.cli.output import PIPED_WIDTH, Format, print_json, write_out
 from coord.cli.recipes.connection import with_aio_client
+from coord.cli.rich_console import EscapingConsole
 from coord.recipes.parts.interfaces import SessionStore
 from coord.recipes.progress import Board, Progress, rolled_up
 
@@ -50,7 +50,7 @@ async def progress(
             _print_once(_named(board, tasks), form)
             return
         if form is Format.TABLE and sys.stdout.isatty():
-            with LiveDisplay(auto_refresh=False) as display:
+            with LiveDisplay(console=EscapingConsole(), auto_refresh=False) as display:
                 await _follow(board, tasks, lambda old, new: _draw(display, new))
         else:
             changes = _Changes(form)
@@ -76,7 +76,7 @@ def _print_once(tasks: Tasks, form: Format) -> None:
         print_json({name: msgspec.to_builtins(each) for name, each in tasks.items()})
     elif form is Format.TABLE:
         width = None if sys.stdout.isatty() else PIPED_WIDTH
-        Console(file=sys.stdout, highlight=False, width=width).print(_table(tasks))
+        EscapingConsole(width=width).print(_table(tasks))
     else:
         for name, each in tasks.items():
             click.echo(_line(name, each))

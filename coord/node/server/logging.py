@@ -13,6 +13,7 @@ import structlog
 from coord.node.report import Report
 from coord.process.clock import Clock
 from coord.process.echo import Echo
+from coord.process.terminal import escaped
 
 _NOISY = frozenset({"frame refused", "stranger refused", "peer message refused"})
 _NOISY_PER_SECOND_MAX = 5
@@ -67,6 +68,8 @@ def report_to(log: structlog.typing.FilteringBoundLogger, clock: Clock) -> Repor
 
     def report(event: str, fields: Mapping[str, object]) -> None:
         nonlocal window_ms, count
+        # Strangers choose some of these texts, and the log has colours of its own.
+        fields = {name: escaped(it) if isinstance(it, str) else it for name, it in fields.items()}
         if event not in _NOISY:
             (log.warning if event in _WARNINGS else log.info)(event, **fields)
             return

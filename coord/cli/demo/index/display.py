@@ -11,6 +11,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn
 
 from coord.cli.demo.index.view import View
+from coord.cli.rich_console import EscapingConsole
 
 
 class Display(Protocol):
@@ -143,4 +144,4 @@ class Lines:
 
 def make_display(bars: bool) -> Display:
     """Return bars for a terminal, else lines."""
-    return Bars(Console(stderr=True)) if bars else Lines()
+    return Bars(EscapingConsole(stderr=True)) if bars else Lines()
