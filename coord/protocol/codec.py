@@ -9,11 +9,12 @@ from typing import Any, Generic, TypeVar
 import msgspec
 
 from coord.errors import ErrorCode, ProtocolError
-from coord.protocol.frames import Batch, ClientFrame, NodeFrame
+from coord.protocol.frames import Batch, Budget, ClientFrame, NodeFrame
 
 T = TypeVar("T")
 
 BATCH_VERSION = 1
+BUDGET_VERSION = 2  # with a budget, which an older member must not ignore in silence
 
 _encoder = msgspec.msgpack.Encoder()
 
@@ -45,22 +46,18 @@ node_frames: Codec[NodeFrame] = Codec(NodeFrame)
 _batches: Codec[Batch] = Codec(Batch)
 
 
-class _RawBatch(msgspec.Struct, frozen=True, array_like=True):
-    """A Batch whose frames are still encoded, as the clients sent them."""
-
-    time_ms: int
-    frames: tuple[msgspec.Raw, ...]
-
-
-def encode_batch(time_ms: int, frames: tuple[bytes, ...]) -> bytes:
+def encode_batch(time_ms: int, frames: tuple[bytes, ...], budget: Budget | None = None) -> bytes:
     """Build a log payload from write frames in their encoded form, without re-encoding them.
 
     Args:
         time_ms: cluster time of the entry, milliseconds.
         frames: each the bytes of one WriteFrame, already decoded once and found valid.
+        budget: that of the entry, if all members know budgets.
     """
-    raw = _RawBatch(time_ms, tuple(msgspec.Raw(frame) for frame in frames))
-    return bytes((BATCH_VERSION,)) + _encoder.encode(raw)
+    raw = tuple(map(msgspec.Raw, frames))
+    if budget is None:
+        return bytes((BATCH_VERSION,)) + _encoder.encode((time_ms, raw))
+    return bytes((BUDGET_VERSION,)) + _encoder.encode((time_ms, raw, budget))
 
 
 def decode_batch(payload: bytes) -> Batch:
@@ -69,10 +66,10 @@ def decode_batch(payload: bytes) -> Batch:
     Raises:
         ProtocolError: unknown version, or not a batch.
     """
-    if not payload or payload[0] != BATCH_VERSION:
+    if not payload or payload[0] not in (BATCH_VERSION, BUDGET_VERSION):
         found = payload[0] if payload else "nothing"
         raise ProtocolError(
-            f"log payload version {found}; this build reads {BATCH_VERSION}",
+            f"log payload version {found}; this build reads {BATCH_VERSION} and {BUDGET_VERSION}",
             ErrorCode.WRONG_VERSION,
         )
     return _batches.decode(memoryview(payload)[1:])

@@ -257,11 +257,22 @@ NodeFrame = (
 # --- what a log entry holds -------------------------------------------------------------------
 
 
+class Budget(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """What the operations of an entry may cost; chosen by the leader for the smallest member."""
+
+    reply_bytes: Annotated[int, Meta(ge=1)] = limits.REPLY_BYTES_MAX
+    reply_keys: Annotated[int, Meta(ge=1)] = limits.RANGE_LIMIT_MAX
+    scan_keys: Annotated[int, Meta(ge=1)] = limits.SCAN_KEYS_MAX
+    expiry_keys: Annotated[int, Meta(ge=1)] = limits.EXPIRY_KEYS_MAX
+
+
 class Batch(msgspec.Struct, frozen=True, array_like=True):
     """The payload of a normal log entry: cluster time and a batch of frames, in order."""
 
     time_ms: int
     frames: tuple[WriteFrame, ...]
+    budget: Budget | None = None
+    """None until all members know budgets."""
 
 
 def work_of(ops: Sequence[WriteOp | TxnOp], depth: int = 0) -> int:

@@ -18,6 +18,8 @@ RANGE_LIMIT_MAX = 100_000  # keys in one answer; read more page by page
 # Size of one answer; larger ones are refused with the advice to read page by page.
 REPLY_BYTES_MAX = 32 * MIB
 ANSWER_WINDOW_BYTES = 64 * MIB  # unprocessed answers per connection; then the node waits
+SCAN_KEYS_MAX = 250_000  # after so many, a transaction begins no further scan of a large range
+EXPIRY_KEYS_MAX = 4096  # leases and their keys that one entry ends; the next one continues
 CLAIM_KEYS_MAX = 1024  # keys taken by one claim
 LEASE_TTL_MS_MIN = 100  # a shorter lease could end between two heartbeats
 LEASE_TTL_MS_MAX = 9_000_000_000_000  # etcd's cap of 9e9 seconds

@@ -16,6 +16,7 @@ from typing import Protocol
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Range, SortOrder, SortTarget
 from coord.store.history import Changed, History, Record, key_of
+from coord.store.meter import Meter
 from coord.store.order import OrderedKeys
 from coord.store.scan import next_bytes
 from coord.store.spans import high_of
@@ -26,6 +27,7 @@ _TIDY_KEYS = 1024  # keys added to an index by one call of tidy(): a few millise
 _ORDERS_MAX = 32  # maximum number of indexes; the least recently used one is dropped
 # An index that is behind by more than this and by more than its keys is dropped.
 _IDLE_CHANGES = 100_000
+_INDEXED_TIMES = 4  # in so many indexes a key may be on average
 _NUMBER = Struct(">Q")
 _NUMBER_BYTES = _NUMBER.size
 _GREATEST = 2**63 - 1
@@ -46,6 +48,7 @@ class Present(Protocol):
     """The parts of a Keyspace that are used here."""
 
     history: History
+    meter: Meter
     latest: dict[bytes, KeyValue]
     live: OrderedKeys[bytes]
     pending: list[Changed]
@@ -89,7 +92,7 @@ class KeyOrder:
         self._value_prefix = op.value_prefix
         self._number_of = _number_of(op)
         self._entries: OrderedKeys[bytes] = OrderedKeys()
-        self._size = 0
+        self.size = 0
         self._next: bytes | None = self._low  # keys before this one are included; None: all are
         self._seen = 0  # the revision that it reflects
 
@@ -100,7 +103,7 @@ class KeyOrder:
 
     def is_idle(self, revision: int) -> bool:
         """Whether updating it to a revision would cost more than building it again."""
-        return revision - self._seen > max(self._size, _IDLE_CHANGES)
+        return revision - self._seen > max(self.size, _IDLE_CHANGES)
 
     def extend(self, space: Present, keys_max: int) -> bool:
         """Add more keys, while no revision is being created; return whether all are included."""
@@ -117,7 +120,7 @@ class KeyOrder:
         else:
             entries = sorted([_NUMBER.pack(number_of(latest[key])) + key for key in keys])
         self._entries.add_sorted(entries)
-        self._size += len(entries)
+        self.size += len(entries)
         self._next = next_bytes(keys[-1]) if len(keys) == keys_max else None
         return self._next is None
 
@@ -130,19 +133,20 @@ class KeyOrder:
             if self._can_follow(history):
                 self._follow(space, self._seen + 1)
             else:
-                self._entries, self._size, self._next = OrderedKeys(), 0, self._low
+                self._entries, self.size, self._next = OrderedKeys(), 0, self._low
         self._seen = history.revision
 
     def _can_follow(self, history: History) -> bool:
         if self._seen < history.compact_revision or self.is_idle(history.revision):
             return False
         counts = list(map(history.change_count, range(self._seen + 1, history.revision + 1)))
-        return max(counts) <= _IDLE_CHANGES and sum(counts) <= max(self._size, _IDLE_CHANGES)
+        return max(counts) <= _IDLE_CHANGES and sum(counts) <= max(self.size, _IDLE_CHANGES)
 
     def _follow(self, space: Present, first: int) -> None:
         low, high = self._low, self._high if self._next is None else self._next
         entries, number_of = self._entries, self._number_of
         for kv, before in space.history.changes_since(first):
+            space.meter.spend(1)
             key = kv.key
             if key < low or (high is not None and key >= high):
                 continue
@@ -151,10 +155,10 @@ class KeyOrder:
             if old == new:
                 continue
             if old:  # missing if it was removed while it was packed
-                self._size -= entries.discard(_NUMBER.pack(old) + key)
+                self.size -= entries.discard(_NUMBER.pack(old) + key)
             if new:
                 entries.add(_NUMBER.pack(new) + key)
-                self._size += 1
+                self.size += 1
 
     def moved(self, history: History, kvs: list[KeyValue], is_unpacked: bool) -> None:
         """Note that keys were packed or unpacked.
@@ -175,7 +179,7 @@ class KeyOrder:
                     self._entries.add(entry)
                 else:
                     self._entries.remove(entry)
-                self._size += 1 if is_unpacked else -1
+                self.size += 1 if is_unpacked else -1
 
     def has_all_of(self, op: Range) -> bool:
         """Whether its range includes that of a read for the same beginning of values."""
@@ -274,11 +278,22 @@ class KeyOrders:
         for order in self._orders.values():
             order.moved(space.history, kvs, is_unpacked)
 
+    @property
+    def size(self) -> int:
+        """The number of keys in all indexes."""
+        return sum([order.size for order in self._orders.values()])
+
+    def shrink(self, keys_max: int) -> None:
+        """Drop the oldest indexes until they have at most so many keys together."""
+        while self.size > keys_max:
+            del self._orders[next(iter(self._orders))]
+
     def tidy(self, space: Present) -> None:
         """Drop unused indexes, and continue to build one."""
         revision = space.history.revision
         for name in [name for name, order in self._orders.items() if order.is_idle(revision)]:
             del self._orders[name]
+        self.shrink(max(_INDEXED_TIMES * len(space.latest), _IDLE_CHANGES))
         unfinished = (order for order in self._orders.values() if not order.is_complete)
         if (order := next(unfinished, None)) is not None:
             order.extend(space, _TIDY_KEYS)
@@ -299,6 +314,7 @@ def _newest(space: Present, op: Range, want: int) -> list[bytes] | None:
         if revision < history.compact_revision:
             return None
         left -= history.change_count(revision)
+        space.meter.spend(1)
         if left < 0:
             return None
         entry = history.entry(revision)

@@ -22,10 +22,10 @@ from coord.protocol.requests import (
     TxnOp,
     WriteOp,
 )
+from coord.store.compares import wrong_value_type
 from coord.store.edits import SEQUENCE_BYTES
 from coord.store.overlap import find_duplicate
 from coord.store.reads import is_read_only
-from coord.store.txn import wrong_value_type
 
 
 def check_write(op: WriteOp) -> ErrorReply | None:

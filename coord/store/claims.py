@@ -23,14 +23,11 @@ from coord.store.rejection import Rejection
 from coord.store.scan import next_bytes
 from coord.store.spans import high_of, prefix_end
 
-_SAFE_KEYS = 16  # so few claimed keys always fit into one answer
+_KEY_BYTES_MAX = limits.KEY_BYTES_MAX + limits.VALUE_BYTES_MAX  # with its value
 _PAUSE_KEYS = 4096  # claimed keys of an ending lease returned between two pauses
 _CLAIMED = Cause.CLAIMED  # the members of an enum are slow to look up
 _BISECTED_SHARE = 4  # with fewer claims than this share of a lease's keys, look from the claims
 _BLOCK_KEYS = 256  # number of keys to check at a time, if the first ones were not all free
-
-
-assert _SAFE_KEYS * (limits.KEY_BYTES_MAX + limits.VALUE_BYTES_MAX) <= limits.REPLY_BYTES_MAX
 
 
 def claim(space: Keyspace, op: Claim) -> ClaimReply:
@@ -49,6 +46,7 @@ def claim(space: Keyspace, op: Claim) -> ClaimReply:
         return ClaimReply(space.shown_revision, ())
     sources, cut = [kv.key for kv in free], len(op.source)
     taken = space.move(sources, [op.target + key[cut:] for key in sources], op.lease, _CLAIMED)
+    space.account.charge_answer(taken)
     return ClaimReply(space.shown_revision, tuple(taken))
 
 
@@ -73,14 +71,15 @@ def _free_keys(space: Keyspace, op: Claim) -> list[KeyValue]:
             and len(kv.key) <= key_bytes_max
         ]
         if len(kvs) < want or len(free) >= op.limit:
-            return _fitting(free[: op.limit])
+            return _fitting(free[: op.limit], space.account.reply_bytes)
+        space.account.charge_removal(len(kvs))
+        space.meter.spend(len(kvs))
         low, want = next_bytes(kvs[-1].key), max(op.limit, _BLOCK_KEYS)
 
 
-def _fitting(kvs: list[KeyValue]) -> list[KeyValue]:
-    if len(kvs) <= _SAFE_KEYS:
+def _fitting(kvs: list[KeyValue], left_bytes: int) -> list[KeyValue]:
+    if len(kvs) * _KEY_BYTES_MAX <= left_bytes:
         return kvs
-    left_bytes = limits.REPLY_BYTES_MAX
     for at, kv in enumerate(kvs):
         left_bytes -= limits.KEY_BYTES_MAX + len(kv.value)
         if left_bytes < 0:
@@ -105,7 +104,7 @@ def end_lease(space: Keyspace, lease_id: int, cause: Cause) -> None:
     if _has_claims(space, lease_id):
         _end_with_claims(space, lease_id, cause)
     else:
-        space.remove_unclaimed(lease_id, cause)
+        space.remove_leased(lease_id, space.unpacked_keys_of(lease_id), b"", None, cause)
     space.leases.drop(lease_id)
 
 
@@ -117,16 +116,27 @@ def _has_claims(space: Keyspace, lease_id: int) -> bool:
 
 
 def _end_with_claims(space: Keyspace, lease_id: int, cause: Cause) -> None:
-    space.unpack_lease(lease_id)
-    keys = in_order(space.keys_of(lease_id))
+    keys = in_order(space.unpacked_keys_of(lease_id))
+    if lease_id in space.packed.lease_counts:
+        _end_with_packed(space, lease_id, keys, cause)
+        return
     begin = 0
     for start, stop in _stretches(_claimed_among(space, lease_id, keys)):
-        space.remove_all(keys[begin:start], cause)
+        space.remove_leased(lease_id, keys[begin:start], b"", None, cause)
         _return_all(space, keys[start:stop])
-        if start // _PAUSE_KEYS < stop // _PAUSE_KEYS:
-            space.pause()
+        space.meter.spend(stop - start)
         begin = stop
-    space.remove_all(keys[begin:], cause)
+    space.remove_leased(lease_id, keys[begin:], b"", None, cause)
+
+
+def _end_with_packed(space: Keyspace, lease_id: int, keys: list[bytes], cause: Cause) -> None:
+    """Return the claims among `keys` one by one, because packed keys may lie between any two."""
+    begin, low = 0, b""
+    for at in _claimed_among(space, lease_id, keys):
+        space.remove_leased(lease_id, keys[begin:at], low, keys[at], cause)
+        _return(space, keys[at])
+        begin, low = at + 1, keys[at]
+    space.remove_leased(lease_id, keys[begin:], low, None, cause)
 
 
 def _claimed_among(space: Keyspace, lease_id: int, keys: list[bytes]) -> list[int]:

@@ -5,17 +5,14 @@ have reached a revision must have the same keys there, and thus return the same 
 """
 
 from collections.abc import Iterator
-from heapq import merge
-from itertools import islice
 
 import msgspec
 
-from coord.protocol.model import KeyValue
 from coord.store.keyspace import Keyspace
-from coord.store.ranges import check_revision
+from coord.store.ranges import check_revision, past_slices
 
 _SLICE_KEYS = 500
-_SLICE_CHANGES = 5_000
+_SLICE_BYTES = 1024 * 1024
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -27,29 +24,24 @@ def content_at(space: Keyspace, revision: int) -> Iterator[bytes]:
     """
     check_revision(space, revision)
     parts = _parts(space, revision)
-    next(parts)  # from now on, the scan receives changes; it ends with the generator
+    next(parts)  # from now on, the history is pinned, until the generator ends
     return parts
 
 
 def _parts(space: Keyspace, revision: int) -> Iterator[bytes]:
-    scan, packed, pinned = space.scan_keys(), space.packed.frozen(), space.history.pin()
+    packed, pinned = space.packed.frozen(), space.history.pin()
     try:
         yield b""
-        then: dict[bytes, KeyValue | None] = {}  # the keys that have changed since
-        for count, (kv, before) in enumerate(space.history.changes_since(revision + 1), 1):
-            then.setdefault(kv.key, before)
-            if count % _SLICE_CHANGES == 0:
+        part, count = bytearray(), 0
+        for kvs in packed.beside(past_slices(space, b"", None, revision)):
+            if not kvs:
                 yield b""
-        changed = sorted((kv for kv in then.values() if kv is not None and kv.version), key=_key)
-        same = (kv for kvs in packed.beside(scan.slices(_SLICE_KEYS)) for kv in kvs)
-        same = (kv for kv in same if kv.key not in then)
-        rows = merge(same, changed, key=_key) if changed else same
-        while part := b"".join(map(_encode, islice(rows, _SLICE_KEYS))):
-            yield part
+            for kv in kvs:
+                part += _encode(kv)
+                count += 1
+                if count == _SLICE_KEYS or len(part) >= _SLICE_BYTES:
+                    yield bytes(part)
+                    part, count = bytearray(), 0
+        yield bytes(part)
     finally:
-        space.key_scans.remove(scan)
         space.history.unpin(pinned)
-
-
-def _key(kv: KeyValue) -> bytes:
-    return kv.key

@@ -7,6 +7,9 @@ instead of a single outstanding request).
 
 A number whose answer was deleted, or whose writer is not registered, may have been applied before.
 It is refused with WRITER_EXPIRED and not applied.
+
+Large answers of all writers share a limit. Beyond it, those of the writers that have been silent
+for longest are evicted, and a repetition of their numbers ends as "maybe done".
 """
 
 from bisect import bisect_right
@@ -14,10 +17,12 @@ from heapq import heapify, heappop, heappush, heapreplace
 
 import msgspec
 
+from coord.errors import ErrorCode
 from coord.protocol import limits
-from coord.protocol.requests import Reply
+from coord.protocol.requests import ErrorReply, Reply
 from coord.store.order import OrderedKeys
 from coord.store.scan import FrozenScan, next_int
+from coord.store.sizes import memory_bytes
 
 INTERNAL_WRITER = 1
 """The node's own writes: not recorded, always applied."""
@@ -26,6 +31,8 @@ Run = tuple[int, tuple[Reply, ...]]
 """The first number, and the answers to consecutive numbers from there on."""
 
 
+LARGE_BYTES = 8192  # in memory; members must agree on it
+_EVICTED = ErrorReply(int(ErrorCode.LOST_ANSWER), "its answer was too large to be kept")
 _HEAP_SLACK = 1024  # heap entries of deleted writers that are tolerated
 
 
@@ -96,6 +103,13 @@ class Writer:
         self.kept += len(replies)
         self.expected = max(self.expected, first + len(replies))
 
+    def evict(self, number: int) -> None:
+        """Replace a stored answer by the note that it is lost."""
+        at = bisect_right(self.runs, number, key=lambda run: run[0]) - 1
+        first, replies = self.runs[at]
+        place = number - first
+        self.runs[at] = (first, (*replies[:place], _EVICTED, *replies[place + 1 :]))
+
 
 def freeze_writer(writer_id: int, writer: Writer) -> WriterState:
     """Return the snapshot form of a writer, which does not depend on the order of events."""
@@ -116,13 +130,16 @@ WriterScan = FrozenScan[int, Writer, WriterState]
 class Writers:
     """All registered writers."""
 
-    __slots__ = ("_heap", "_order", "scans", "table")
+    __slots__ = ("_heap", "_large", "_order", "large_bytes", "scans", "table")
 
     def __init__(self) -> None:
         self.table: dict[int, Writer] = {}
         self._order: OrderedKeys[int] = OrderedKeys()
         self._heap: list[tuple[int, int]] = []
         self.scans: list[WriterScan] = []
+        self._large: dict[int, dict[int, int]] = {}  # sizes of answers, by writer and number
+        self.large_bytes = 0
+        """The memory of the large answers that are stored."""
 
     @classmethod
     def restored(cls, states: list[WriterState]) -> "Writers":
@@ -132,6 +149,9 @@ class Writers:
         made._order = OrderedKeys.of_sorted([row.writer for row in states])
         made._heap = [(row.seen_ms + row.ttl_ms, row.writer) for row in states]
         heapify(made._heap)
+        for row in states:
+            for first, replies in row.runs:
+                made.count_large(row.writer, first, replies)
         return made
 
     def scan(self) -> WriterScan:
@@ -166,11 +186,39 @@ class Writers:
             writer.seen_ms = now_ms
         return writer
 
+    def acknowledge(self, writer_id: int, floor: int) -> None:
+        """Delete a writer's answers to numbers below `floor`."""
+        self.table[writer_id].acknowledge(floor)
+        if sizes := self._large.get(writer_id):
+            for number in [number for number in sizes if number < floor]:
+                self.large_bytes -= sizes.pop(number)
+
+    def count_large(self, writer_id: int, first: int, replies: tuple[Reply, ...]) -> None:
+        """Note which of some newly stored answers are large."""
+        for number, size_bytes in enumerate(map(memory_bytes, replies), first):
+            if size_bytes >= LARGE_BYTES:
+                self._large.setdefault(writer_id, {})[number] = size_bytes
+                self.large_bytes += size_bytes
+
+    def evict(self, bytes_max: int) -> None:
+        """Evict large answers until the others have at most this size."""
+        for writer_id in sorted(self._large, key=lambda each: (self.table[each].seen_ms, each)):
+            writer, sizes = self.table[writer_id], self._large[writer_id]
+            for number in sorted(sizes):
+                if self.large_bytes <= bytes_max:
+                    return
+                for scan in self.scans:
+                    scan.before_change(writer_id, writer)
+                writer.evict(number)
+                self.large_bytes -= sizes.pop(number)
+            del self._large[writer_id]
+
     def close(self, writer_id: int) -> None:
         """Delete a registered writer."""
         for scan in self.scans:
             scan.before_change(writer_id, self.table[writer_id])
         del self.table[writer_id]
+        self.large_bytes -= sum(self._large.pop(writer_id, {}).values())
         self._order.remove(writer_id)
         if len(self._heap) > 2 * len(self.table) + _HEAP_SLACK:
             self._heap = [(left.seen_ms + left.ttl_ms, key) for key, left in self.table.items()]

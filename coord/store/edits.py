@@ -6,10 +6,10 @@ transaction.
 
 from coord.errors import ErrorCode
 from coord.protocol.model import Cause, KeyValue
-from coord.protocol.requests import DeleteRange, DeleteReply, Put, PutReply
+from coord.protocol.requests import DeleteRange, DeleteReply, Put, PutReply, Range
 from coord.store.keyspace import Keyspace
+from coord.store.ranges import read_range
 from coord.store.rejection import Rejection
-from coord.store.sizes import check_bytes, check_count, kvs_bytes
 from coord.store.spans import high_of
 
 SEQUENCE_BYTES = 20  # what a sequenced put appends: 16 hex digits of revision, 4 of place
@@ -51,6 +51,8 @@ def put(space: Keyspace, op: Put) -> PutReply:
         _write_claimed(space, op, kv)
     else:
         space.write(kv, _WRITTEN)
+    if op.prev_kv and before is not None:
+        space.account.charge_answer((before,))
     made = key if op.sequence or op.same_sequence else b""
     return PutReply(revision, before if op.prev_kv else None, made)
 
@@ -92,12 +94,14 @@ def delete(space: Keyspace, op: DeleteRange) -> DeleteReply:
         if space.current(op.key) is None:
             return DeleteReply(space.shown_revision, 0, ())
         before = space.remove(op.key, _DELETED)
+        if op.prev_kv:
+            space.account.charge_answer((before,))
         return DeleteReply(space.history.revision + 1, 1, (before,) if op.prev_kv else ())
     high = high_of(op.range_end)
-    gone: list[KeyValue] = []
+    gone: tuple[KeyValue, ...] = ()
     if op.prev_kv:
-        check_count(count := space.count(op.key, high))
-        gone = space.first(op.key, high, count)
-        check_bytes(kvs_bytes(gone))
+        space.account.check_answer(space.count(op.key, high))
+        gone = read_range(space, Range(op.key, op.range_end)).kvs
     count = space.remove_range(op.key, high)
-    return DeleteReply(space.shown_revision, count, tuple(gone))
+    space.account.charge_removal(count)
+    return DeleteReply(space.shown_revision, count, gone)

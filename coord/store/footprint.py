@@ -5,12 +5,14 @@ summed up in steps, which keeps this record small and tells how far to compact.
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from itertools import islice
 
 import attrs
 
 from coord.protocol import limits
 from coord.protocol.model import Cause, KeyValue
+from coord.store.dedup import Writers
 from coord.store.history import Change, Changed, Entry, Record, before_of
 from coord.store.keyspace import Keyspace
 
@@ -25,6 +27,10 @@ _ROW_BYTES = 50  # overhead of a key in a snapshot
 _MEMORY_PER_ROW = 4  # ratio of a change's size in memory to that in a snapshot
 _PORTION_CHANGES = 2048  # changes counted by one call of follow(): a few milliseconds
 _CHANGE_BYTES = 50  # overhead of a change in a revision with several
+_LEASE_BYTES = 500  # with its set of keys
+_WRITER_BYTES = 1000  # with a few small answers
+_CLAIM_BYTES = 300
+_INDEXED_BYTES = 120  # of a key in an index
 
 
 @attrs.define
@@ -39,12 +45,14 @@ class _Step:
 class Footprint:
     """The estimated memory used by a store."""
 
-    def __init__(self, space: Keyspace) -> None:
+    def __init__(self, space: Keyspace, writers: Writers) -> None:
+        self._writers = writers
         self._space = space
         self._live_bytes = -1  # not counted yet
         self._live_revision = 0  # as of this one
         self._steps: deque[_Step] = deque()
         self._replaced_bytes = self._own_bytes = 0  # of all steps
+        self._pinned: deque[tuple[int, int]] = deque()  # compacted steps: last revision and size
         self._counted = (0, 0)  # changes of the next revision, and bytes that they replaced
         self._next_revision = max(space.history.compact_revision, 2)
         self.changes = 0
@@ -83,6 +91,25 @@ class Footprint:
         unpacked_bytes = _KEY_BYTES * (self._space.key_count - packed.count)
         unpacked_bytes += max(self.live_bytes - packed.plain_bytes, 0)
         return unpacked_bytes + packed.stored_bytes + self.past_bytes
+
+    @property
+    def held_bytes(self) -> int:
+        """Estimated memory of all that the store holds, and of what it takes to delete that."""
+        space, writers = self._space, self._writers
+        held_bytes = self.memory_bytes + sum([size_bytes for _, size_bytes in self._pinned])
+        counted_from = min(space.history.kept_from + 1, self._next_revision)
+        for run in space.runs:  # their values were counted at full size, but are still packed
+            if run.packed is not None and run.revision >= counted_from:
+                held_bytes -= run.packed.plain_bytes - run.packed.stored_bytes
+        return (
+            max(held_bytes, 0)
+            + space.packed.names_bytes
+            + _LEASE_BYTES * len(space.leases.table)
+            + _CLAIM_BYTES * len(space.origins)
+            + _INDEXED_BYTES * space.orders.size
+            + _WRITER_BYTES * len(writers.table)
+            + writers.large_bytes
+        )
 
     @property
     def past_bytes(self) -> int:
@@ -159,10 +186,14 @@ class Footprint:
             step = steps.popleft()
             self._replaced_bytes -= step.replaced_bytes
             self._own_bytes -= step.own_bytes
-        if steps and steps[0].last == compact_revision:
+            self._pinned.append((step.last, step.replaced_bytes + step.own_bytes))
+        if steps and steps[0].last == compact_revision and steps[0].replaced_bytes:
             # That revision is kept, but what it replaced is no longer visible.
             self._replaced_bytes -= steps[0].replaced_bytes
+            self._pinned.append((compact_revision, steps[0].replaced_bytes))
             steps[0].replaced_bytes = 0
+        while self._pinned and self._pinned[0][0] <= self._space.history.kept_from:
+            self._pinned.popleft()
 
     def _count_plain(self, entries: Sequence[Entry], befores: Sequence[KeyValue | None]) -> bool:
         """Count single changes together, which is the common case; False if they are too large."""
@@ -188,11 +219,11 @@ class Footprint:
         revision = self._next_revision
         if type(entry) is Record:
             own_bytes = _own_bytes(entry)
-            replaced_bytes = self._count_all(entry.part(0, len(entry.changes)), revision)
+            replaced_bytes = self._count_all(entry.each(), len(entry.changes), revision)
         else:
             assert type(entry) is KeyValue, "changes are counted before they are forgotten"
             own_bytes = _VERSION_BYTES
-            replaced_bytes = self._count_all([Change(entry, before, Cause.WRITTEN)], revision)
+            replaced_bytes = self._count_all([Change(entry, before, Cause.WRITTEN)], 1, revision)
         self._add(revision, replaced_bytes, own_bytes)
         self._next_revision = revision + 1
 
@@ -202,8 +233,9 @@ class Footprint:
         record = self._space.history.entry(revision)
         assert type(record) is Record
         begin, replaced_bytes = self._counted
-        some = record.part(begin, begin + _PORTION_CHANGES)
-        self._counted = (begin + len(some), replaced_bytes + self._count_all(some, revision))
+        count = min(_PORTION_CHANGES, len(record.changes) - begin)
+        replaced_bytes += self._count_all(islice(record.each(begin), count), count, revision)
+        self._counted = (begin + count, replaced_bytes)
         if self._counted[0] < len(record.changes):
             return False
         self._add(revision, self._counted[1], _own_bytes(record))
@@ -211,9 +243,9 @@ class Footprint:
         self._next_revision = revision + 1
         return True
 
-    def _count_all(self, changes: Sequence[Changed], revision: int) -> int:
+    def _count_all(self, changes: Iterable[Changed], count: int, revision: int) -> int:
         """Count the changes of one revision, of which there can be a million."""
-        self.changes += len(changes)
+        self.changes += count
         replaced_bytes = made_bytes = 0
         for each in changes:
             if type(each) is Change:

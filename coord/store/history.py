@@ -129,12 +129,19 @@ class Record(msgspec.Struct, gc=False):
                         part[at] = run.packed.get(key) or key
         return part
 
-    def each(self) -> Iterator[Changed]:
-        """Return all changes, one by one."""
-        if not self.runs:
+    def each(self, start: int = 0) -> Iterator[Changed]:
+        """Return the changes from a position on, one by one."""
+        if not (self.runs or start):
             return iter(self.changes)
-        starts = range(0, len(self.changes), _PART_CHANGES)
+        starts = range(start, len(self.changes), _PART_CHANGES)
         return chain.from_iterable(self.part(at, at + _PART_CHANGES) for at in starts)
+
+    @property
+    def is_bulky(self) -> bool:
+        """Whether all its events together may take too much time or memory."""
+        if self.runs and any(run.packed for run in self.runs):
+            return True
+        return len(self.changes) > BULKY_CHANGES
 
     @property
     def removed_by(self) -> Cause:
@@ -152,6 +159,12 @@ class Record(msgspec.Struct, gc=False):
         if at < len(self.changes):
             yield at, len(self.changes), False
 
+    def index(self, first: dict[bytes, int], begin: int) -> None:
+        """Add the first position of each key outside of runs, from `begin` on."""
+        for start, stop, is_run in self.stretches():
+            for place in range(max(start, begin), start if is_run else stop):
+                first.setdefault(key_of(self.changes[place]), place)
+
     def change_of(self, key: bytes) -> Changed | None:
         """Return the first change of `key`, None if it was not changed."""
         changes = self.changes
@@ -162,9 +175,7 @@ class Record(msgspec.Struct, gc=False):
             return None
         if self.first is None:
             self.first = {}
-            for start, stop, is_run in self.stretches():
-                for place in range(start, start if is_run else stop):
-                    self.first.setdefault(key_of(changes[place]), place)
+            self.index(self.first, 0)
         places = [run.place_of(key, changes) for run in self.runs] if self.runs else []
         found = [place for place in (self.first.get(key), *places) if place is not None]
         return self.change(min(found)) if found else None
@@ -209,7 +220,7 @@ class History:
         self.compact_revision = compact_revision
         """The compacted revision, before which reads are refused; 0 if there was no compaction."""
         self.bulky_revision = 0
-        """The newest revision with more than BULKY_CHANGES changes."""
+        """The newest revision whose record is bulky."""
         self.base = compact_revision & ~_MASK
         self.records: list[list[Entry]] = [[]]
         self.befores: list[list[KeyValue | None]] = [[]]

@@ -22,9 +22,9 @@ from typing import Any
 
 from coord.old_names.renamed import add_old_names
 from coord.protocol.model import Cause, KeyValue
+from coord.store.budget import Account
 from coord.store.by_number import KeyOrders
 from coord.store.history import (
-    BULKY_CHANGES,
     Change,
     Changed,
     History,
@@ -47,27 +47,25 @@ OriginScan = FrozenScan[bytes, bytes, tuple[bytes, bytes]]
 
 
 PORTION_KEYS = 4096  # keys deleted or restored between two pauses: a few milliseconds
-_PORTION_BLOCKS = 32  # blocks unpacked between two pauses
+_PORTION_BLOCKS = 32  # blocks unpacked together
 _TIDY_MOST = 65_536  # maximum number of changes freed per call
 RUN_KEYS = 1024  # above this number, deleted keys get tombstones only on demand,
 # Plus this number for each earlier large delete, since a lookup checks all of them.
 RUN_STEP_KEYS = 1024
+_PACKED_RUN_KEYS = 8  # fewer are unpacked in any case
 
 
 _key, _lease = attrgetter("key"), attrgetter("lease")
-
-
-def no_pause() -> None:
-    """Continue without a pause."""
 
 
 class Keyspace:
     """The current keys, their indexes, and the history."""
 
     __slots__ = (
-        "changing", "claimed", "current", "deleted", "history", "key_scans", "latest", "leases",
-        "live", "orders", "origin_order", "origin_scans", "origins", "packed", "pause", "pending",
-        "removals", "replaced", "replaced_by", "runs", "sequenced", "tombstones", "undone_origins",
+        "account", "changing", "claimed", "current", "deleted", "history", "key_scans", "latest",
+        "leases", "live", "meter", "orders", "origin_order", "origin_scans", "origins", "packed",
+        "pending", "removals", "replaced", "replaced_by", "rollbacks", "runs", "sequenced",
+        "tombstones", "undone_origins", "unpacked_count",
     )  # fmt: skip
 
     def __init__(
@@ -106,12 +104,17 @@ class Keyspace:
         """The previous original name of the key, for each pending change."""
         self.sequenced = b""
         """The digits of the last sequenced put in the pending revision."""
-        self.replaced: dict[bytes, KeyValue | None] = {}
-        """Previous versions of the keys changed in the pending revision, filled on demand."""
+        self.replaced: dict[bytes, int] = {}
+        """The first pending change of each key outside of runs, filled on demand."""
         self.replaced_by = 0
         """Number of pending changes already included there."""
-        self.pause = no_pause
-        """Called regularly during long operations; see `Store.apply`."""
+        self.meter = self.packed.cache.meter
+        self.account = Account()
+        """That of the running entry or read."""
+        self.unpacked_count = 0
+        """Keys that the running entry has unpacked."""
+        self.rollbacks = 0
+        """Number of rollbacks that may have left keys unpacked."""
         self.orders = KeyOrders()
         """Indexes of keys by revision or version."""
         self.key_scans: list[KeyScan] = []
@@ -149,6 +152,13 @@ class Keyspace:
         if len(found) == limit:
             high = found[-1].key
         return merged(found, self.packed.first(low, high, limit))[:limit]
+
+    def unpacked_slices(self, low: bytes, high: bytes | None) -> Iterator[list[KeyValue]]:
+        """Yield the unpacked keys of [low, high) in order, some at a time."""
+        while keys := self.live.slice(low, high, PORTION_KEYS):
+            self.meter.spend(len(keys))
+            yield list(map(self.latest.__getitem__, keys))
+            low = next_bytes(keys[-1])
 
     def keys_of(self, lease_id: int) -> Collection[bytes]:
         """Return the keys of a lease, for immediate use; none if it does not exist."""
@@ -308,9 +318,9 @@ class Keyspace:
 
     def remove_range(self, low: bytes, high: bytes | None) -> int:
         """Delete all keys of [low, high), as with `remove`; return their number."""
-        if self._is_run(self.count(low, high)):
+        if self._is_run(self.live.count(low, high), self.packed.count_of(low, high)):
             start = len(self.pending)
-            cut = self.packed.cut(low, high, 0, self.pause)
+            cut = self.packed.cut(low, high, 0)
             portions = iter(partial(self.live.slice, low, high, PORTION_KEYS), [])
             keys = self._remove_run(portions, Cause.DELETED, *cut)
             self.leases.detach_range(low, high)
@@ -323,36 +333,34 @@ class Keyspace:
             self._remove_each(keys, Cause.DELETED)
         return len(keys)
 
-    def remove_unclaimed(self, lease_id: int, cause: Cause) -> None:
-        """Delete all keys of an ending lease without claims, in order, as with `remove`."""
-        if not self._is_run(self.count_keys_of(lease_id)):
-            self.unpack_lease(lease_id)
-            self._remove_each(in_order(self.unpacked_keys_of(lease_id)), cause)
-            return
-        portions = drained(self.unpacked_keys_of(lease_id), PORTION_KEYS)
-        if lease_id in self.packed.lease_counts:
-            self._remove_run(portions, cause, *self.packed.cut(b"", None, lease_id, self.pause))
-        else:
-            self._remove_run(portions, cause)
+    def remove_leased(
+        self, lease_id: int, keys: Collection[bytes], low: bytes, high: bytes | None, cause: Cause
+    ) -> None:
+        """Delete unclaimed keys of an ending lease, in order, as with `remove`.
 
-    def remove_all(self, keys: list[bytes], cause: Cause) -> None:
-        """Delete unpacked, unclaimed keys of an ending lease, given in order, as with `remove`.
-
-        All calls for one revision must have the same cause.
+        Those are the unpacked `keys`, and its packed ones in [low, high). All calls for one
+        revision must have the same cause.
         """
-        if self._is_run(len(keys)):
-            self._remove_run(drained(keys, PORTION_KEYS), cause)
+        packed_count = self.packed.count_leased(low, high, lease_id)
+        if self._is_run(len(keys), packed_count):
+            cut = self.packed.cut(low, high, lease_id) if packed_count else ()
+            self._remove_run(drained(keys, PORTION_KEYS), cause, *cut)
+        elif packed_count:
+            self._remove_each(sorted([*keys, *self.unpack(low, high, lease_id)]), cause)
         else:
-            self._remove_each(keys, cause)
+            self._remove_each(in_order(keys), cause)
 
-    def _is_run(self, count: int) -> bool:
-        return count >= RUN_KEYS + RUN_STEP_KEYS * len(self.runs)
+    def _is_run(self, unpacked_count: int, packed_count: int) -> bool:
+        """Whether to remove keys as a run: they are many, or the entry would unpack too many."""
+        if packed_count >= max(RUN_KEYS - self.unpacked_count, _PACKED_RUN_KEYS):
+            return True
+        return unpacked_count + packed_count >= RUN_KEYS + RUN_STEP_KEYS * len(self.runs)
 
     def _remove_run(
         self,
         portions: Iterable[list[bytes]],
         cause: Cause,
-        cut_keys: Collection[bytes] = (),
+        cut_keys: Sequence[bytes] = (),
         cut_from: PackedKeys | None = None,
     ) -> list[bytes]:
         """Delete keys without looking at their versions.
@@ -370,13 +378,12 @@ class Keyspace:
         listed = keys = list[bytes]()
         # Even copying a list visits each key in memory, so all is done while a portion is cached.
         for portion in portions:
-            if keys:
-                self.pause()
+            self.meter.spend(len(portion))
             self.live.remove_sorted(portion)
             keys += portion
             self.pending += portion
         if cut_keys:
-            self.pending[start:] = listed = sorted([*cut_keys, *keys])
+            self.pending[start:] = listed = self._merge(cut_keys, keys)
         self.removals.begin(keys, listed, self.pending, start)
         self._choose_lookups()
         self.undone_origins += repeat(None, len(listed))
@@ -384,20 +391,24 @@ class Keyspace:
         self.runs.append(Run(self.making, start, stop, listed[0], listed[-1], cause, packed))
         return listed
 
+    def _merge(self, some: Sequence[bytes], others: list[bytes]) -> list[bytes]:
+        """Join two lists of keys in ascending order."""
+        joined: list[bytes] = []
+        start = 0
+        for at in range(0, len(some), PORTION_KEYS):
+            portion = some[at : at + PORTION_KEYS]
+            stop = bisect_left(others, portion[-1], start)
+            joined += sorted([*portion, *others[start:stop]])
+            start = stop
+            self.meter.spend(len(portion))
+        joined += others[start:]
+        return joined
+
     def _remove_each(self, keys: list[bytes], cause: Cause) -> None:
         for at in range(0, len(keys), PORTION_KEYS):
-            if at:
-                self.pause()
-            for key in keys[at : at + PORTION_KEYS]:
+            for key in (portion := keys[at : at + PORTION_KEYS]):
                 self.remove(key, cause)
-
-    def _fill_pending(self, start: int) -> None:
-        """Get the versions that the pending changes from `start` on have removed."""
-        record = Record(self.pending, self._own_runs(), fill=self.removals.fill)
-        for at in range(start, len(self.pending), PORTION_KEYS):
-            if at > start:
-                self.pause()
-            self.pending[at : at + PORTION_KEYS] = record.part(at, at + PORTION_KEYS)
+            self.meter.spend(len(portion))
 
     def tombstone_of(self, key: bytes) -> KeyValue | None:
         """Return the tombstone of a key that does not exist, None if it is not in the history."""
@@ -424,7 +435,7 @@ class Keyspace:
         Keys of large deletes may exist again, or be included twice.
         """
         keys = self.deleted.slice(low, high, limit)
-        for run in self.runs:
+        for run in self._kept_runs():
             changes = self._changes_with(run)
             if changes is not None and run.greatest >= low and (high is None or run.least < high):
                 stop = min(run.stop, len(changes))
@@ -432,6 +443,11 @@ class Keyspace:
                 found = [key_of(each) for each in changes[at : min(at + limit, stop)]]
                 keys += found if high is None else found[: bisect_left(found, high)]
         return sorted(keys)[:limit] if self.runs else keys
+
+    def _kept_runs(self) -> list[Run]:
+        """Return the runs that can be read. Keys of older ones may exist again and be packed."""
+        kept_from = self.history.kept_from
+        return [run for run in self.runs if run.revision >= kept_from]
 
     def deleted_count(self, low: bytes, high: bytes | None) -> int:
         """Estimate the number of deleted keys of a range in the history, rounded up."""
@@ -451,10 +467,11 @@ class Keyspace:
             history.push(only.kv, only.before)
         else:
             runs = self._own_runs()
-            history.push(Record(pending, runs, fill=self.removals.fill if runs else None), None)
+            record = Record(pending, runs, fill=self.removals.fill if runs else None)
+            history.push(record, None)
+            if record.is_bulky:
+                history.bulky_revision = history.revision + 1
         history.revision += 1
-        if len(pending) > BULKY_CHANGES:
-            history.bulky_revision = history.revision
         self.pending = []
         self.sequenced = b""
         self._forget_replaced()
@@ -470,8 +487,10 @@ class Keyspace:
         """Undo the pending changes, newest first."""
         self.sequenced = b""
         self._forget_replaced()
+        self.rollbacks += self.unpacked_count > 0
         runs = list(self._own_runs())
         while self.pending:
+            self.meter.spend(1)
             if runs and runs[-1].stop == len(self.pending):
                 self._undo_run(runs.pop())
                 continue
@@ -481,23 +500,23 @@ class Keyspace:
             self._set_origin(change.kv.key, self.undone_origins.pop())
 
     def _undo_run(self, run: Run) -> None:
-        """Restore the keys of a large delete."""
-        self._fill_pending(run.start)
+        """Restore the keys of a large delete; those that were packed stay so."""
         del self.runs[-1]
-        back: list[KeyValue] = self.pending[run.start :]  # type: ignore[assignment]
-        origins = self.undone_origins[run.start :]
+        for at in range(run.start, run.stop, PORTION_KEYS):
+            self.removals.fill(self.pending, at, at + PORTION_KEYS)
+            portion = self.pending[at : at + PORTION_KEYS]
+            back = {place: kv for place, kv in enumerate(portion, at) if type(kv) is KeyValue}
+            for place, kv in back.items():
+                self.latest[kv.key] = kv
+                if kv.lease:
+                    self.leases.reattach(kv.lease, kv.key)
+                    self._set_origin(kv.key, self.undone_origins[place])
+            self.live.add_sorted(list(map(_key, back.values())))
+            self.meter.spend(len(portion))
         del self.pending[run.start :], self.undone_origins[run.start :]
-        for at in range(0, len(back), PORTION_KEYS):
-            if at:
-                self.pause()
-            portion = back[at : at + PORTION_KEYS]
-            self.latest.update(zip(map(_key, portion), portion, strict=True))
-            for place in [place for place, kv in enumerate(portion, at) if kv.lease]:
-                self.leases.reattach(back[place].lease, back[place].key)
-                self._set_origin(back[place].key, origins[place])
-        self.live.add_sorted(list(map(_key, back)))
         if run.packed is not None:
-            self.orders.moved(self, [kv for kv in back if run.packed.get(kv.key)], is_unpacked=True)
+            self.packed.undo_cut(run.packed, run.least, next_bytes(run.greatest))
+            self._choose_lookups()
 
     def _undo(self, change: Change) -> None:
         kv, before = change.kv, change.before
@@ -578,20 +597,18 @@ class Keyspace:
         self._choose_lookups()
         return len(rows)
 
-    def unpack(self, low: bytes, high: bytes | None, lease_id: int = 0) -> None:
-        """Unpack all keys of a range, or those of a lease within it."""
+    def unpack(self, low: bytes, high: bytes | None, lease_id: int = 0) -> list[bytes]:
+        """Unpack and return all packed keys of a range, or those of a lease within it."""
+        keys: list[bytes] = []
         while rows := self.packed.take_some(low, high, lease_id, _PORTION_BLOCKS):
             self.unpacked(rows)
-            low = next_bytes(rows[-1].key)
-            self.pause()
-
-    def unpack_lease(self, lease_id: int) -> None:
-        """Unpack all keys of a lease."""
-        if lease_id in self.packed.lease_counts:
-            self.unpack(b"", None, lease_id)
+            keys += map(_key, rows)
+            low = next_bytes(keys[-1])
+        return keys
 
     def unpacked(self, rows: list[KeyValue]) -> None:
         """Take in keys that have just left the packed ones."""
+        self.unpacked_count += len(rows)
         for kv in rows:
             self.latest[kv.key] = kv
             self.live.add(kv.key)
@@ -602,13 +619,14 @@ class Keyspace:
     def _choose_lookups(self) -> None:
         """Let a lookup be that of the dict alone, which is the fastest, while that is enough."""
         if self.packed.count or self.removals.left:
-            self.current, self.changing = self._current, self._changing
+            self.current = partial(_current, self.latest, self.removals, self.packed)
+            self.changing = self._changing
         else:
             self.current = self.changing = self.latest.get
 
-    def _current(self, key: bytes) -> KeyValue | None:
-        kv = self.removals.current(key) if self.removals.left else self.latest.get(key)
-        return kv or self.packed.get(key)
+    def retire(self) -> None:
+        """Allow only reads from now on; see `Store.retire`."""
+        self.changing = self.current
 
     def _changing(self, key: bytes) -> KeyValue | None:
         kv = self.removals.current(key) if self.removals.left else self.latest.get(key)
@@ -627,12 +645,11 @@ class Keyspace:
 
     def _before_pending(self, key: bytes) -> KeyValue | None:
         """Return the previous version of a key that was changed in the pending revision."""
+        record = Record(self.pending, self._own_runs(), self.replaced, self.removals.fill)
         if self.replaced_by < len(self.pending):
-            self._fill_pending(self.replaced_by)
-            for change in self.pending[self.replaced_by :]:
-                self.replaced.setdefault(key_of(change), before_of(change))
+            record.index(self.replaced, self.replaced_by)
             self.replaced_by = len(self.pending)
-        return self.replaced[key]
+        return record.before(key)
 
     def _forget_replaced(self) -> None:
         if self.replaced_by:
@@ -685,20 +702,31 @@ class Keyspace:
     def _notify_scans_all(self, record: Record) -> None:
         for start, stop, is_run in record.stretches():
             for at in range(start, stop, PORTION_KEYS):
-                if at:
-                    self.pause()
                 end = min(at + PORTION_KEYS, stop)
+                self.meter.spend(end - at)
                 if is_run:
                     keys = _KeysOf(record.changes, range(at, end))
                     for scan in self.key_scans:
-                        scan.before_removal(keys, partial(_removed_versions, record, at, end))
+                        scan.before_removal(keys, partial(self._removed_versions, record, at, end))
                 else:
                     for change in record.changes[at:end]:
                         self._notify_scans_one(key_of(change), before_of(change))
 
+    def _removed_versions(self, record: Record, start: int, stop: int) -> list[KeyValue | None]:
+        """Return a part of a run; None for packed keys, of which a scan's owner has a copy."""
+        self.removals.fill(record.changes, start, stop)
+        self.meter.spend(stop - start)
+        return list(map(before_of, record.changes[start:stop]))
+
     def _notify_scans_one(self, key: bytes, before: KeyValue | None) -> None:
         for scan in self.key_scans:
             scan.before_change(key, before if before and before.version else None)
+
+
+def _current(
+    latest: dict[bytes, KeyValue], removals: Removals, packed: PackedKeys, key: bytes
+) -> KeyValue | None:
+    return (removals.current(key) if removals.left else latest.get(key)) or packed.get(key)
 
 
 class _KeysOf(Sequence[bytes]):
@@ -717,11 +745,6 @@ class _KeysOf(Sequence[bytes]):
 
     def __iter__(self) -> Iterator[bytes]:
         return map(key_of, self._changes[self._places.start : self._places.stop])
-
-
-def _removed_versions(record: Record, start: int, stop: int) -> list[KeyValue]:
-    """Return a part of a run, which the owner of a scan keeps from being freed."""
-    return record.part(start, stop)  # type: ignore[return-value]
 
 
 def _same(_: bytes, kv: KeyValue) -> KeyValue:

@@ -17,9 +17,9 @@ import msgspec
 
 from coord.errors import ErrorCode, error_from
 from coord.protocol import limits
-from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.frames import Batch, Budget, WriteFrame
 from coord.protocol.ids import LogIndex, Revision
-from coord.protocol.model import Cause, Event
+from coord.protocol.model import Cause, Event, KeyValue
 from coord.protocol.requests import (
     AlarmReply,
     Claim,
@@ -48,13 +48,14 @@ from coord.protocol.requests import (
     WriteOp,
     WriterReply,
 )
+from coord.store.budget import Account
 from coord.store.changes_by_key import ChangesByKey
 from coord.store.claims import claim, end_lease, give_back
 from coord.store.content import content_at
-from coord.store.dedup import INTERNAL_WRITER, Writer
+from coord.store.dedup import INTERNAL_WRITER, LARGE_BYTES, Writer
 from coord.store.edits import delete, put
 from coord.store.footprint import Footprint
-from coord.store.keyspace import no_pause
+from coord.store.meter import no_pause
 from coord.store.packer import Packer, PackingSettings
 from coord.store.plain import put_plainly
 from coord.store.reads import answer_get, answer_read, begin_long_read
@@ -73,6 +74,10 @@ _SORTED_CHANGES = 8192  # changes sorted by one call: a few milliseconds
 # More than the grants that fit into one entry: ENTRY_BYTES_MAX / 3 bytes is 2 ** 22.
 _GRANTS_BITS = 22
 _RENEWALS = {LeaseKeepAlive}
+_KEPT_ANSWERS = 2  # so many of the largest size are stored for repeated writes
+_OPERATION_WORK = 4
+_DEFERRED = ErrorReply(int(ErrorCode.LOST_ANSWER), "repeat the request: its entry was too costly")
+"""Not stored: clients of every version send the operation again under the same number."""
 
 assert limits.ENTRY_BYTES_MAX // 3 <= 1 << _GRANTS_BITS
 
@@ -102,7 +107,9 @@ class Store:
         space = self._space
         self._by_key = ChangesByKey(space.history)
         self._packer = Packer(space)
-        self.footprint = Footprint(space)
+        self.meter = space.meter
+        """The work done so far; answers do not depend on it."""
+        self.footprint = Footprint(space, self._writers)
         """Estimated memory use; answers do not depend on it."""
         self._handlers: dict[type[WriteOp], Callable[[Any], Reply]] = {
             Put: partial(put, space),
@@ -177,6 +184,23 @@ class Store:
         kv = self._space.current(key)
         return 0 if kv is None else kv.mod_revision
 
+    def current(self, key: bytes) -> KeyValue | None:
+        """Return a key; None if it does not exist."""
+        return self._space.current(key)
+
+    def is_claimed(self, key: bytes) -> bool:
+        """Whether a key exists and is claimed."""
+        return key in self._space.origins
+
+    def lease_ttl_ms(self, lease: int) -> int:
+        """Return the time to live that a lease was granted; 0 if it does not exist."""
+        found = self._space.leases.table.get(lease)
+        return 0 if found is None else found.ttl_ms
+
+    def lease_key_count(self, lease: int) -> int:
+        """Return the number of keys of a lease."""
+        return self._space.count_keys_of(lease)
+
     def lease_keys(self, lease: int) -> Collection[bytes]:
         """Return the keys of a lease, for immediate use; none if it does not exist."""
         return self._space.keys_of(lease)
@@ -202,27 +226,35 @@ class Store:
         state, space = self._state, self._space
         assert index > state.applied_index, "entries are applied once, in order"
         state.applied_index = index
-        space.pause = pause
+        self.meter.pause, space.account, space.unpacked_count = pause, Account(batch.budget), 0
         state.time_ms = max(state.time_ms, batch.time_ms)
         first = space.revision + 1
         self._grants = 0
-        self._end_leases()
+        self._end_leases(batch.budget)
         self._writers.expire(state.time_ms)
         replies = tuple([self._apply_frame(frame) for frame in batch.frames])
+        if batch.budget and self._writers.large_bytes > _KEPT_ANSWERS * batch.budget.reply_bytes:
+            self._writers.evict(_KEPT_ANSWERS * batch.budget.reply_bytes)
         space.settle()
         space.notify_scans(first)
+        self.meter.pause = no_pause
         return Applied(replies, Revision(first), Revision(space.revision))
 
-    def _end_leases(self) -> None:
-        """End all expired leases in order of expiry, each in its own revision."""
-        space, now_ms = self._space, self._state.time_ms
+    def _end_leases(self, budget: Budget | None) -> None:
+        """End expired leases in order of expiry, each in its own revision, within the budget."""
+        space, now_ms, ended = self._space, self._state.time_ms, 0
         while (due := space.leases.next_due(now_ms)) is not None:
             end_lease(space, due, Cause.EXPIRED)
+            ended += 1 + len(space.pending)
             space.commit()
-            space.pause()
+            self.meter.spend(_OPERATION_WORK)
+            if budget and ended >= budget.expiry_keys:
+                break
 
     def _apply_frame(self, frame: WriteFrame) -> tuple[Reply, ...]:
         self._writer_id = frame.writer
+        account = self._space.account
+        account.begin_frame()
         if frame.writer == INTERNAL_WRITER:
             return tuple(self._run(frame.ops))
         if frame.first_seq == 0 and len(frame.ops) == 1 and type(frame.ops[0]) is OpenWriter:
@@ -230,11 +262,15 @@ class Store:
         writer = self._writers.seen(frame.writer, self._state.time_ms)
         if writer is None:
             return (_writer_expired("it is not registered"),) * len(frame.ops)
-        writer.acknowledge(frame.ack_below)
+        self._writers.acknowledge(frame.writer, frame.ack_below)
         fits = writer.kept + len(frame.ops) <= limits.WRITER_PENDING_MAX
         if frame.first_seq >= writer.expected and fits:
             replies = tuple(self._run(frame.ops))
-            writer.record(frame.first_seq, replies)
+            if account.is_spent:
+                for number, reply in enumerate(replies, frame.first_seq):
+                    self._record(writer, number, (reply,))
+            else:
+                self._record(writer, frame.first_seq, replies)
         else:
             replies = self._apply_repeated(writer, frame)
         if self._closing:
@@ -255,13 +291,20 @@ class Store:
                     reply = ErrorReply(ErrorCode.TOO_MANY_REQUESTS, detail)
                 else:
                     reply = self._run((op,))[0]
-                    writer.record(number, (reply,))
+                    self._record(writer, number, (reply,))
             replies.append(reply)
         return tuple(replies)
+
+    def _record(self, writer: Writer, first: int, replies: tuple[Reply, ...]) -> None:
+        if replies[0] is not _DEFERRED:
+            writer.record(first, replies)
+            if self._space.account.largest_bytes >= LARGE_BYTES:
+                self._writers.count_large(self._writer_id, first, replies)
 
     def _run(self, ops: tuple[WriteOp, ...]) -> list[Reply]:
         """Run operations in order; sequences of simple puts take the fast path."""
         kinds = set(map(type, ops))
+        self.meter.spend(_OPERATION_WORK * len(ops))
         if kinds == _RENEWALS:  # they cannot fail, and make no revision
             return list(map(self._keep_alive, ops))  # type: ignore[arg-type]
         if Put not in kinds:
@@ -273,11 +316,14 @@ class Store:
         return replies
 
     def _next_general(self, rest: Iterator[WriteOp], replies: list[Reply]) -> WriteOp | None:
-        if self._state.alarms:
+        if self._state.alarms or self._space.account.is_spent:
             return next(rest, None)
         return put_plainly(self._space, rest, replies)
 
     def _execute(self, op: WriteOp) -> Reply:
+        account = self._space.account
+        if account.is_spent and self._writer_id != INTERNAL_WRITER:
+            return _DEFERRED
         if self._state.alarms and _grows(op):
             members = ", ".join(map(str, self.alarms))
             return ErrorReply(ErrorCode.NO_SPACE, f"{ALARM_OF}{members}; deletes still work")
@@ -285,8 +331,10 @@ class Store:
             reply = self._handlers[type(op)](op)
         except Rejection as rejection:
             self._space.rollback()
-            return rejection.reply
+            reply = rejection.reply
         self._space.commit()
+        if account.is_charged:
+            account.end_operation()
         return reply
 
     # --- operations beside those on keys ----------------------------------------------------
@@ -307,6 +355,7 @@ class Store:
         if op.lease not in self._space.leases.table:
             raise Rejection(ErrorCode.LEASE_NOT_FOUND, f"lease {op.lease}")
         end_lease(self._space, op.lease, Cause.REVOKED)
+        self._space.account.charge_removal(len(self._space.pending))
         return LeaseRevokeReply(self._space.shown_revision)
 
     def _compact(self, op: Compact) -> Reply:
@@ -352,26 +401,50 @@ class Store:
         """Answer a Range of one key without options; None for any other read."""
         return answer_get(self._state, op)
 
-    def read(self, op: ReadOp) -> Reply:
+    def read(
+        self, op: ReadOp, budget: Budget | None = None, pause: Callable[[], None] = no_pause
+    ) -> Reply:
         """Answer a Range, a read-only Txn, a LeaseTimeToLive or a LeaseList.
+
+        `budget` and `pause` are as for an entry.
 
         Returns:
             The reply; an ErrorReply if it cannot be read, or is not answered by the store.
         """
+        self._space.account, self.meter.pause = Account(budget), pause
         try:
             return answer_read(self._state, op)
         except Rejection as rejection:
             return rejection.reply
+        finally:
+            self.meter.pause = no_pause
 
-    def read_in_parts(self, op: ReadOp) -> Iterator[Reply | None] | None:
-        """Start a long read, which would otherwise block others.
+    def read_in_parts(
+        self, op: ReadOp, budget: Budget | None = None, pause: Callable[[], None] = no_pause
+    ) -> Iterator[Reply | None] | None:
+        """Start a long read, which would otherwise block others; see `read`.
 
         Returns:
             An iterator that yields None after each part and finally the reply, which is consistent
             at one revision. Entries may be applied in between. None if `read` answers it at once.
         """
+        self._space.account, self.meter.pause = Account(budget), pause
         parts = begin_long_read(self._state, op)
-        return None if parts is None else _refused_in_parts(parts)
+        self.meter.pause = no_pause
+        return None if parts is None else self._metered(parts, Account(budget), pause)
+
+    def _metered(
+        self, parts: Iterator[Reply | None], account: Account, pause: Callable[[], None]
+    ) -> Iterator[Reply | None]:
+        reply = None
+        while reply is None:
+            self._space.account, self.meter.pause = account, pause
+            try:
+                reply = next(parts)
+            except Rejection as rejection:
+                reply = rejection.reply
+            self.meter.pause = no_pause
+            yield reply
 
     def events(
         self, first_revision: int, last_revision: int, starts: tuple[bytes, ...] | None = None
@@ -455,6 +528,14 @@ class Store:
             hasher.update(chunk)
         return hasher.digest()
 
+    def retire(self) -> None:
+        """Allow only reads from now on, so that the store is freed when the last one ends.
+
+        This breaks its reference cycles: a node does not collect long-lived garbage.
+        """
+        self._handlers.clear()
+        self._space.retire()
+
     def tidy(self, items_max: int) -> bool:
         """Free the memory of about `items_max` compacted changes.
 
@@ -480,13 +561,6 @@ class Store:
             Whether there may be more to do now.
         """
         return self._packer.step(packing, idle_below, time_ms)
-
-
-def _refused_in_parts(parts: Iterator[Reply | None]) -> Iterator[Reply | None]:
-    try:
-        yield from parts
-    except Rejection as rejection:
-        yield rejection.reply
 
 
 def _writer_expired(detail: str) -> ErrorReply:

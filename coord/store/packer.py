@@ -79,7 +79,8 @@ class Packer:
     def __init__(self, space: Keyspace) -> None:
         self._space = space
         self._next: bytes | None = None  # where the round continues; None: it is over
-        self._round = (2, 2)  # the last one took keys below these revisions; none is at first
+        # The last round took keys below two revisions, after so many rollbacks.
+        self._round = (2, 2, 0)
         self._deadlines = [(0, lease) for lease in space.packed.lease_counts]
         """A heap of the leases with packed keys; a deadline is corrected when it is at the top."""
         heapify(self._deadlines)
@@ -94,7 +95,7 @@ class Packer:
         if space.can_pack and packing.is_crowded(len(space.latest)):
             kept_from = space.history.kept_from
             idle_below = min(idle_below, kept_from)
-            below = (kept_from if space.leases.table else idle_below, idle_below)
+            below = (kept_from if space.leases.table else idle_below, idle_below, space.rollbacks)
             if self._next is None and any(map(gt, below, self._round)):
                 self._next, self._round = b"", below
             if self._next is not None:

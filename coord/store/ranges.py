@@ -4,32 +4,41 @@ Current keys are read from the sorted live keys. For an earlier revision, each l
 candidate is followed back to that revision. The count uses the candidates or the history since
 then, whichever is shorter. Long reads are done in parts, while the store continues.
 
-Packed keys are the same at every revision that can be read. They are searched separately, and
-merged with the others.
+Packed keys are the same at every revision that can be read. They are searched separately. A
+`Selection` gathers both kinds, so that no read holds much more than an answer may have.
 """
 
 from bisect import bisect_right
 from collections.abc import Generator, Iterator
-from itertools import repeat
-
-from msgspec.structs import replace
+from heapq import merge, nlargest, nsmallest
+from itertools import chain, islice
+from operator import attrgetter, itemgetter
 
 from coord.errors import ErrorCode
-from coord.protocol import limits
 from coord.protocol.model import KeyValue
-from coord.protocol.requests import Range, RangeReply, SortOrder, SortTarget
+from coord.protocol.requests import Range, RangeReply, SortOrder
+from coord.store.budget import SMALL_SCAN_KEYS, Account
 from coord.store.by_number import wants_an_end
 from coord.store.keyspace import Keyspace
-from coord.store.packed.search import Search, search
-from coord.store.packed.table import PackedKeys, merged
+from coord.store.packed.search import search
+from coord.store.packed.table import PackedKeys
 from coord.store.rejection import Rejection
 from coord.store.scan import next_bytes
-from coord.store.selection import has_filters, passing, sort, sorts
+from coord.store.selection import (
+    SORT_KEY,
+    Selection,
+    has_filters,
+    needs_values,
+    passing,
+    sort,
+    sorts,
+    takes_first_keys,
+)
 from coord.store.sizes import check_bytes, check_count, kvs_bytes
 from coord.store.spans import high_of
 
-_SIZE_CHECK_KEYS = 16  # fewer keys than this cannot reach REPLY_BYTES_MAX
-_BLOCK_KEYS = 1024
+_BLOCK_KEYS = 256  # of the past, looked up together; deleted ones may have to be unpacked
+_STEP_WORK = 16  # of a step of a search, beside the keys that it opens
 PART_KEYS = 2048  # keys processed per part of a long read: a few milliseconds
 PART_BLOCKS = 32  # the same for packed blocks; a read that opens more is long
 FEW_KEYS = 1024  # smaller ranges are sorted each time, without an index
@@ -37,56 +46,59 @@ LONG_KEYS = 10_000  # a read that processes more keys is long
 
 
 def read_range(space: Keyspace, op: Range) -> RangeReply:
-    """Answer a range read.
+    """Answer a range read, and charge it to the account.
 
     Raises:
-        Rejection: the revision is compacted or in the future, or the answer is too large.
+        Rejection: the revision is compacted or in the future, or the budget is exceeded.
     """
     if op.revision > 0:
         check_revision(space, op.revision)
-    packed = space.packed
-    others = packed.count_of(op.key, high_of(op.range_end)) if packed.count and op.range_end else 0
-    kvs, count = _read_unpacked(space, op, others)
-    if others:
-        # A refusal names the number of keys found, which must not depend on what is packed.
-        is_capped = _is_now(space, op) and _is_last_by_key(op)
-        want = _most(op) if is_capped else op.limit + 1 if op.limit else others
-        found = _run(_with_packed(packed, op, kvs, want), None)
-        assert found is not None
-        kvs = found[-want:] if is_capped else found
-    return _finish(space, op, kvs, count + others)
+    account, is_now = space.account, _is_now(space, op)
+    if op.range_end:
+        kvs, count = _select(space, op, is_now)
+        account.charge_scan(_scanned_keys(space, op, is_now, count))
+    else:
+        kv = space.current(op.key) if is_now else space.value_at(op.key, op.revision)
+        kvs, count = ([], 0) if kv is None else (passing(op, [kv]), 1)
+    try:
+        reply = _finish(account, op, kvs, space.shown_revision, count)
+    except Rejection:
+        if account.budget is None and op.range_end:
+            _refuse_with_size(space, op, is_now)
+        raise
+    account.charge_answer(reply.kvs)
+    return reply
 
 
 def _is_now(space: Keyspace, op: Range) -> bool:
     return op.revision <= 0 or (op.revision == space.revision and not space.pending)
 
 
-def _read_unpacked(space: Keyspace, op: Range, packed_count: int) -> tuple[list[KeyValue], int]:
-    if _is_now(space, op):
-        return _read_now(space, op, packed_count)
-    return _read_past(space, op, op.revision)
+def _select(space: Keyspace, op: Range, is_now: bool) -> tuple[list[KeyValue], int]:
+    """Return the keys that the answer needs, as `Selection.result`, and the count of the range."""
+    packed, high = space.packed, high_of(op.range_end)
+    others = packed.count_of(op.key, high) if packed.count else 0
+    count = _count_unpacked(space, op, is_now)
+    if op.count_only or not count + others:
+        return [], count + others
+    if is_now and _is_refused(space, op, count + others):
+        space.account.check_answer(count + others)
+    if is_now and not others and takes_first_keys(op):  # the usual case, which copies no value
+        return next(_present_slices(space, op, count)), count
+    selection = Selection(op, space.account, space.meter)
+    _select_unpacked(space, selection, is_now, count)
+    for _ in search(packed, selection) if others else ():
+        space.meter.spend(_STEP_WORK)
+    return selection.result(), count + others
 
 
-def _with_packed(packed: PackedKeys, op: Range, kvs: list[KeyValue], want: int) -> Search:
-    """Add the packed keys that can be part of the answer: `want` of them, if it needs all keys."""
-    if op.count_only:
-        return kvs
-    limit = _fetch_limit(op)
-    if limit is None:
-        return merged(kvs, (yield from search(packed, op, want)))
-    end = next_bytes(kvs[-1].key) if len(kvs) == limit else op.range_end
-    return merged(kvs, (yield from search(packed, Range(op.key, end), limit)))[:limit]
-
-
-def _run(steps: Search, steps_max: int | None) -> list[KeyValue] | None:
-    """Continue a search; return its result, or None if it needs more steps."""
-    try:
-        for _ in repeat(None) if steps_max is None else range(steps_max):
-            next(steps)
-    except StopIteration as end:
-        found: list[KeyValue] = end.value
-        return found
-    return None
+def _scanned_keys(space: Keyspace, op: Range, is_now: bool, count: int) -> int:
+    """Return the charge for the keys that a read looks at beside those of its answer."""
+    if op.count_only or takes_first_keys(op) or (is_now and _is_last_by_key(op)):
+        if is_now:
+            return 0
+        return count if space.pending else min(count, space.revision - op.revision)
+    return min(count, SMALL_SCAN_KEYS) if is_now and wants_an_end(op) else count
 
 
 def check_revision(space: Keyspace, at: int) -> None:
@@ -103,73 +115,62 @@ def check_revision(space: Keyspace, at: int) -> None:
         raise Rejection(ErrorCode.COMPACTED, detail)
 
 
-def _fetch_limit(op: Range) -> int | None:
-    """Return how many keys must be read, None for all.
-
-    One more than the limit is needed for `more`; one more than an answer may contain, to refuse it.
-    """
-    in_key_order = op.sort_order is SortOrder.ASCEND and op.sort_target is SortTarget.KEY
-    if has_filters(op) or (op.sort_order and not in_key_order):
-        return None
-    return _most(op)
-
-
 def _is_last_by_key(op: Range) -> bool:
     """Whether the last few keys in key order are requested."""
     is_last = op.limit and op.sort_order is SortOrder.DESCEND and not op.sort_target
     return bool(is_last) and not has_filters(op)
 
 
-def _read_now(space: Keyspace, op: Range, packed_count: int) -> tuple[list[KeyValue], int]:
-    """Return the keys read, in key order, and the count of the range; of a range only unpacked."""
-    latest = space.latest
-    if not op.range_end:
-        kv = space.current(op.key)
-        return ([], 0) if kv is None else ([kv], 1)
+def _count_unpacked(space: Keyspace, op: Range, is_now: bool) -> int:
     high = high_of(op.range_end)
-    if op.count_only:
-        return [], space.live.count(op.key, high)
-    limit = _fetch_limit(op)
-    if _is_last_by_key(op):
-        keys = space.live.slice_last(op.key, high, _most(op))
-        keys.reverse()
-        return [latest[key] for key in keys], space.live.count(op.key, high)
-    if limit is None and wants_an_end(op):
-        count = space.live.count(op.key, high)
-        if count > FEW_KEYS and (found := space.orders.find(space, op)) is not None:
-            return found, count
-    keys = space.live.slice(op.key, high, limit)
-    count = len(keys) if limit is None or len(keys) < limit else space.live.count(op.key, high)
-    if limit is None and not op.limit and not has_filters(op):
-        check_count(count + packed_count)
-    return [latest[key] for key in keys], count
+    return (
+        space.live.count(op.key, high) if is_now else _count_past(space, op.key, high, op.revision)
+    )
 
 
-def _read_past(space: Keyspace, op: Range, at: int) -> tuple[list[KeyValue], int]:
-    """Like `_read_now`, at an earlier revision."""
-    if not op.range_end:
-        kv = space.value_at(op.key, at)
-        return ([], 0) if kv is None else ([kv], 1)
+def _select_unpacked(space: Keyspace, selection: Selection, is_now: bool, count: int) -> None:
+    """Add the unpacked keys that a selection needs, of the `count` in its range."""
+    op = selection.op
+    if is_now:
+        slices = _present_slices(space, op, count)
+    else:
+        slices = past_slices(space, op.key, high_of(op.range_end), op.revision)
+    for kvs in slices:
+        selection.add(kvs)
+        if selection.last is not None and not sorts(selection.order):
+            break
+
+
+def _present_slices(space: Keyspace, op: Range, count: int) -> Iterator[list[KeyValue]]:
+    """Yield those of the `count` unpacked keys of a read's range that it may need."""
     high = high_of(op.range_end)
-    if op.count_only:
-        return [], _count_past(space, op.key, high, at)
-    limit = _fetch_limit(op)
-    found: list[KeyValue] = []
-    for key in _candidates(space, op.key, high):
-        kv = space.value_at(key, at)
-        if kv is not None:
-            found.append(kv)
-            if len(found) == limit:
-                return found, _count_past(space, op.key, high, at)
-    return found, len(found)
+    if takes_first_keys(op) or _is_last_by_key(op):
+        take = space.live.slice_last if op.sort_order is SortOrder.DESCEND else space.live.slice
+        keys = take(op.key, high, _most(space, op))
+        space.meter.spend(len(keys))
+        yield list(map(space.latest.__getitem__, keys))
+    elif (
+        count > FEW_KEYS
+        and wants_an_end(op)
+        and (found := space.orders.find(space, op)) is not None
+    ):
+        yield found
+    else:
+        yield from space.unpacked_slices(op.key, high)
 
 
-def _candidates(space: Keyspace, low: bytes, high: bytes | None) -> Iterator[bytes]:
-    """Yield the live and deleted keys of a range in order, without building long lists."""
+def past_slices(
+    space: Keyspace, low: bytes, high: bytes | None, at: int
+) -> Iterator[list[KeyValue]]:
+    """Yield the keys of a range at a kept revision in order, without those that are packed.
+
+    Callers that let the store go on in between must pin the history.
+    """
     following: bytes | None = low
     while following is not None:
-        keys, following = _block(space, following, high, _BLOCK_KEYS)
-        yield from keys
+        keys, following = _block(space, following, high, min(_BLOCK_KEYS, PART_KEYS))
+        space.meter.spend(len(keys))
+        yield [kv for key in keys if (kv := space.value_at(key, at)) is not None]
 
 
 def _block(
@@ -193,35 +194,64 @@ def _count_past(space: Keyspace, low: bytes, high: bytes | None, at: int) -> int
     if at < history.bulky_revision:
         changes += history.change_count(history.bulky_revision)
     if space.pending or now + space.deleted_count(low, high) <= changes:
-        existing = (space.value_at(key, at) for key in _candidates(space, low, high))
-        return sum(kv is not None for kv in existing)
-    seen: set[bytes] = set()
+        return sum(map(len, past_slices(space, low, high, at)))
     for kv, before in history.changes_since(at + 1):
-        key = kv.key
-        if key in seen or key < low or (high is not None and key >= high):
-            continue
-        seen.add(key)
-        now += (before is not None and before.version > 0) - (space.current(key) is not None)
+        space.meter.spend(1)
+        if kv.key >= low and (high is None or kv.key < high):
+            now += (before is not None and before.version > 0) - (kv.version > 0)
     return now
 
 
-def _finish(space: Keyspace, op: Range, kvs: list[KeyValue], count: int) -> RangeReply:
-    """Filter, sort, limit and strip the keys that were read."""
-    shown = space.shown_revision
-    if op.count_only:
-        return RangeReply(shown, (), False, count)
-    kvs = passing(op, kvs)
+def _finish(
+    account: Account, op: Range, kvs: list[KeyValue], revision: int, count: int
+) -> RangeReply:
+    """Sort, limit and strip the selected keys."""
+    if op.count_only or not kvs:
+        return RangeReply(revision, (), False, count)
     if sorts(op):
         sort(op, kvs)
     more = 0 < op.limit < len(kvs)
     if more:
         del kvs[op.limit :]
-    if op.keys_only:
-        kvs = [_nameplate(kv) for kv in kvs]
-    if len(kvs) > _SIZE_CHECK_KEYS:
-        check_count(len(kvs))
-        check_bytes(kvs_bytes(kvs))
-    return RangeReply(shown, tuple(kvs), more, count)
+    shown = [_nameplate(kv) if kv.value else kv for kv in kvs] if op.keys_only else kvs
+    if op.range_end:
+        # Values that are only sorted take memory too.
+        held = kvs if account.budget and needs_values(op) else shown
+        account.check_answer(len(held), kvs_bytes(held))
+    return RangeReply(revision, tuple(shown), more, count)
+
+
+def _refuse_with_size(space: Keyspace, op: Range, is_now: bool) -> None:
+    """Refuse a read with the exact size of its answer, as an entry without a budget must."""
+    low, high, packed = op.key, high_of(op.range_end), space.packed
+
+    def found() -> Iterator[KeyValue]:
+        unpacked = (
+            space.unpacked_slices(low, high)
+            if is_now
+            else past_slices(space, low, high, op.revision)
+        )
+        opened = (packed.rows(block, low, high) for block in packed.blocks(low, high))
+        both = [
+            chain.from_iterable(passing(op, kvs) for kvs in each) for each in (unpacked, opened)
+        ]
+        most = _most(space, op) if takes_first_keys(op) else None
+        return islice(merge(*both, key=attrgetter("key")), most)
+
+    def size_of(kv: KeyValue) -> int:
+        return len(kv.key) + (0 if op.keys_only else len(kv.value))
+
+    count = size_bytes = 0
+    for kv in found():
+        count, size_bytes = count + 1, size_bytes + size_of(kv)
+    shown = min(count, op.limit or count)
+    check_count(min(shown, _most(space, op)) if is_now and _is_last_by_key(op) else shown)
+    if shown < count:
+        field = SORT_KEY[op.sort_target]
+        first = nlargest if op.sort_order is SortOrder.DESCEND else nsmallest
+        sizes = first(shown, ((field(kv), size_of(kv)) for kv in found()), key=itemgetter(0))
+        size_bytes = sum(map(itemgetter(1), sizes))
+    check_bytes(size_bytes)
 
 
 # --- in parts -----------------------------------------------------------------------------------
@@ -243,54 +273,44 @@ def read_in_parts(space: Keyspace, op: Range) -> Iterator[RangeReply | None]:
             yield None
     at = op.revision if op.revision > 0 else space.revision
     check_revision(space, at)
-    packed = space.packed.frozen()
+    packed, account = space.packed.frozen(), space.account
+    selection = Selection(op, account, space.meter)
     if is_end or not _is_long_unpacked(space, op):
-        found, count = _read_unpacked(space, op, 0)
+        count = _count_unpacked(space, op, _is_now(space, op))
+        _select_unpacked(space, selection, _is_now(space, op), count)
     else:
-        found, count = yield from _unpacked_in_parts(space, op, at, packed)
-    steps = _with_packed(packed, op, found, _most(op))
-    while (kvs := _run(steps, PART_BLOCKS)) is None:
-        yield None
-    reply = _finish(space, op, kvs, count + packed.count_of(op.key, high_of(op.range_end)))
-    yield reply if op.revision > 0 else replace(reply, revision=at)
+        count = yield from _unpacked_in_parts(space, selection, at, packed)
+    if not op.count_only:
+        yield from islice(search(packed, selection), PART_BLOCKS, None, PART_BLOCKS)
+    count += packed.count_of(op.key, high_of(op.range_end))
+    yield _finish(account, op, selection.result(), space.revision if op.revision > 0 else at, count)
 
 
 def _unpacked_in_parts(
-    space: Keyspace, op: Range, at: int, packed: PackedKeys
-) -> Generator[None, None, tuple[list[KeyValue], int]]:
-    """Read and count the keys of a revision that are not in `packed`, the table as of now."""
-    pinned = space.history.pin()
+    space: Keyspace, selection: Selection, at: int, packed: PackedKeys
+) -> Generator[None, None, int]:
+    """Select and count the keys of a revision that are not in `packed`, the table as of now."""
+    op, meter, pinned = selection.op, space.meter, space.history.pin()
     try:
-        found: list[KeyValue] = []
-        count = 0
-        following: bytes | None = op.key
-        while following is not None:
-            keys, following = _block(space, following, high_of(op.range_end), PART_KEYS)
-            kvs = [kv for key in keys if (kv := space.value_at(key, at)) is not None]
+        count, began = 0, meter.work
+        for kvs in past_slices(space, op.key, high_of(op.range_end), at):
             if packed.count:  # some may have been unpacked meanwhile
                 kvs = [kv for kv in kvs if packed.get(kv.key) is None]
             count += len(kvs)
             if not op.count_only:
-                _gather(op, found, kvs)
-            yield None
+                selection.add(kvs)
+            if meter.work - began >= PART_KEYS:
+                yield None
+                began = meter.work
     finally:
         space.history.unpin(pinned)
-    return found, count
+    return count
 
 
-def _most(op: Range) -> int:
-    return min(op.limit or limits.RANGE_LIMIT_MAX, limits.RANGE_LIMIT_MAX) + 1
-
-
-def _gather(op: Range, found: list[KeyValue], kvs: list[KeyValue]) -> None:
-    """Add the next keys, and keep only those that can be part of the answer."""
-    found += passing(op, kvs)
-    most = _most(op)
-    if _fetch_limit(op) is None and sorts(op):
-        if len(found) < 2 * most + PART_KEYS:
-            return
-        sort(op, found)  # stable, so that equal ones stay in key order
-    del found[most:]
+def _most(space: Keyspace, op: Range) -> int:
+    """Return one more than the limit, for `more`; or than an answer may have, to refuse it."""
+    keys_max = space.account.reply_keys
+    return min(op.limit or keys_max, keys_max) + 1
 
 
 def is_long(space: Keyspace, op: Range) -> bool:
@@ -299,33 +319,36 @@ def is_long(space: Keyspace, op: Range) -> bool:
         return False
     if space.packed.count and not op.count_only:
         high = high_of(op.range_end)
-        if _is_now(space, op) and _is_refused(op, space.count(op.key, high)):
+        if _is_now(space, op) and _is_refused(space, op, space.count(op.key, high)):
             return False
-        if _run(_with_packed(space.packed, op, [], _most(op)), PART_BLOCKS) is None:
+        steps = search(space.packed, Selection(op, space.account, space.meter))
+        if len([*islice(steps, PART_BLOCKS)]) == PART_BLOCKS:
             return True
     return _is_long_unpacked(space, op)
 
 
-def _is_refused(op: Range, count: int) -> bool:
+def _is_refused(space: Keyspace, op: Range, count: int) -> bool:
     """Whether a read of the current keys is refused by their number alone."""
-    is_all = _fetch_limit(op) is None and not op.limit and not has_filters(op)
-    return is_all and count > limits.RANGE_LIMIT_MAX
+    is_over = not op.limit and count > space.account.reply_keys
+    return is_over and not (takes_first_keys(op) or has_filters(op))
 
 
 def _is_long_unpacked(space: Keyspace, op: Range) -> bool:
     is_past = 0 < op.revision < space.revision
-    if not (is_past or (_fetch_limit(op) is None and not op.count_only)):
+    if not is_past and (takes_first_keys(op) or op.count_only):
         return False
     high = high_of(op.range_end)
     count = space.live.count(op.key, high)
     if not is_past:
         if wants_an_end(op):
             return count > FEW_KEYS and space.orders.find(space, op) is None
-        return count > LONG_KEYS and not _is_refused(op, count) and not _is_last_by_key(op)
+        return count > LONG_KEYS and not _is_refused(space, op, count) and not _is_last_by_key(op)
     count += space.deleted_count(op.key, high)
     since = space.revision - op.revision
     is_near = since <= LONG_KEYS and op.revision >= space.history.bulky_revision
-    return count > LONG_KEYS and not (is_near and (_fetch_limit(op) or count) <= LONG_KEYS)
+    return count > LONG_KEYS and not (
+        is_near and takes_first_keys(op) and _most(space, op) <= LONG_KEYS
+    )
 
 
 def _nameplate(kv: KeyValue) -> KeyValue:

@@ -21,7 +21,7 @@ from coord.store.by_number import wants_an_end
 from coord.store.keyspace import Keyspace
 from coord.store.ranges import PART_KEYS, is_long, read_in_parts, read_range
 from coord.store.rejection import Rejection
-from coord.store.sizes import check_bytes, check_count, kvs_bytes
+from coord.store.sizes import check_count
 from coord.store.state import State
 from coord.store.txn import Handlers, run_txn
 
@@ -99,7 +99,7 @@ def _read(space: Keyspace, op: Range) -> RangeReply | ClaimReply:
         return read_range(space, op)
     keys = space.claimed.get(op.key, ())
     found = sorted((space.latest[key] for key in keys), key=attrgetter("create_revision", "key"))
-    check_bytes(kvs_bytes(found))
+    space.account.charge_answer(found)
     return ClaimReply(space.revision, tuple(found))
 
 
@@ -110,7 +110,7 @@ def _time_to_live(state: State, op: LeaseTimeToLive) -> LeaseTimeToLiveReply:
     lease = state.space.leases.table.get(op.lease)
     if lease is None:
         return LeaseTimeToLiveReply(op.lease, -1, 0)
-    check_count(state.space.count_keys_of(op.lease) if op.keys else 0)
+    state.space.account.check_answer(state.space.count_keys_of(op.lease) if op.keys else 0)
     keys = state.space.keys_of(op.lease) if op.keys else ()
     remaining_ms = max(lease.deadline_ms - state.time_ms, 0)
     return LeaseTimeToLiveReply(op.lease, remaining_ms, lease.ttl_ms, tuple(sorted(keys)))

@@ -120,12 +120,14 @@ class SnapshotLoader:
         for lease in self._lease_counts:
             if lease not in leases.table:
                 raise _lost_lease(lease)
-        return PackedKeys.restored(blocks, self._lease_counts)
+        return PackedKeys.restored(blocks, self._lease_counts, self._packed.cache)
 
     def _history(self) -> Replay:
         if self._replay is None:
             assert self._head is not None
-            self._replay = Replay(self._latest, self._head.revision, self._head.compact_revision)
+            self._replay = Replay(
+                self._latest, self._head.revision, self._head.compact_revision, self._packed.cache
+            )
         return self._replay
 
     def finish(self) -> Store:
@@ -150,6 +152,7 @@ class SnapshotLoader:
     def _fill(self, space: Keyspace) -> None:
         space.live = OrderedKeys.of_sorted(list(self._latest))
         space.tombstones = self._history().tombstones
+        space.runs = self._history().runs
         space.deleted = OrderedKeys.of_sorted(sorted(space.tombstones))
         for kv in self._latest.values():
             if kv.lease:

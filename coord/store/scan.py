@@ -37,7 +37,7 @@ class FrozenScan(Generic[K, T, V]):
 
     __slots__ = (
         "_changed", "_following", "_freeze", "_kept", "_low", "_order", "_removed", "_table",
-        "done",
+        "_written", "done",
     )  # fmt: skip
 
     def __init__(
@@ -55,8 +55,9 @@ class FrozenScan(Generic[K, T, V]):
         self._following: Callable[[K], K] = following
         self._kept: dict[K, V | None] = {}
         self._changed: list[K] = []  # heap of the keys in _kept that existed at the start
-        self._removed: deque[tuple[Sequence[K], Callable[[], list[T]]]] = deque()
+        self._removed: deque[tuple[Sequence[K], Callable[[], list[T | None]]]] = deque()
         """Keys of large deletes, ascending, that are not in _kept yet."""
+        self._written: set[K] = set()  # those of them that were created again
         self.done = False
 
     def before_change(self, key: K, value: T | None) -> None:
@@ -64,6 +65,7 @@ class FrozenScan(Generic[K, T, V]):
         if key < self._low or self.done or key in self._kept:
             return
         if self._removed and self._is_removed(key):
+            self._written.add(key)
             return
         if value is None:
             self._kept[key] = None
@@ -71,10 +73,10 @@ class FrozenScan(Generic[K, T, V]):
             self._kept[key] = self._freeze(key, value)
             heappush(self._changed, key)
 
-    def before_removal(self, keys: Sequence[K], values: Callable[[], list[T]]) -> None:
+    def before_removal(self, keys: Sequence[K], values: Callable[[], list[T | None]]) -> None:
         """Like `before_change`, for many removed keys in ascending order.
 
-        Their values are requested when the scan reaches them.
+        Their values are requested when the scan reaches them; it leaves out those that are None.
         """
         start = len(keys) if self.done else bisect_left(keys, self._low)
         if start == len(keys):
@@ -88,9 +90,12 @@ class FrozenScan(Generic[K, T, V]):
         """Keep the values of the next removed keys."""
         keys, values = self._removed.popleft()
         kept = self._kept
-        added = [pair for pair in zip(keys, values(), strict=True) if pair[0] not in kept]
-        kept.update([(key, self._freeze(key, value)) for key, value in added])
-        self._changed += [key for key, _ in added]
+        for key, value in zip(keys, values(), strict=True):
+            if value is not None and key not in kept:
+                kept[key] = self._freeze(key, value)
+                self._changed.append(key)
+            elif key in self._written:
+                kept.setdefault(key, None)
         self._changed.sort()  # a sorted list is a heap
 
     def _is_removed(self, key: K) -> bool:

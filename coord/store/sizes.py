@@ -14,11 +14,11 @@ from coord.protocol.requests import (
     RangeReply,
     Reply,
     SnapshotPartReply,
-    TxnOpReply,
     TxnReply,
 )
 from coord.store.rejection import Rejection
 
+OBJECT_BYTES = 250  # overhead in memory of a key in an answer; members must agree on it
 _KEY_VALUE_BYTES = 48  # maximum overhead of a key: revisions, version, lease, headers
 _KEY_BYTES = 3
 _ANSWER_BYTES = 32
@@ -30,15 +30,18 @@ def kvs_bytes(kvs: Sequence[KeyValue]) -> int:
     return sum([len(kv.key) + len(kv.value) for kv in kvs])
 
 
-def reply_bytes(reply: TxnOpReply) -> int:
-    """Return the size of the keys and values in a reply, without nested ones."""
+def memory_bytes(reply: Reply) -> int:
+    """Return the memory of the keys and values in the answer to a write, with nested ones."""
+    kvs: Sequence[KeyValue] = ()
+    if type(reply) is TxnReply:
+        return sum(map(memory_bytes, reply.replies))
     if type(reply) is RangeReply or type(reply) is ClaimReply:
-        return kvs_bytes(reply.kvs)
-    if type(reply) is DeleteReply:
-        return kvs_bytes(reply.prev_kvs)
-    if type(reply) is PutReply and reply.prev_kv is not None:
-        return kvs_bytes((reply.prev_kv,))
-    return 0
+        kvs = reply.kvs
+    elif type(reply) is DeleteReply:
+        kvs = reply.prev_kvs
+    elif type(reply) is PutReply and reply.prev_kv is not None:
+        kvs = (reply.prev_kv,)
+    return kvs_bytes(kvs) + OBJECT_BYTES * len(kvs) if kvs else 0
 
 
 def answer_bytes(reply: Reply) -> int:

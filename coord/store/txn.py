@@ -6,19 +6,14 @@ effect.
 """
 
 from collections.abc import Callable, Mapping
-from operator import attrgetter, eq, gt, lt, ne
 from typing import Any
 
 from msgspec.structs import replace
 
 from coord.errors import ErrorCode
 from coord.protocol import limits
-from coord.protocol.model import KeyValue
 from coord.protocol.requests import (
     Claim,
-    Compare,
-    CompareResult,
-    CompareTarget,
     DeleteRange,
     GiveBack,
     Put,
@@ -30,31 +25,13 @@ from coord.protocol.requests import (
     TxnReply,
 )
 from coord.store.claims import claim, give_back
+from coord.store.compares import holds
 from coord.store.edits import delete, put
 from coord.store.keyspace import Keyspace
 from coord.store.ranges import read_range
 from coord.store.rejection import Rejection
-from coord.store.scan import next_bytes
-from coord.store.sizes import check_bytes, reply_bytes
-from coord.store.spans import high_of
 
-_NOTHING = KeyValue(b"", b"", 0, 0, 0)
-_BLOCK_KEYS = 64
-_VALUE = CompareTarget.VALUE
-_FIELDS = {
-    CompareTarget.VERSION: attrgetter("version"),
-    CompareTarget.CREATE: attrgetter("create_revision"),
-    CompareTarget.MOD: attrgetter("mod_revision"),
-    CompareTarget.VALUE: attrgetter("value"),
-    CompareTarget.LEASE: attrgetter("lease"),
-}
-_RELATIONS: dict[CompareResult, Callable[[Any, Any], bool]] = {
-    CompareResult.EQUAL: eq,
-    CompareResult.GREATER: gt,
-    CompareResult.LESS: lt,
-    CompareResult.NOT_EQUAL: ne,
-}
-
+_OPERATION_WORK = 2
 
 Handlers = Mapping[type[TxnOp], Callable[[Keyspace, Any], TxnOpReply]]
 
@@ -69,7 +46,7 @@ def run_txn(space: Keyspace, op: Txn, handlers: Handlers | None = None) -> TxnRe
 
     Raises:
         Rejection: an operation fails, the transaction is nested too deeply, a compare's value has
-            the wrong type, or the answers together are too large.
+            the wrong type, or it exceeds the budget.
     """
     path: list[bool] = []
     _choose(space, op, path, 1)
@@ -84,7 +61,7 @@ def _choose(space: Keyspace, op: Txn, path: list[bool], depth: int) -> None:
         raise Rejection(ErrorCode.TOO_MANY_OPS, f"nested deeper than {limits.TXN_DEPTH_MAX}")
     succeeded = True
     for compare in op.compare:
-        if not _holds(space, compare):
+        if not holds(space, compare):
             succeeded = False
             break
     path.append(succeeded)
@@ -94,13 +71,12 @@ def _choose(space: Keyspace, op: Txn, path: list[bool], depth: int) -> None:
 
 
 class _Run:
-    """Runs the selected branches; the size limit applies to all answers together."""
+    """Runs the selected branches."""
 
     def __init__(self, space: Keyspace, path: list[bool], handlers: Handlers) -> None:
         self._space = space
         self._path = iter(path)
         self._handlers = handlers
-        self._size_bytes = 0
 
     def branch(self, op: Txn) -> tuple[bool, tuple[TxnOpReply, ...]]:
         """Run the selected branch of a transaction; return which one it was, and the replies."""
@@ -114,11 +90,8 @@ class _Run:
                 nested, inner = self.branch(each)
                 replies.append(TxnReply(space.shown_revision, nested, inner))
                 continue
-            reply = handlers[kind](space, each)
-            replies.append(reply)
-            if (kind is not Put and kind is not DeleteRange) or each.prev_kv:
-                self._size_bytes += reply_bytes(reply)
-                check_bytes(self._size_bytes)
+            replies.append(handlers[kind](space, each))
+        space.meter.spend(_OPERATION_WORK * (len(op.compare) + len(replies)))
         return succeeded, tuple(replies)
 
 
@@ -137,38 +110,3 @@ _HANDLERS: Handlers = {
     Claim: claim,
     GiveBack: give_back,
 }
-
-
-def _holds(space: Keyspace, compare: Compare) -> bool:
-    """Whether a compare is true, for every key of its range if it has one."""
-    if (type(compare.value) is bytes) is not (compare.target is _VALUE):
-        raise Rejection(ErrorCode.INVALID_OPTION, wrong_value_type(compare))
-    if not compare.range_end:
-        kv = space.current(compare.key)
-        return _relates(compare, kv)
-    low, high = compare.key, high_of(compare.range_end)
-    kvs = space.first(low, high, _BLOCK_KEYS)
-    if not kvs:
-        return _relates(compare, None)
-    # In blocks, because a compare that fails at the first key must not list a million keys.
-    while all(_relates(compare, kv) for kv in kvs):
-        if len(kvs) < _BLOCK_KEYS:
-            return True
-        kvs = space.first(next_bytes(kvs[-1].key), high, _BLOCK_KEYS)
-    return False
-
-
-def wrong_value_type(compare: Compare) -> str:
-    """Return the error for a compare with a value of the wrong type."""
-    allowed = "bytes" if compare.target is CompareTarget.VALUE else "an int"
-    given = type(compare.value).__name__
-    return f"compare of {compare.target.name} with a value of type {given}; it must be {allowed}"
-
-
-def _relates(compare: Compare, kv: KeyValue | None) -> bool:
-    """Whether a field has the required relation; a missing key has zeros and no value."""
-    if kv is None:
-        if compare.target is _VALUE:
-            return False
-        kv = _NOTHING
-    return _RELATIONS[compare.result](_FIELDS[compare.target](kv), compare.value)

@@ -4,13 +4,14 @@ Blocks are written to snapshots as they are, so their fields are part of snapsho
 """
 
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from struct import Struct
 
 import msgspec
 
 from coord.protocol.model import KeyValue
+from coord.store.meter import Meter
 
 KEYS_MAX = 64  # the bits of `gone`
 PREFIX_BYTES = 16
@@ -19,6 +20,8 @@ _PREFIXES_MAX = 8
 _KEY_HASH = Struct("<H")
 _LEVEL = 6  # a seventh smaller than level 1, for a microsecond more per job
 _CACHED_BLOCKS = 128
+_ROWS_WORK = 4
+_BYTES_PER_WORK = 512  # decompressed in a microsecond
 
 Names = tuple[list[bytes], list[int]]
 """Keys and leases: enough to count, list and remove keys."""
@@ -104,11 +107,13 @@ class BlockCache:
     """Decompresses the parts of blocks, and remembers the last results; do not change them."""
 
     def __init__(self) -> None:
+        self.meter = Meter()
         self.names = lru_cache(_CACHED_BLOCKS)(_open_names)
         self.rest = lru_cache(_CACHED_BLOCKS)(_open_rest)
 
-    def rows(self, block: PackedBlock, places: Iterable[int]) -> list[KeyValue]:
+    def rows(self, block: PackedBlock, places: Sequence[int]) -> list[KeyValue]:
         """Return the keys in some rows of a block."""
+        self.meter.spend(_ROWS_WORK + len(places) * (1 + block.key_bytes // _BYTES_PER_WORK))
         keys, leases = self.names(block.names)
         values, creates, mods, versions, claims = self.rest(block.rest)
         return [

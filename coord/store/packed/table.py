@@ -6,7 +6,7 @@ marked as gone in its block, which is rewritten later.
 
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from math import ceil
 from operator import attrgetter
@@ -21,7 +21,8 @@ from coord.store.scan import next_bytes
 
 BLOCK_BYTES = 32 * 1024  # of keys and values; limits the time to open a block
 _ADDED_BLOCKS = 4  # new blocks made by one call
-_PAUSE_BLOCKS = 256  # blocks removed between two pauses: a few milliseconds
+_NAMES_WORK = 32  # to open the names of a block
+_NAME_BYTES = 70  # overhead of a key in the list of a large removal
 _OVERHEAD_BYTES = 700  # of a block in memory
 
 S = TypeVar("S", bound=Summary)
@@ -47,7 +48,8 @@ class PackedKeys:
     """The packed keys. Reads return new objects each time."""
 
     __slots__ = (
-        "_cache", "_dirty", "count", "lease_counts", "pages", "plain_bytes", "stored_bytes",
+        "_dirty", "cache", "count", "lease_counts", "names_bytes", "pages", "plain_bytes",
+        "stored_bytes",
     )  # fmt: skip
 
     def __init__(self, cache: BlockCache | None = None) -> None:
@@ -57,15 +59,19 @@ class PackedKeys:
         """Estimated size of the keys and values."""
         self.stored_bytes = 0
         """Estimated size of the blocks in memory."""
+        self.names_bytes = 0
+        """Estimated memory that it takes to delete all keys, whose names are then listed."""
         self.lease_counts: dict[int, int] = {}
         """The number of packed keys of each lease that has any."""
         self._dirty: dict[bytes, None] = {}  # the last keys of blocks from which keys are gone
-        self._cache = cache or BlockCache()
+        self.cache = cache or BlockCache()
 
     @classmethod
-    def restored(cls, blocks: list[PackedBlock], lease_counts: dict[int, int]) -> "PackedKeys":
+    def restored(
+        cls, blocks: list[PackedBlock], lease_counts: dict[int, int], cache: BlockCache
+    ) -> "PackedKeys":
         """Build from blocks in ascending order."""
-        made = cls()
+        made = cls(cache)
         made.pages, made.lease_counts = pages_of(blocks), lease_counts
         made._account(blocks, 1)
         made._dirty = {block.last: None for block in blocks if block.gone}
@@ -73,7 +79,7 @@ class PackedKeys:
 
     def frozen(self, pages: Iterable[Page] | None = None) -> "PackedKeys":
         """Return a copy for reading only, of all pages or of some, without leases and sizes."""
-        made = PackedKeys(self._cache)
+        made = PackedKeys(self.cache)
         made.pages = list(self.pages if pages is None else pages)
         made.count = self.count if pages is None else sum(map(_count, made.pages))
         return made
@@ -83,7 +89,7 @@ class PackedKeys:
     def get(self, key: bytes) -> KeyValue | None:
         """Return a key; None if it is not packed."""
         found = self._find(key)
-        return None if found is None else self._cache.rows(*found)[0]
+        return None if found is None else self.cache.rows(*found)[0]
 
     def _find(self, key: bytes) -> tuple[PackedBlock, tuple[int]] | None:
         pages = self.pages
@@ -93,7 +99,7 @@ class PackedKeys:
         block = blocks[bisect_left(blocks, key, key=_last)]
         if key < block.first or key_hash(key) not in block.key_hashes:
             return None
-        keys = self._cache.names(block.names)[0]
+        keys = self.cache.names(block.names)[0]
         at = bisect_left(keys, key)
         return (block, (at,)) if keys[at] == key and not block.gone >> at & 1 else None
 
@@ -105,10 +111,10 @@ class PackedKeys:
     def rows(self, block: PackedBlock, low: bytes, high: bytes | None) -> list[KeyValue]:
         """Return a block's keys within a range."""
         places = self._places(block, low, high)
-        return self._cache.rows(block, places) if places else []
+        return self.cache.rows(block, places) if places else []
 
     def _places(self, block: PackedBlock, low: bytes, high: bytes | None) -> Sequence[int]:
-        keys = self._cache.names(block.names)[0]
+        keys = self.cache.names(block.names)[0]
         stop = len(keys) if high is None else bisect_left(keys, high)
         places, gone = range(bisect_left(keys, low), stop), block.gone
         return [at for at in places if not gone >> at & 1] if gone else places
@@ -118,7 +124,7 @@ class PackedKeys:
         found: list[KeyValue] = []
         for block in self.blocks(low, high):
             if places := self._places(block, low, high)[: limit - len(found)]:
-                found += self._cache.rows(block, places)
+                found += self.cache.rows(block, places)
             if len(found) == limit:
                 break
         return found
@@ -140,9 +146,16 @@ class PackedKeys:
                     count += len(self._places(edge, low, high))
         return count
 
+    def count_leased(self, low: bytes, high: bytes | None, lease: int) -> int:
+        """Return the number of a lease's keys in a range."""
+        count = self.lease_counts.get(lease, 0)
+        if not count or (not low and high is None):
+            return count
+        return sum(len(places) for _, places in self._found(low, high, lease))
+
     def keys_of(self, lease: int) -> list[bytes]:
         """Return the keys of a lease, in order."""
-        names = self._cache.names
+        names = self.cache.names
         return [names(b.names)[0][at] for b, places in self._found(lease=lease) for at in places]
 
     def _found(
@@ -153,12 +166,14 @@ class PackedKeys:
         for page in overlapping(self.pages, low, high):
             if lease and lease not in page.leases:
                 continue
+            self.cache.meter.spend(len(page.blocks) // 8)
             for block in overlapping(page.blocks, low, high):
                 if lease and mark not in block.leases:
                     continue
+                self.cache.meter.spend(_NAMES_WORK)
                 places = self._places(block, low, high)
                 if lease:
-                    leases = self._cache.names(block.names)[1]
+                    leases = self.cache.names(block.names)[1]
                     places = [at for at in places if leases[at] == lease]
                 if places:
                     yield block, places
@@ -168,6 +183,7 @@ class PackedKeys:
         low = b""
         for others in slices:
             if not others:
+                yield others
                 continue
             high, start = next_bytes(others[-1].key), 0
             for block in self.blocks(low, high):
@@ -187,7 +203,7 @@ class PackedKeys:
         if found is None:
             return None
         self._drop(*found)
-        return self._cache.rows(*found)[0]
+        return self.cache.rows(*found)[0]
 
     def take_some(
         self, low: bytes, high: bytes | None, lease: int, blocks_max: int
@@ -195,31 +211,62 @@ class PackedKeys:
         """Remove and return the first keys of a range, or of a lease within it; none at the end."""
         taken: list[KeyValue] = []
         for block, places in islice(self._found(low, high, lease), blocks_max):
-            taken += self._cache.rows(block, places)
+            taken += self.cache.rows(block, places)
             self._drop(block, places)
         return taken
 
-    def cut(
-        self, low: bytes, high: bytes | None, lease: int, pause: Callable[[], None]
-    ) -> tuple[list[bytes], "PackedKeys"]:
+    def cut(self, low: bytes, high: bytes | None, lease: int) -> tuple[list[bytes], "PackedKeys"]:
         """Remove all keys of a range, or of a lease within it, without looking at their values.
 
         Returns:
-            The keys in order, and a table in which their versions can still be found.
+            The keys in order, and a table in which their versions can still be found. Its
+            sizes are those of what was removed.
         """
         pages = overlapping(self.pages, low, high)
         before = self.frozen([page for page in pages if not lease or lease in page.leases])
         keys: list[bytes] = []
-        for number, (block, places) in enumerate(self._found(low, high, lease), 1):
-            keys += map(self._cache.names(block.names)[0].__getitem__, places)
+        plain_bytes, stored_bytes = self.plain_bytes, self.stored_bytes
+        for block, places in self._found(low, high, lease):
+            keys += map(self.cache.names(block.names)[0].__getitem__, places)
             self._drop(block, places)
-            if number % _PAUSE_BLOCKS == 0:
-                pause()
+        before.plain_bytes = plain_bytes - self.plain_bytes
+        before.stored_bytes = stored_bytes - self.stored_bytes
         return keys, before
+
+    def undo_cut(self, before: "PackedKeys", low: bytes, high: bytes) -> None:
+        """Put back all keys of a range from the table that `cut` has returned.
+
+        Other keys may have been removed since, but no block may have been added or rewritten.
+        """
+        for page in overlapping(before.pages, low, high):
+            at = bisect_left(self.pages, page.first, key=_last)
+            left = overlapping(self.pages, page.first, next_bytes(page.last))
+            by_last = {block.last: block for each in left for block in each.blocks}
+            for block, places in before.frozen([page])._found(low, high):
+                by_last[block.last] = self._with_rows(block, by_last.get(block.last), places)
+            if blocks := sorted(by_last.values(), key=_last):
+                self.pages[at : at + len(left)] = [_with_blocks(page, blocks)]
+
+    def _with_rows(
+        self, block: PackedBlock, left: PackedBlock | None, places: Sequence[int]
+    ) -> PackedBlock:
+        """Undo `_drop` for a block, of which only `left` is current."""
+        leases = self.cache.names(block.names)[1]
+        self._count_leases(map(leases.__getitem__, places), 1)
+        gone = left.gone if left else (1 << len(leases)) - 1
+        gone -= sum([1 << place for place in places])
+        block = replace(block, count=len(leases) - gone.bit_count(), gone=gone)
+        self._account([left] if left else [], -1)
+        self._account([block], 1)
+        if gone:
+            self._dirty[block.last] = None
+        else:
+            self._dirty.pop(block.last, None)
+        return block
 
     def _drop(self, block: PackedBlock, places: Sequence[int]) -> None:
         """Mark rows of a current block as gone."""
-        self._count_leases(map(self._cache.names(block.names)[1].__getitem__, places), -1)
+        self._count_leases(map(self.cache.names(block.names)[1].__getitem__, places), -1)
         at_page, at = self._locate(block.last)
         page = self.pages[at_page]
         assert page.blocks[at] is block, "the block is current"
@@ -255,7 +302,7 @@ class PackedKeys:
         if at < len(blocks):
             high = next_bytes(blocks[at].last) if is_inside else blocks[at].first
             del rows[bisect_left(rows, high, key=_key) :]
-        rows = [kv for part in islice(_divided(rows, block_keys), _ADDED_BLOCKS) for kv in part]
+        rows = [kv for part in islice(divided(rows, block_keys), _ADDED_BLOCKS) for kv in part]
         self._rewrite(at_page, at, at + is_inside, rows, block_keys)
         self._count_leases([kv.lease for kv in rows], 1)
         return len(rows)
@@ -285,7 +332,7 @@ class PackedKeys:
         if stop < len(blocks):  # in equal parts, so that the next key finds room in each
             block_count = ceil(len(both) / block_keys)
             block_keys = ceil(len(both) / block_count)
-        new = list(map(pack_block, _divided(both, block_keys)))
+        new = list(map(pack_block, divided(both, block_keys)))
         for block in old:
             self._dirty.pop(block.last, None)
         self._account(old, -1)
@@ -303,6 +350,7 @@ class PackedKeys:
         for block in blocks:
             self.count += sign * block.count
             self.plain_bytes += sign * block.count * block.key_bytes
+            self.names_bytes += sign * block.count * (len(block.last) + _NAME_BYTES)
             self.stored_bytes += sign * (len(block.names) + len(block.rest) + _OVERHEAD_BYTES)
 
     def _count_leases(self, leases: Iterable[int], sign: int) -> None:
@@ -314,11 +362,16 @@ class PackedKeys:
                 del counts[lease]
 
 
+def _with_blocks(page: Page, blocks: list[PackedBlock]) -> Page:
+    count = sum(map(_count, blocks))
+    return replace(page, blocks=blocks, first=blocks[0].first, last=blocks[-1].last, count=count)
+
+
 def _has_room(block: PackedBlock, count: int, block_keys: int) -> bool:
     return block.count + count <= block_keys and 2 * block.count * block.key_bytes < BLOCK_BYTES
 
 
-def _divided(rows: list[KeyValue], block_keys: int) -> Iterator[list[KeyValue]]:
+def divided(rows: list[KeyValue], block_keys: int) -> Iterator[list[KeyValue]]:
     """Yield the rows of each block."""
     start = size_bytes = 0
     for stop, kv in enumerate(rows, 1):

@@ -184,7 +184,6 @@ def test_refusals_at_the_limits_have_the_same_words(
     """They are stored for repeated writes, so they are part of the replicated state."""
     monkeypatch.setattr(limits, "RANGE_LIMIT_MAX", 2)
     monkeypatch.setattr(limits, "LEASE_KEYS_MAX", 6)
-    monkeypatch.setattr("coord.store.ranges._SIZE_CHECK_KEYS", 0)
     random = Random(seed)
     stores = Triplets(random)
     stores.follows_twin = False  # it knows no limits; it only suggests names and revisions
