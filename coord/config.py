@@ -103,7 +103,7 @@ class NodeConfig:
     snapshot_replay_ms: int = limits.SNAPSHOT_REPLAY_MS
     unpacked_keys: int = limits.UNPACKED_KEYS
     memory_bytes: int = 0
-    """The memory that this member may take, for its warnings; 0: what the system allows."""
+    """The memory that this member may take; 0: what the system allows."""
     unsafe_no_fsync: bool = False
     """For development: acknowledge writes before they are on the disk."""
     open_join: bool = False

@@ -36,7 +36,7 @@ _NUMBERS: tuple[tuple[str, int, str], ...] = (
     (
         "memory-bytes",
         0,
-        "Memory that a member may take; it warns in time. 0 for what the system allows.",
+        "Memory that a member may take; growth is refused in time. 0 for what the system allows.",
     ),
     (
         "log-bytes-in-memory",

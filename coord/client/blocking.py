@@ -357,6 +357,7 @@ def connect(
     read_from: ReadFrom = "any",
     max_blocked: Duration | None = None,
     blocked_ms_max: float = BLOCKED_MS_MAX,
+    use_reserve: bool = False,
     **access: Unpack[Access],
 ) -> Client:
     """Create a client of a cluster; see `coord.aio.connect` for the arguments.
@@ -373,6 +374,7 @@ def connect(
             timeout_ms=timeout_ms,
             read_from=read_from,
             blocked_ms_max=blocked_ms_max,
+            use_reserve=use_reserve,
             **access,
         )
 

@@ -29,6 +29,7 @@ def connect(
     read_from: ReadFrom = "any",
     max_blocked: Duration | None = None,
     blocked_ms_max: float = BLOCKED_MS_MAX,
+    use_reserve: bool = False,
     **access: Unpack[Access],
 ) -> Client:
     """Create a client of a cluster, for the running event loop.
@@ -41,6 +42,8 @@ def connect(
         timeout: default timeout of requests.
         read_from: "any" uses one randomly chosen node, "leader" the leader.
         max_blocked: how long sessions outlast a blocked event loop; see `Client.session`.
+        use_reserve: go on writing while the cluster refuses growth for lack of memory. For programs
+            that drain a backlog, such as workers; a producer would use up their reserve.
         access: `user` and `password`, or `token`, for clusters that require a log-in; `cacert`,
             `cert` and `key`, paths of PEM files, and `verify`, for tls:// addresses. Defaults come
             from the environment: COORD_USER, COORD_PASSWORD or COORD_PASSWORD_FILE, COORD_TOKEN,
@@ -67,6 +70,7 @@ def connect(
             timeout_ms=timeout_ms,
             read_from=read_from,
             blocked_ms_max=blocked_ms_max,
+            use_reserve=use_reserve,
             credentials=credentials_from(access, os.environ),
             make_dialer=partial(new_dialer, tls_from(access, os.environ)),
             draw=random.SystemRandom().randint,

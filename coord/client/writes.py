@@ -152,7 +152,13 @@ class WriteLane:
         return True
 
     def _encode(self, packet: WritePacket, ack_below: int) -> None:
-        frame = WriteFrame(packet.writer, ack_below, packet.first_seq, tuple(packet.ops))
+        frame = WriteFrame(
+            packet.writer,
+            ack_below,
+            packet.first_seq,
+            tuple(packet.ops),
+            self._settings.use_reserve,
+        )
         packet.encoded = client_frames.encode(frame)
 
     def _send(self, packet: WritePacket, now_ms: float) -> None:

@@ -141,6 +141,7 @@ class Node:
             outbox=connections.outbox,
             vitals=group.vitals,
             turns=group.turns,
+            memory=group.memory,
         )
         """Read-only access for other threads."""
         self.probes = frontend.probes
@@ -289,6 +290,8 @@ class Node:
             self._group.tick(before, self._ticks, now_ms)
             self._frontend.tick(before, self._ticks, now_ms)
             self._see_to_alarms(now_ms)
+        elif self._consensus.leads:
+            self._group.memory.check_store()
         self._do_chores(now_ms)
         self._replica.tick(now_ms, is_slow_tick, self._frontend.served)
 
@@ -313,7 +316,8 @@ class Node:
         """Make the node's own writes: compactions and ends of leases."""
         chores, writes = self._replica.chores, self._connections.writes
         if self._consensus.serves:
-            compaction = chores.compaction_due(self.store)
+            memory = self._group.memory
+            compaction = chores.compaction_due(self.store, memory.plan, memory.alarm)
             if compaction is not None:
                 writes.take_internal(internal_frame(compaction))
             elif (

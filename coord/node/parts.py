@@ -13,6 +13,7 @@ from coord.node.log.consensus import Consensus
 from coord.node.membership.directory import Directory
 from coord.node.membership.host_stats import HostStats
 from coord.node.membership.loop_latency import LoopLatency
+from coord.node.membership.memory_policy import MemoryPolicy
 from coord.node.settings import NodeSettings
 from coord.node.state.applier import Applier
 from coord.node.state.snapshotter import Snapshotter
@@ -32,3 +33,4 @@ class NodeParts:
     outbox: Outbox
     vitals: HostStats
     turns: LoopLatency
+    memory: MemoryPolicy

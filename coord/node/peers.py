@@ -15,7 +15,8 @@ DIRECTORY_LEVEL = 1  # directories in member lists
 USERS_LEVEL = 2  # users and roles
 DEGRADATION_LEVEL = 3  # the leader raises the space alarms, by the troubles that members report
 PACKED_LEVEL = 4  # snapshots with packed keys
-FEATURE_LEVEL = PACKED_LEVEL
+BUDGET_LEVEL = 5  # entries with a budget
+FEATURE_LEVEL = BUDGET_LEVEL
 """The protocol edition of this version."""
 
 
@@ -96,6 +97,10 @@ class Introduce(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=103)
     """The sender's commit index."""
     wants_to_stop: bool = False
     """Whether the sender stops as soon as the quorum allows it."""
+    memory_limit_bytes: int = 0
+    """The memory that the sender may take; 0: any, or unknown."""
+    memory_alarm: int = 0
+    """What the size of its store calls for; see MemoryAlarm."""
 
 
 class JoinRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=104):

@@ -29,6 +29,7 @@ class _LooseWriteFrame(msgspec.Struct, frozen=True, array_like=True, tag=2):
     ack_below: Annotated[int, Meta(ge=0, le=2**63 - 1)]
     first_seq: Annotated[int, Meta(ge=0, le=2**63 - 1)]
     ops: tuple[msgspec.Raw, ...]
+    use_reserve: bool = False
 
 
 class _LooseReadFrame(msgspec.Struct, frozen=True, array_like=True, tag=3):
@@ -130,7 +131,7 @@ def sanitize_write_frame(frame: WriteFrame) -> WriteFrame | None:
         Invalid(problems[at].code, problems[at].detail) if at in problems else op
         for at, op in enumerate(frame.ops)
     )
-    return WriteFrame(frame.writer, frame.ack_below, frame.first_seq, ops)
+    return msgspec.structs.replace(frame, ops=ops)
 
 
 def _check(op: WriteOp) -> ErrorReply | None:
@@ -164,7 +165,7 @@ def salvage(
     if isinstance(loose, _LooseReadFrame):
         return loose.request, tuple(_explain_read(memoryview(raw)) for raw in loose.ops)
     ops = tuple(explain_write(memoryview(raw)) for raw in loose.ops)
-    return WriteFrame(loose.writer, loose.ack_below, loose.first_seq, ops)
+    return WriteFrame(loose.writer, loose.ack_below, loose.first_seq, ops, loose.use_reserve)
 
 
 def _explain_read(raw: memoryview) -> ReadOp | ErrorReply:

@@ -23,6 +23,7 @@ from coord.node.data_folder.repairs import explained
 from coord.node.data_folder.rescue import Rescue
 from coord.node.driver import Node
 from coord.node.membership.bootstrap import Bootstrap, JoinOptions
+from coord.node.memory_plan import MemoryPlan
 from coord.node.refusals import rejection
 from coord.node.server.affinity import Affinity
 from coord.node.server.exit_notice import send_exit_notice
@@ -31,12 +32,13 @@ from coord.node.server.links import CLIENT_LINK as CLIENT_LINK
 from coord.node.server.links import PEER_LINK as PEER_LINK
 from coord.node.server.links import Links, links_of
 from coord.node.server.logging import echo, make_log, report_to
-from coord.node.server.resources import Resources
+from coord.node.server.resources import Resources, memory_limit_bytes
 from coord.node.server.round_trips import RoundTrips
 from coord.node.settings import NodeSettings
 from coord.process.clock import SystemClock, unix_ms
 from coord.process.file_sync import NO_SYNC_WARNING
 from coord.process.usage import cpu_wait_ms
+from coord.protocol import limits
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import SnapshotMeta
 from coord.store.packer import PackingSettings
@@ -44,6 +46,7 @@ from coord.transport.base import Refusal
 from coord.transport.zmtp import open_node_transport, raise_file_limit
 from coord.wal.disk import RealDisk
 from coord.wal.identity import Identity
+from coord.wal.log import LogSettings
 from coord.wal.origin import Origin
 from coord.wal.threaded import ThreadedStorage, exit_at_once, open_storage
 
@@ -253,11 +256,14 @@ class _Process:
         """Read the data, and connect the node to its machine."""
         config, transport, report = self._config, self._transport, self._report
         peers, clients, wake = transport.peers, transport.listener, transport.poller.wake
+        limit_bytes = memory_limit_bytes(config.memory_bytes)
+        # A start reads whole segments.
+        log = LogSettings(segment_bytes=MemoryPlan.of(limit_bytes).share(15, limits.SEGMENT_BYTES))
         with _uncollected():
             storage = self._folder.open(
-                lambda identity: open_storage(self._disk, identity, wake, self._fail)
+                lambda identity: open_storage(self._disk, identity, wake, self._fail, log)
             )
-            settings = self._folder.identify(settings_from(config))
+            settings = self._folder.identify(settings_from(config)).within(limit_bytes)
             node = Node(
                 settings=settings,
                 storage=storage,
@@ -354,7 +360,9 @@ class _Process:
             applying = node.parts.applying
             meta = SnapshotMeta(applying.index, applying.term, applying.membership)
             self._disk.close()
-            rescue = self._rescue.save(self._folder.origin, meta, node.store)
+            rescue = ""
+            if not applying.is_vacated:
+                rescue = self._rescue.save(self._folder.origin, meta, node.store)
             raise self._announce(failure, addresses, rescue) from failure
         if isinstance(failure, OSError):
             failure = self._announce(failure, addresses)

@@ -6,6 +6,7 @@ snapshots, compactions and refusals occur within seconds.
 
 import attrs
 
+from coord.node.memory_plan import MemoryPlan
 from coord.protocol import limits
 from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Member, Membership
@@ -73,8 +74,27 @@ class NodeSettings:
     answer_window_bytes: int = limits.ANSWER_WINDOW_BYTES
     snapshot_replay_ms: int = limits.SNAPSHOT_REPLAY_MS
     packing: PackingSettings = attrs.Factory(PackingSettings)
+    memory: MemoryPlan = attrs.Factory(MemoryPlan)
 
     @property
     def client_cluster(self) -> int:
         """The cluster id used by clients, which a restore keeps."""
         return self.lineage or self.cluster
+
+    def within(self, limit_bytes: int) -> "NodeSettings":
+        """Return the settings for a memory limit, with buffers that fit into it; 0: no limit."""
+        plan = MemoryPlan.of(limit_bytes)
+        unpacked_keys = plan.share(6 * limits.KIB, self.packing.unpacked_keys)
+        return attrs.evolve(
+            self,
+            memory=plan,
+            packing=attrs.evolve(self.packing, unpacked_keys=unpacked_keys),
+            log_bytes_in_memory=plan.share(24, self.log_bytes_in_memory),
+            # A start reads the log since the snapshot into memory.
+            snapshot_log_bytes=plan.share(7, self.snapshot_log_bytes),
+            apply_slice_ops=plan.share(192 * limits.KIB, self.apply_slice_ops),
+            reads_waiting_max=plan.share(2 * limits.KIB, self.reads_waiting_max),
+            proposals_bytes_max=max(
+                plan.share(15, self.proposals_bytes_max), limits.ENTRY_BYTES_MAX
+            ),
+        )

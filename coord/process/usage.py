@@ -31,6 +31,14 @@ def own_memory() -> Memory:
         return Memory(found.vms, found.rss)
 
 
+def release_free_memory() -> None:
+    """Return freed memory to the system, which glibc otherwise keeps for the process."""
+    import ctypes  # only processes that are short of memory need it
+
+    if trim := getattr(ctypes.pythonapi, "malloc_trim", None):
+        trim(0)
+
+
 def open_files() -> int:
     """Return the number of descriptors that this process has open."""
     try:

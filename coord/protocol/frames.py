@@ -38,6 +38,8 @@ class WriteFrame(msgspec.Struct, frozen=True, array_like=True, tag=2):
     ack_below: Id
     first_seq: Id
     ops: Annotated[tuple[WriteOp, ...], Meta(min_length=1, max_length=limits.FRAME_OPS_MAX)]
+    use_reserve: bool = False
+    """Whether the writer drains a backlog, and may use the memory that is reserved for that."""
 
 
 class ReadFrame(msgspec.Struct, frozen=True, array_like=True, tag=3):

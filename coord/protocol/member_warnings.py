@@ -6,6 +6,7 @@ from coord.protocol.requests import MachineStatus, StatusReply
 
 FILES_SHARE = 0.9
 MEMORY_SHARE = 0.1
+DATA_SHARE = 0.8  # of the limit for data
 LOSS_SHARE = 0.05  # packets sent again; a healthy network stays far below
 CPU_WAIT_SHARE = 0.5
 MORE_CPU = "raise its CPU limit, or move other work off its machine"
@@ -65,23 +66,24 @@ def machine_warnings(machine: MachineStatus, sync_ms: float) -> list[str]:
 def _lack_of_memory(machine: MachineStatus) -> str:
     """Return how a member is or will be short of memory, with what helps; empty if it is not."""
     used_bytes, left_bytes = machine.memory_bytes, machine.memory_left_bytes
-    if left_bytes < 0:
-        return ""
-    if left_bytes < MEMORY_SHARE * used_bytes:
+    data_bytes, most_bytes = machine.data_bytes, machine.data_limit_bytes
+    holds = f"holds {_mib(data_bytes)} of data, and the members' memory allows {_mib(most_bytes)}"
+    helps = "start workers, delete keys, keep results for a shorter time, or give them more"
+    if machine.memory_alarm:
+        whose = ", also those of workers" if machine.memory_alarm > 1 else ""
+        return f"refuses writes that need more memory{whose}. It {holds}: {helps}"
+    if 0 <= left_bytes < MEMORY_SHARE * used_bytes:
         text = f"uses {_mib(used_bytes)} of memory, and only {_mib(left_bytes)} are left"
         return f"{text}: give it more, or the system ends it"
-    uses = f"uses {_mib(used_bytes)} of the {_mib(used_bytes + left_bytes)} of memory it may take"
-    helps = "give it more, keep results for a shorter time, or lower --history-bytes"
     if machine.unpacked_keys > 2 * UNPACKED_KEYS:
-        helps += f" or --unpacked-keys ({machine.unpacked_keys:,} keys are not packed)"
-    if left_bytes < machine.store_bytes:
-        needed = _mib(used_bytes + machine.store_bytes)
-        return f"{uses}, and would need {needed} to load a snapshot from the leader: {helps}"
-    grown_bytes = round(machine.keys_grow_bytes_s * _FORESIGHT_S)
-    if left_bytes < grown_bytes:
+        helps += f"; or lower --unpacked-keys ({machine.unpacked_keys:,} keys are not packed)"
+    if most_bytes:
+        if data_bytes > DATA_SHARE * most_bytes:
+            return f"{holds}, beyond which writes are refused: {helps}"
+        left_bytes = most_bytes - data_bytes
+    if 0 <= left_bytes < machine.keys_grow_bytes_s * _FORESIGHT_S:
         left = span_text(round(1000 * left_bytes / machine.keys_grow_bytes_s))
-        needed = _mib(used_bytes + grown_bytes)
-        return f"{uses}: enough for {left} at this pace, and a day would need {needed}; {helps}"
+        return f"has memory for {_mib(left_bytes)} more, enough for {left} at this pace: {helps}"
     return ""
 
 

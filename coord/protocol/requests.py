@@ -512,6 +512,14 @@ class MachineStatus(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Keys that are not compressed."""
     cpu_wait_share: float = 0.0
     """Share of the time that it waited for a processor, at worst in the last minute; 0: unknown."""
+    memory_limit_bytes: int = 0
+    """Memory that the process may take; 0: unknown."""
+    data_bytes: int = 0
+    """Estimated memory of its data, which counts towards `data_limit_bytes`."""
+    data_limit_bytes: int = 0
+    """From so much data on, the cluster refuses growth; 0: unknown."""
+    memory_alarm: int = 0
+    """1: growth is refused; 2: also that of workers."""
 
 
 class StatusReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=22):

@@ -9,7 +9,7 @@ nothing at or below commit is ever cut (State Machine Safety, figure 3).
 from collections import deque
 from collections.abc import Sequence
 
-from coord.raft.messages import Entry
+from coord.raft.messages import Entry, EntryKind
 
 NO_TERM = -1
 """The term of an index that is not in the log; equal to no real term."""
@@ -18,6 +18,7 @@ ENTRY_OVERHEAD_BYTES = 16
 """Overhead added to each payload when sizing batches, so that empty entries count too."""
 
 _DEAD_MIN = 64
+_DROPPED = Entry(index=0, term=0, kind=EntryKind.NORMAL, payload=b"")
 
 
 class Log:
@@ -161,8 +162,10 @@ class Log:
             return
         assert index <= self.commit, "only committed entries are dropped"
         self.base_term = self.term_at(index)
-        self.base_index = index
         dead = index + 1 - self._offset
+        # Free the payloads at once: even a few entries can be large.
+        count, self.base_index = index - self.base_index, index
+        self._entries[dead - count : dead] = [_DROPPED] * count
         # Compact the list when an eighth of it is dropped, which keeps both copying and waste low.
         if dead >= max(_DEAD_MIN, (len(self._entries) - dead) // 8):
             del self._entries[:dead]

@@ -188,6 +188,10 @@ class Store:
         """Return a key; None if it does not exist."""
         return self._space.current(key)
 
+    def count(self, key: bytes, range_end: bytes) -> int:
+        """Return the number of keys in a range."""
+        return self._space.count(key, high_of(range_end))
+
     def is_claimed(self, key: bytes) -> bool:
         """Whether a key exists and is claimed."""
         return key in self._space.origins

@@ -102,8 +102,9 @@ class ThreadedStorage:
         settings: LogSettings | None = None,
     ) -> None:
         """Open `disk` (see open_storage) and start the threads."""
-        self._wal = Wal.open(disk, identity, settings)
-        self._recovered = self._wal.recovered
+        wal = Wal.open(disk, identity, settings)
+        self._recovered = wal.recovered
+        self._wal = attrs.evolve(wal, recovered=attrs.evolve(wal.recovered, entries=()))
         self._wake = wake
         self._on_fatal = on_fatal
         self._failed = threading.Event()

@@ -374,7 +374,9 @@ async def _work(
         if not names_cluster(endpoints):
             await pool.start()  # only children import the application
             endpoints = ",".join(pool.application.endpoints) or endpoints
-        client = await stack.enter_async_context(aio.connect(endpoints, read_from=read_from))
+        client = await stack.enter_async_context(
+            aio.connect(endpoints, read_from=read_from, use_reserve=True)
+        )
         worker = Worker(client, settings, crew=pool)
         worker.shutdown = shutdown
         cluster = endpoints or own_store()

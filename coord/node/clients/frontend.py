@@ -77,6 +77,7 @@ class Frontend:
             guard=guard,
             applying=applying,
             directory=directory,
+            memory=group.memory,
         )
         self._reads = Reads(draw(0, 2**30) << 32)
         self._read_server = ReadServer(
@@ -125,6 +126,8 @@ class Frontend:
 
     def receive(self, now_ms: float) -> int:
         """Handle the messages of clients that have arrived, and return their number."""
+        if self._applier.is_vacated:
+            return 0
         return self._intake.drain(self._applier.store, now_ms)
 
     def on_peer_frame(self, frame: Forward | ForwardRejected) -> None:
@@ -143,12 +146,16 @@ class Frontend:
     def answer(self, now_ms: float) -> None:
         """Answer the reads that are ready, and send all answers and events."""
         self.probes.turn(now_ms)
+        if self._applier.is_vacated:
+            return
         self._read_server.answer_ready(now_ms)
         self._intake.broadcast_changes(self._applier.store)
         self._listener.flush()
 
     def go_on(self, now_ms: float) -> None:
         """Do a part of the long reads, and of the watches that are behind."""
+        if self._applier.is_vacated:
+            return
         self._read_server.go_on()
         self._streams.pump(self._applier.store)
         self._streams.send_progress(self._applier.store, now_ms)

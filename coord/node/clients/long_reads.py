@@ -1,21 +1,24 @@
 """Processes reads over very many keys in parts, so that other requests are not blocked."""
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from operator import attrgetter
 
 import attrs
 
 from coord.errors import ErrorCode, error_from
 from coord.node.log.reads import WaitingRead
+from coord.protocol.frames import Budget
 from coord.protocol.requests import Range, ReadOp, Reply, Txn
 from coord.store.checks import check_read
 from coord.store.machine import Store
+from coord.store.meter import no_pause
 from coord.store.sizes import answer_bytes
 
 _KIND_OF_GETS = frozenset((Range,))
 _range_end = attrgetter("range_end")
 LONG_READS_MAX = 1024  # maximum number of waiting read frames
+_PROBE_WORK = 20_000  # spent on finding the long reads of a frame; the rest then count as long
 
 
 @attrs.define
@@ -36,7 +39,8 @@ class LongReads:
     Only one at a time keeps history from being freed.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, budget: Budget | None = None, pause: Callable[[], None] = no_pause) -> None:
+        self._budget, self._pause = budget, pause
         self.jobs: deque[_Job] = deque()
         """The frames that go_on() still has to answer."""
 
@@ -58,10 +62,12 @@ class LongReads:
             for at, op in enumerate(read.ops)
             if (type(op) is Range and op.range_end) or type(op) is Txn
         ]
+        until = store.meter.work + _PROBE_WORK
         left: deque[tuple[int, ReadOp]] = deque(
             (at, op)
             for at, op in wide
-            if check_read(op) is None and store.read_in_parts(op) is not None
+            if check_read(op) is None
+            and (store.meter.work > until or store.read_in_parts(op, self._budget, self._pause))
         )
         if not left:
             return False
@@ -79,7 +85,8 @@ class LongReads:
         if job.parts is None:
             # Start the read only now, because it keeps history from being freed. It may have become
             # short meanwhile.
-            job.parts = job.store.read_in_parts(op) or iter((job.store.read(op),))
+            request = (op, self._budget, self._pause)
+            job.parts = job.store.read_in_parts(*request) or iter((job.store.read(*request),))
         reply = next(job.parts)
         if reply is None:
             return None

@@ -8,12 +8,14 @@ from coord.auth.policy import Identity
 from coord.errors import ErrorCode, ProtocolError
 from coord.node.clients.admission import Admission
 from coord.node.clients.audit import AuditLog
+from coord.node.clients.growth import GrowthFilter
 from coord.node.clients.guard import STRANGER, Guard
 from coord.node.clients.write_authorizer import WriteAuthorizer
 from coord.node.clients.writes import OWN, Origin, WriteBatch, Writes
 from coord.node.log.cluster_time import ClusterTime
 from coord.node.log.consensus import Consensus
 from coord.node.membership.directory import Directory
+from coord.node.membership.memory_policy import MemoryPolicy
 from coord.node.peers import USERS_LEVEL, Forward, ForwardRejected, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
@@ -43,6 +45,7 @@ class Proposer:
         guard: Guard,
         applying: Applier,
         directory: Directory,
+        memory: MemoryPolicy,
     ) -> None:
         self._settings = settings
         self._consensus = consensus
@@ -55,6 +58,7 @@ class Proposer:
         self._guard = guard
         self._applier = applying
         self._directory = directory
+        self._memory = memory
         self._audit = AuditLog(writes, guard, report)
         self.screening = WriteAuthorizer(guard)
         window_ops = _WINDOW_SLICES * settings.apply_slice_ops
@@ -100,6 +104,9 @@ class Proposer:
         drain, refused = self._admission.admit(self._writes.empty_drain(), applied)
         if refused is not None:
             self._reject(refused, ErrorCode.TOO_MANY_REQUESTS)
+        if (memory := self._memory).alarm:
+            growth = GrowthFilter(self._applier.store, memory.alarm, memory.plan.limit_bytes)
+            drain = growth.screen(drain)
         if self._unscreened.frames:
             self._unscreened.extend(drain)
             drain, self._unscreened = self._unscreened, WriteBatch()
@@ -139,14 +146,15 @@ class Proposer:
             Its index in the log; 0: it was not accepted, and its frames were rejected.
         """
         time_ms = self._time.reckon_ms(now_ms)
-        payload = self._writes.payload(drain, time_ms)
+        budget = self._memory.budget
+        payload = self._writes.payload(drain, time_ms, budget)
         proposed = self._consensus.step(Propose((payload,)))
         if proposed is None or proposed.first_index == 0:
             is_leaving = self._consensus.core.transferee != 0
             self._reject(drain, ErrorCode.NO_LEADER if is_leaving else ErrorCode.TOO_MANY_REQUESTS)
             return LogIndex(0)
         index = LogIndex(proposed.first_index)
-        self._writes.remember(index, proposed.term, time_ms, drain)
+        self._writes.remember(index, proposed.term, time_ms, drain, budget)
         return index
 
     def take_forwarded(self, forward: Forward) -> None:

@@ -90,7 +90,9 @@ class ReadServer:
         self._guard = guard
         self.fetches = Fetches(settings.client_cluster, settings.token)
         self._hasher = Hasher()
-        self._long_reads = LongReads()
+        self._budget = settings.memory.budget
+        self._frame_bytes_max = min(settings.reply_bytes_max, self._budget.reply_bytes)
+        self._long_reads = LongReads(self._budget, lambda: applying.pause())
         self._slow_ms = 0.0  # time spent on slow reads in this loop iteration
 
     def ask(self, now_ms: float) -> None:
@@ -146,9 +148,7 @@ class ReadServer:
     def _answer_soon(self, read: WaitingRead) -> None:
         """Answer now, or in parts if it would block other requests."""
         try:
-            is_long = self._long_reads.take(
-                read, self._applier.store, self._settings.reply_bytes_max
-            )
+            is_long = self._long_reads.take(read, self._applier.store, self._frame_bytes_max)
         except CoordError:
             self._reject(read, ErrorCode.TOO_MANY_REQUESTS, "too many long reads wait")
             return
@@ -193,7 +193,7 @@ class ReadServer:
         replies: list[Reply] = []
         reply: Reply | None
         store = self._applier.store
-        left_bytes = self._settings.reply_bytes_max
+        left_bytes = self._frame_bytes_max
         for at, op in enumerate(ops):
             if left_bytes <= 0:
                 replies.append(_TOGETHER_TOO_LARGE)
@@ -210,7 +210,7 @@ class ReadServer:
             elif type(op) is ChangeMembers:
                 reply, changed = changed or _ONE_CHANGE, None
             elif type(op) is Range and not op.range_end:
-                reply = check_read(op) or store.read(op)
+                reply = check_read(op) or store.read(op, self._budget)
             else:
                 reply = self._answer_slow(op)
             left_bytes -= answer_bytes(reply)
@@ -255,7 +255,7 @@ class ReadServer:
             now_ms = self._clock.now_ms()
             return self.fetches.give_part(op, applying.store, applying.index, applying.term, now_ms)
         problem = check_read(op)
-        reply = self._applier.store.read(op) if problem is None else problem
+        reply = problem or self._applier.store.read(op, self._budget, self._applier.pause)
         return self._age(reply) if isinstance(reply, LeaseTimeToLiveReply) else reply
 
     def _age(self, reply: LeaseTimeToLiveReply) -> LeaseTimeToLiveReply:

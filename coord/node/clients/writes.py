@@ -18,7 +18,7 @@ from coord.node.peers import ForwardRejected
 from coord.node.refusals import named
 from coord.protocol import limits
 from coord.protocol.codec import client_frames, encode_batch, node_frames
-from coord.protocol.frames import Batch, WriteFrame, WriteRejected, WriteReply
+from coord.protocol.frames import Batch, Budget, WriteFrame, WriteRejected, WriteReply
 from coord.protocol.ids import LogIndex
 from coord.protocol.requests import ErrorReply, LeaseKeepAliveReply, PutReply, Reply
 from coord.raft.messages import Entry
@@ -151,13 +151,20 @@ class Writes:
         drain, self.drain = self.drain, WriteBatch()
         return drain
 
-    def payload(self, drain: WriteBatch, time_ms: int) -> bytes:
+    def payload(self, drain: WriteBatch, time_ms: int, budget: Budget | None = None) -> bytes:
         """Build the log payload for a batch."""
-        return encode_batch(time_ms, tuple(drain.encoded))
+        return encode_batch(time_ms, tuple(drain.encoded), budget)
 
-    def remember(self, index: LogIndex, term: int, time_ms: int, drain: WriteBatch) -> None:
+    def remember(
+        self,
+        index: LogIndex,
+        term: int,
+        time_ms: int,
+        drain: WriteBatch,
+        budget: Budget | None = None,
+    ) -> None:
         """Keep the decoded form of what was proposed at `index`, to apply without decoding."""
-        self._proposed[index] = (term, Batch(time_ms, tuple(drain.frames)))
+        self._proposed[index] = (term, Batch(time_ms, tuple(drain.frames), budget))
 
     def recall(self, entry: Entry) -> Batch | None:
         """Return the decoded form of `entry` if this node proposed exactly it."""

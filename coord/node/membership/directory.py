@@ -9,6 +9,7 @@ they must be able to answer.
 from collections.abc import Collection, Mapping
 
 from coord.node.membership.connectivity import Connectivity
+from coord.node.memory_plan import MemoryAlarm
 from coord.node.peers import (
     DEGRADATION_LEVEL,
     DIRECTORY_LEVEL,
@@ -47,6 +48,8 @@ class Directory:
         self._versions = {self._own: VERSION}
         self.troubles: dict[int, Degradation] = {}
         """What the other members report."""
+        self.memory: dict[int, tuple[int, MemoryAlarm]] = {}
+        """Their memory limits in bytes, and their alarms."""
         self.endings: dict[int, str] = {}
         """Why members have ended, if they said so and have not returned."""
         self.spared_by = 0
@@ -119,6 +122,8 @@ class Directory:
         self._levels[node] = introduce.level
         self._versions[node] = introduce.version
         self.troubles[node] = Degradation(introduce.troubles)
+        alarm = MemoryAlarm(min(max(introduce.memory_alarm, 0), max(MemoryAlarm)))
+        self.memory[node] = (max(introduce.memory_limit_bytes, 0), alarm)
         if introduce.is_spared or self.spared_by == node:
             self._set_spared_by(node if introduce.is_spared else 0)
         if self._clients.get(node) != introduce.client_address:

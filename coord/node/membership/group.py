@@ -9,6 +9,7 @@ from coord.node.membership.health_policy import HealthPolicy, describe
 from coord.node.membership.host_stats import HostStats
 from coord.node.membership.loop_latency import LoopLatency
 from coord.node.membership.members import Members
+from coord.node.membership.memory_policy import MemoryPolicy
 from coord.node.peers import FEATURE_LEVEL, PACKED_LEVEL, Degradation, Introduce, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
@@ -41,7 +42,8 @@ class Group:
         self.directory = directory
         self.duties = HealthPolicy(settings, consensus, directory, report)
         self.members = Members(settings, consensus, replica.applying, directory, peers, report)
-        self.vitals = HostStats()
+        self.memory = MemoryPolicy(settings, consensus, replica.applying, directory, report)
+        self.vitals = HostStats(self.memory)
         self.turns = LoopLatency()
         self.is_watched = False
         """Whether clients of this node wait for changes; set before tick() and follow()."""
@@ -58,6 +60,7 @@ class Group:
         self._announced_is_watched = False
         self._hears: tuple[int, ...] = ()
         self._wants_to_stop = False
+        self._announced_alarm = self.memory.own_alarm
 
     def follow(self) -> None:
         """Act on a new member list, and tell the others at once what they must know."""
@@ -68,12 +71,14 @@ class Group:
             self._introduce()
         if consensus.forgotten_after is not None:
             self.members.forgot(consensus.forgotten_after)
-        if self.is_watched and not self._announced_is_watched:
+        is_news = self.memory.own_alarm is not self._announced_alarm
+        if is_news or (self.is_watched and not self._announced_is_watched):
             self._introduce()
 
     def tick(self, before: int, ticks: int, now_ms: float) -> None:
         """Do the periodic work; the node's count of ticks has grown from `before` to `ticks`."""
         self._check_health(now_ms)
+        self.memory.check_members(self._degradation.now, now_ms)
         every = _INTRODUCE_TICKS if self.directory.all_introduced else _MEET_TICKS
         is_due = before == 0 or before // every != ticks // every
         is_due |= self._update_connectivity(now_ms)
@@ -137,6 +142,7 @@ class Group:
     def _introduce(self) -> None:
         own = self._settings
         self._announced_is_watched = self.is_watched
+        self._announced_alarm = self.memory.own_alarm
         etcd_urls = self._etcd_urls()
         self.directory.set_etcd_urls(etcd_urls)
         for peer in (*sorted(self.directory.members), *self.members.searched):
@@ -158,5 +164,7 @@ class Group:
                     hears=self._hears,
                     commit=self._consensus.core.commit,
                     wants_to_stop=self._wants_to_stop,
+                    memory_limit_bytes=own.memory.limit_bytes,
+                    memory_alarm=self.memory.own_alarm,
                 )
                 self._peers.send(peer, peer_frames.encode(frame))

@@ -11,6 +11,7 @@ from itertools import accumulate, pairwise
 from msgspec.structs import replace
 
 from coord.monitoring.histogram import Histogram
+from coord.node.membership.memory_policy import MemoryPolicy
 from coord.node.membership.peer_links import PeerLinks
 from coord.node.peers import Degradation
 from coord.protocol import limits
@@ -28,7 +29,8 @@ _SYNC_MS = 10_000.0  # log writes of this time tell how fast the disk is now
 class HostStats:
     """The state of a machine; updated by the loop about once a second."""
 
-    def __init__(self) -> None:
+    def __init__(self, memory: MemoryPolicy | None = None) -> None:
+        self._memory = memory
         self.unix_ms: Callable[[], int] = lambda: 0
         """The wall clock; 0 where there is none."""
         self.syncs: Histogram | None = None
@@ -96,7 +98,7 @@ class HostStats:
         since_ms = self.troubles_since_ms.items()
         troubles = tuple((each.label, round(now_ms - ms)) for each, ms in since_ms)
         return replace(
-            self.machine(),
+            self._memory.describe(self.machine()) if self._memory else self.machine(),
             slow_disk_ms=round(slow_ms),
             troubles=troubles,
             cpu_wait_share=round(self._cpu_wait_share, 2),

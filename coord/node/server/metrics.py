@@ -21,6 +21,7 @@ from coord.node.peers import Degradation
 from coord.node.server.links import Links
 from coord.node.server.round_trips import RoundTrips
 from coord.process.clock import SystemClock
+from coord.process.usage import own_memory
 from coord.transport.zmtp import NodeTransport
 from coord.version import VERSION
 from coord.wal.segment import segment_number
@@ -269,6 +270,36 @@ METRICS: tuple[Metric[Watched], ...] = (
         GAUGE,
         "Members short of disk space; if there are any, the store refuses to grow.",
         lambda it: len(it.node.store.alarms),
+    ),
+    Metric(
+        "coord_memory_used_bytes",
+        GAUGE,
+        "Resident memory of the member.",
+        lambda it: own_memory().resident,
+    ),
+    Metric(
+        "coord_memory_limit_bytes",
+        GAUGE,
+        "Memory that it may take: the least of its setting, its control groups and its machine.",
+        lambda it: it.node.parts.settings.memory.limit_bytes,
+    ),
+    Metric(
+        "coord_memory_data_bytes",
+        GAUGE,
+        "Estimated memory of its data.",
+        lambda it: it.node.parts.memory.data_bytes,
+    ),
+    Metric(
+        "coord_memory_data_limit_bytes",
+        GAUGE,
+        "Memory of data from which growth is refused; follows the member with the smallest limit.",
+        lambda it: it.node.parts.memory.plan.full_bytes,
+    ),
+    Metric(
+        "coord_memory_alarm",
+        GAUGE,
+        "1 while growth is refused for lack of memory, 2 if that of workers is refused too.",
+        lambda it: int(it.node.parts.memory.alarm),
     ),
     Metric(
         "coord_snapshot_under_way",

@@ -1,21 +1,27 @@
 """Reads what the system lets a member's process use: memory and open files."""
 
 import contextlib
+import os
 import resource
 import sys
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
-from coord.process.usage import open_files, own_memory
+from coord.process.usage import open_files, own_memory, release_free_memory
 from coord.protocol.requests import MachineStatus
 
 _FRESH_S = 5.0
+_TIGHT_FRESH_S = 0.5  # while less memory is left than is used
 _PROCESS = Path("/proc/self")
 _GROUPS = Path("/sys/fs/cgroup")
+# By version of control groups: the files of the limit and the use, and the prefix of statistics.
+_V1 = ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_")
+_V2 = ("memory.max", "memory.current", "")
 
 
 class Resources:
-    """The resources of this process, read at most every five seconds."""
+    """The resources of this process, read every five seconds unless memory is tight."""
 
     def __init__(self, data_dir: Path, memory_bytes_max: int = 0) -> None:
         """Count memory as left only up to `memory_bytes_max` in all, unless that is 0."""
@@ -27,8 +33,11 @@ class Resources:
     def __call__(self) -> MachineStatus:
         """Return the present state; what the system does not tell keeps its default."""
         now_s = time.monotonic()
-        if now_s - self._read_s >= _FRESH_S:
+        is_tight = 0 <= self._last.memory_left_bytes < self._last.memory_bytes
+        if now_s - self._read_s >= (_TIGHT_FRESH_S if is_tight else _FRESH_S):
             self._read_s = now_s
+            if is_tight:
+                release_free_memory()
             files_open, files_max = open_files(), resource.getrlimit(resource.RLIMIT_NOFILE)[0]
             used_bytes, left_bytes = own_memory().resident, _memory_left_bytes()
             if self._memory_bytes_max and used_bytes:
@@ -62,27 +71,37 @@ def memory_left_bytes(process: Path = _PROCESS, groups: Path = _GROUPS) -> int:
     left = []
     with contextlib.suppress(OSError, ValueError, KeyError):
         left.append(1024 * _named(process.parent / "meminfo")["MemAvailable:"])
-    try:
-        lines = (process / "cgroup").read_text().splitlines()
-    except OSError:
-        lines = []
-    own = next((line.removeprefix("0::/") for line in lines if line.startswith("0::/")), None)
-    if own is not None:
-        group = groups / own
-        for each in (group, *group.parents):
-            if each.is_relative_to(groups):
-                left += _left_in(each)
+    left += [most - used for most, used in _limited_groups(process, groups)]
     return max(0, min(left)) if left else -1
 
 
-def _left_in(group: Path) -> list[int]:
-    """Return what a control group has left, if it is limited."""
+def memory_limit_bytes(setting: int, process: Path = _PROCESS, groups: Path = _GROUPS) -> int:
+    """Return the least of a setting (0: none), the limits of control groups, and the machine's."""
+    found = [setting, os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    found += [most for most, _ in _limited_groups(process, groups)]
+    return min([each for each in found if each > 0], default=0)
+
+
+def _limited_groups(process: Path, groups: Path) -> Iterator[tuple[int, int]]:
+    """Yield the limit, and the use without file caches, of the process's groups and their parents.
+
+    In a container, the path of its group may not exist, and the root has the limit.
+    """
     try:
-        most, used = ((group / f"memory.{name}").read_text() for name in ("max", "current"))
-        caches = _named(group / "memory.stat").get("inactive_file", 0)
-        return [] if most.strip() == "max" else [int(most) - int(used) + caches]
-    except (OSError, ValueError):
-        return []
+        lines = (process / "cgroup").read_text().splitlines()
+    except OSError:
+        return
+    for _, controllers, path in (line.split(":", 2) for line in lines):
+        if controllers and "memory" not in controllers.split(","):
+            continue
+        *files, prefix = _V1 if controllers else _V2
+        own = Path(path.lstrip("/"))
+        for group in (groups / controllers / each for each in (own, *own.parents)):
+            with contextlib.suppress(OSError, ValueError):  # no such group, or the limit "max"
+                most, used = (int((group / name).read_text()) for name in files)
+                stats = _named(group / "memory.stat")
+                caches = (stats.get(f"{prefix}{kind}_file", 0) for kind in ("active", "inactive"))
+                yield min(most, stats.get("hierarchical_memory_limit", most)), used - sum(caches)
 
 
 def _named(file: Path) -> dict[str, int]:

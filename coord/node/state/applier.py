@@ -1,7 +1,7 @@
 """Applies committed entries to the store, in slices, and replaces the store by a snapshot.
 
 Every member applies all entries exactly once and in order. While a received snapshot is being
-loaded, the old store still answers stale reads; then it is replaced as a whole.
+loaded, the old store still answers stale reads if there is memory for both.
 """
 
 from collections.abc import Callable, Iterator
@@ -82,6 +82,10 @@ class Applier:
         """Payload bytes applied since the log in memory was last compacted."""
         self.operations = 0
         """How many this process has applied."""
+        self.has_budgets = False
+        """Whether the last applied entry had a budget."""
+        self.is_vacated = False
+        """Whether the store is an empty stand-in that nobody may read; see `vacate`."""
         self._consensus = consensus
         self._writes = writes
         self._streams = streams
@@ -144,6 +148,7 @@ class Applier:
         batch: Batch | None = self._writes.recall(entry)
         if batch is None:
             batch = decode_batch(entry.payload)
+        self.has_budgets = batch.budget is not None
         applied = self.store.apply(LogIndex(entry.index), batch, self.pause)
         if not self._consensus.leads:
             time.restart(self.store.time_ms, now_ms)
@@ -163,6 +168,13 @@ class Applier:
         """Start to replace the store by the installed snapshot."""
         self._loading = (meta, SnapshotLoader(packing), chunks)
 
+    def vacate(self) -> None:
+        """Free the store, because a snapshot replaces it."""
+        if not self.is_vacated:
+            self._streams.all_fall_behind(Revision(self.store.revision))
+        self.store.retire()
+        self.store, self.is_vacated = Store(), True
+
     def load_slice(self, now_ms: Callable[[], float]) -> SnapshotMeta | None:
         """Load for a few milliseconds; return the metadata once the store is replaced."""
         if self._loading is None:
@@ -181,8 +193,8 @@ class Applier:
         assert store.applied_index <= meta.index, (
             "the snapshot has a newer revision than its metadata"
         )
-        self._streams.all_fall_behind(Revision(self.store.revision))
-        self.store = store
+        self.vacate()
+        self.store, self.is_vacated = store, False
         if self._guard.follow(store):
             self._streams.judge_again()
         self.index = LogIndex(meta.index)

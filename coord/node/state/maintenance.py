@@ -5,6 +5,7 @@ Each becomes an ordinary log entry, so all members apply it at the same position
 
 from collections.abc import Callable, Mapping, Set
 
+from coord.node.memory_plan import MemoryAlarm, MemoryPlan
 from coord.node.settings import NodeSettings
 from coord.protocol import limits
 from coord.protocol.frames import WriteFrame
@@ -14,6 +15,7 @@ from coord.store.machine import Store
 
 _COMPACTION_SLACK = 4  # compact only when the limit is exceeded by a quarter, not at each entry
 _ALARM_SHARE = 64  # share of the history that is kept while a disk is full
+_MEMORY_ALARM_SHARE = 4  # the same while memory is short
 _BULKY_KEPT_MS = 60_000  # time for watches to read a revision that alone exceeds the history
 _SPACE_CHECK_MS = 1000.0
 _RESEND_MS = 1000.0  # when to repeat an alarm that was not applied yet
@@ -49,21 +51,27 @@ class Maintenance:
     def lease_end_due(self, store: Store, time_ms: int) -> bool:
         """Whether an entry with the timestamp `time_ms` is needed to end a lease.
 
-        True once per deadline: applying the entry advances the deadline.
+        Not while such an entry is on its way. One entry may end only some of many leases.
         """
         deadline_ms = store.next_deadline_ms()
-        if deadline_ms is None or deadline_ms > time_ms or deadline_ms <= self._ended_until_ms:
+        if deadline_ms is None or deadline_ms > time_ms:
+            return False
+        if deadline_ms <= self._ended_until_ms > store.time_ms:
             return False
         self._ended_until_ms = time_ms
         return True
 
-    def compaction_due(self, store: Store) -> Compact | None:
+    def compaction_due(
+        self, store: Store, plan: MemoryPlan | None = None, alarm: MemoryAlarm = MemoryAlarm.NONE
+    ) -> Compact | None:
         """Return a compaction if the history exceeds its limits.
 
         There are limits for revisions and bytes. While a disk is full, much less is kept: snapshots
-        contain the history, and must fit before space can be freed.
+        contain the history, and must fit before space can be freed. Less is kept too if the
+        cluster's memory, given by `plan` and `alarm`, is small or short.
         """
-        target = max(self._beyond_revisions(store), self._beyond_bytes(store))
+        beyond_bytes = self._beyond_bytes(store, plan or self._settings.memory, alarm)
+        target = max(self._beyond_revisions(store), beyond_bytes)
         if target <= max(store.compact_revision, self._compacting_to):
             return None
         self._compacting_to = target
@@ -76,14 +84,18 @@ class Maintenance:
             return 0
         return store.revision - keep
 
-    def _beyond_bytes(self, store: Store) -> int:
+    def _beyond_bytes(self, store: Store, plan: MemoryPlan, alarm: MemoryAlarm) -> int:
         most = self._settings.history_bytes
         if store.alarms:
             most = min(most or limits.HISTORY_BYTES, limits.HISTORY_BYTES) // _ALARM_SHARE
+        elif alarm:
+            most = min(most or limits.HISTORY_BYTES, plan.history_bytes // _MEMORY_ALARM_SHARE)
+        elif most == limits.HISTORY_BYTES:
+            most = plan.history_bytes
         if most == 0 or store.footprint.past_bytes <= most:
             return 0
         target = store.footprint.compactable_to(most - most // _COMPACTION_SLACK)
-        if store.alarms:
+        if store.alarms or alarm:
             return target
         bulky = store.bulky_revision
         if bulky <= target <= bulky + 1:

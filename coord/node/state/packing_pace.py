@@ -2,6 +2,8 @@
 
 from collections import deque
 
+import attrs
+
 from coord.store.machine import Store
 from coord.store.packer import PackingSettings
 
@@ -16,14 +18,18 @@ class PackingPace:
     def __init__(self, packing: PackingSettings) -> None:
         self.steps = 0
         """How many are left until the next tick."""
-        self._packing = packing
+        self._packing = self._usual = packing
+        self._eager = attrs.evolve(
+            packing, unpacked_keys=min(packing.unpacked_keys, 1), lease_lead_ms=0
+        )
         self._revisions: deque[tuple[float, int]] = deque()  # with the time at which each was seen
         self.has_begun = False
         """Whether the store has ever been large enough; most are not."""
         self._idle_revision = 0  # this one and all before are old enough
 
-    def tick(self, store: Store, now_ms: float) -> None:
-        """Allow the steps of one tick."""
+    def tick(self, store: Store, now_ms: float, is_tight: bool = False) -> None:
+        """Allow the steps of one tick. While memory is tight, all that can be packed is."""
+        self._packing = self._eager if is_tight else self._usual
         packing, revisions = self._packing, self._revisions
         if not revisions or now_ms - revisions[-1][0] >= packing.idle_ms / _SAMPLES:
             revisions.append((now_ms, store.revision))
@@ -38,5 +44,10 @@ class PackingPace:
     def go_on(self, store: Store, time_ms: int) -> None:
         """Do one of the steps; `time_ms` is the cluster time."""
         packed = store.packed_count
-        has_more = store.pack(self._packing, self._idle_revision + 1, time_ms)
+        idle = store.revision if self._packing is self._eager else self._idle_revision
+        has_more = store.pack(self._packing, idle + 1, time_ms)
         self.steps = self.steps - 1 if has_more and store.packed_count != packed else 0
+
+    def hurry(self, store: Store) -> bool:
+        """Do a step out of turn, as while memory is tight; return whether there may be more."""
+        return store.pack(self._eager, store.revision + 1, store.time_ms)

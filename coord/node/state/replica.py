@@ -16,6 +16,9 @@ from coord.wal.interfaces import SnapshotSaved, Storage
 _TIMED_TICKS = 5  # a longer iteration does not advance cluster time further
 _TIDY_ITEMS = 500
 _CHECK_REVISIONS = 50  # fewer can wait for a slow tick
+_BEHIND_ENTRIES = 8
+_SECOND_STORE_SHARE = 0.25  # of the limit for data: a larger store is freed before another loads
+_TIGHT_SHARE = 0.75  # of the limit for data, from which keys are packed without being idle
 
 
 class Replica:
@@ -60,7 +63,7 @@ class Replica:
         applying, consensus, settings = self.applying, self._consensus, self._settings
         if applying.is_loading and (replaced := applying.load_slice(self._clock.now_ms)):
             self._report("store replaced", {"index": replaced.index})
-        if consensus.committed:
+        if consensus.committed and not self._makes_room():
             entries_max, ops_max = settings.apply_slice_entries, settings.apply_slice_ops
             took_ms = applying.apply_slice(entries_max, ops_max, self.time, self._clock.now_ms)
             self.saving.replay.spent_ms += took_ms
@@ -75,6 +78,19 @@ class Replica:
             consensus.serving_term = consensus.soft_state.term
             self.time.restart(applying.store.time_ms, now_ms)
             self.chores.start_afresh()
+
+    def _makes_room(self) -> bool:
+        """Free or pack a slice in place of applying, if the log has outrun both.
+
+        A member that starts or catches up applies in seconds what took the others hours.
+        """
+        if self._consensus.serves or len(self._consensus.committed) < _BEHIND_ENTRIES:
+            return False
+        store = self.applying.store
+        if store.tidy(_TIDY_ITEMS * 10):
+            return True
+        is_over = store.footprint.held_bytes > self._settings.memory.exhausted_bytes
+        return is_over and self._packing.hurry(store)
 
     def _has_caught_up(self) -> bool:
         """Whether all entries of earlier terms, and one of this term, are applied."""
@@ -95,10 +111,17 @@ class Replica:
         self._check_at_revision = revision + _CHECK_REVISIONS
         before, self._operations = self._operations, served + applying.operations
         self.saving.replay.tick(now_ms, self._operations)
-        self._packing.tick(applying.store, now_ms)
+        plan, footprint = self._settings.memory, applying.store.footprint
+        held_bytes = footprint.held_bytes
+        self._packing.tick(applying.store, now_ms, held_bytes > _TIGHT_SHARE * plan.full_bytes)
+        # Versions that share a value here would each have their own after loading.
+        awaits_compaction = (
+            held_bytes > plan.exhausted_bytes + plan.history_bytes
+            and footprint.past_bytes > plan.full_bytes
+        )
         # A snapshot would keep all that the replay of the log adds in memory, and be old at once.
         is_replaying = self._consensus.committed and applying.index < self._replayed_index
-        if not is_replaying and self.saving.maybe_start(
+        if not (is_replaying or awaits_compaction) and self.saving.maybe_start(
             applying.store, applying.index, applying.term, applying.membership
         ):
             self._report("snapshot started", {"index": applying.index})
@@ -144,4 +167,7 @@ class Replica:
         committed = self._consensus.committed
         while committed and committed[0].index <= meta.index:
             committed.popleft()
+        plan = self._settings.memory
+        if self.applying.store.footprint.held_bytes > _SECOND_STORE_SHARE * plan.full_bytes:
+            self.applying.vacate()
         self.applying.start_loading(meta, self._storage.open_snapshot(), self._settings.packing)

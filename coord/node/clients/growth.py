@@ -1,0 +1,108 @@
+"""Refuses writes that make the store grow, while the cluster is short of memory.
+
+The leader replaces them by `Invalid` before it proposes them, so members of every version apply the
+same. What drains a backlog passes; docs/memory.md has the rules as a table.
+"""
+
+from collections.abc import Iterable
+
+import attrs
+from msgspec.structs import replace
+
+from coord.auth.rules import touches_system
+from coord.errors import ErrorCode
+from coord.node.clients.writes import WriteBatch
+from coord.node.memory_plan import MemoryAlarm
+from coord.protocol.codec import client_frames
+from coord.protocol.limits import KIB, MIB
+from coord.protocol.requests import (
+    Claim,
+    DeleteRange,
+    Invalid,
+    LeaseGrant,
+    Put,
+    Txn,
+    TxnOp,
+    WriteOp,
+)
+from coord.store.machine import Store
+from coord.store.sizes import OBJECT_BYTES
+
+_SESSION_TTL_MS = 120_000  # a lease of at most this time to live counts as a session
+_SESSION_KEYS = 1024
+_SESSION_VALUE_BYTES = 4 * KIB
+_WORKER_VALUE_BYTES = 64 * KIB  # the same for a client that may use the reserve
+_DELETE_CREDIT_BYTES = 2 * KIB  # for the records of a deletion, as when a job is cancelled
+
+
+@attrs.frozen
+class GrowthFilter:
+    """Judges writes by the applied state, during an alarm."""
+
+    store: Store
+    alarm: MemoryAlarm
+    limit_bytes: int
+
+    def screen(self, batch: WriteBatch) -> WriteBatch:
+        """Return the frames with a refusal in place of each operation that is not allowed."""
+        detail = (
+            f"the members are short of memory (limit {self.limit_bytes // MIB} MiB); writes "
+            "return when jobs are worked off, keys are deleted, or the limit is raised"
+        )
+        refusal, screened = Invalid(ErrorCode.NO_SPACE, detail), WriteBatch()
+        for encoded, frame, origin, identity in batch.items():
+            ops = tuple(op if self.allows(op, frame.use_reserve) else refusal for op in frame.ops)
+            if ops != frame.ops:
+                frame = replace(frame, ops=ops)
+                encoded = client_frames.encode(frame)
+            screened.add(encoded, frame, origin, identity)
+        return screened
+
+    def allows(self, op: WriteOp, use_reserve: bool) -> bool:
+        """Whether an operation may be proposed."""
+        if (use_reserve and self.alarm is MemoryAlarm.FULL) or touches_system(op):
+            return True
+        return self._growth((op,), use_reserve or self.alarm is MemoryAlarm.FULL) <= 0
+
+    def _growth(self, ops: Iterable[WriteOp | TxnOp], has_sessions: bool) -> int:
+        """Return the most bytes that operations may add, apart from what is always allowed."""
+        has_reserve, growth = self.alarm is MemoryAlarm.FULL, 0
+        for op in ops:
+            if type(op) is Put:
+                growth += self._put_growth(op, has_sessions)
+            elif type(op) is DeleteRange:
+                if freed := self._freed(op):
+                    growth -= freed + has_reserve * _DELETE_CREDIT_BYTES
+            elif type(op) is Txn:
+                is_fenced = any(self.store.is_claimed(each.key) for each in op.compare)
+                if not (is_fenced and has_reserve):
+                    # A worker's session keys are few, but the results of its jobs are not.
+                    inner = has_sessions and not is_fenced
+                    growth += max(self._growth(op.success, inner), self._growth(op.failure, inner))
+            elif type(op) is LeaseGrant or type(op) is Claim:  # a claim unpacks its keys
+                growth += 0 if has_sessions else OBJECT_BYTES
+        return growth
+
+    def _put_growth(self, op: Put, has_sessions: bool) -> int:
+        size_bytes = OBJECT_BYTES + len(op.key) + len(op.value)
+        if not has_sessions:
+            return size_bytes  # even an overwrite adds history, which a backup may be pinning
+        most = _SESSION_VALUE_BYTES if self.alarm is MemoryAlarm.FULL else _WORKER_VALUE_BYTES
+        is_session = 0 < self.store.lease_ttl_ms(op.lease) <= _SESSION_TTL_MS
+        if (
+            is_session
+            and len(op.value) <= most
+            and self.store.lease_key_count(op.lease) < _SESSION_KEYS
+        ):
+            return 0
+        is_new = op.sequence or op.same_sequence
+        return size_bytes if is_new else max(size_bytes - self._size_of(op.key), 0)
+
+    def _freed(self, op: DeleteRange) -> int:
+        if op.range_end:
+            return OBJECT_BYTES * self.store.count(op.key, op.range_end)
+        return self._size_of(op.key)
+
+    def _size_of(self, key: bytes) -> int:
+        kv = self.store.current(key)
+        return 0 if kv is None else OBJECT_BYTES + len(key) + len(kv.value)
