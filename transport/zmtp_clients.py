@@ -59,6 +59,10 @@ class ZmtpListener:
         """Let new clients wait while so many are connected."""
         self._listener.connections_max = most
 
+    def limit_unsent(self, most_bytes: int) -> None:
+        """Send no large messages while so much waits for all clients together."""
+        self._listener.send_buffers.bytes_max = most_bytes
+
     def receive(self, max_messages: int, max_bytes: int) -> list[tuple[bytes, bytes]]:
         """Return received (route, payload) pairs; never blocks.
 

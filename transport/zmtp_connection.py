@@ -125,6 +125,11 @@ class Connection:
         return self._sent_bytes + sum(map(len, self._outgoing))
 
     @property
+    def sent_bytes(self) -> int:
+        """Total bytes handed to the system."""
+        return self._sent_bytes
+
+    @property
     def taken_bytes(self) -> int:
         """Total bytes that the other side's system has received."""
         stream = self._stream

@@ -28,6 +28,7 @@ from coord.transport.addresses import (
 from coord.transport.base import OnRefused, Refusal, TransportError
 from coord.transport.framing import HEADER_BYTES, Channel, find_fault, header, size_fault
 from coord.transport.refusal_report import RefusalReport
+from coord.transport.send_buffers import LARGE_BYTES, SendBuffers
 from coord.transport.settings import LinkSettings
 from coord.transport.tls import SCRATCH_BYTES, TlsStream
 from coord.transport.tls_context import TlsContext
@@ -112,6 +113,7 @@ class Listener:
         """Traffic of all accepted connections."""
         self._halves_bytes = 0
         self._unsent: set[Connection] = set()
+        self.send_buffers = SendBuffers()
         self._handshakes = Handshakes(self._read)
         # Readable connections that were not read yet, in order.
         self._unread: dict[Connection, None] = {}
@@ -150,6 +152,13 @@ class Listener:
             self._flush_one(connection)
             if connection.route not in self.routes or connection.is_full:
                 return False
+        buffers = self.send_buffers
+        if len(payload) >= LARGE_BYTES and not buffers.admit(
+            connection, len(payload), monotonic_ms()
+        ):
+            for stalled in buffers.stalled(monotonic_ms()):
+                self._end(stalled, "it does not read its answers, whose memory others need")
+            return False
         connection.queue(self._header, payload)
         self._unsent.add(connection)
         return True
@@ -383,6 +392,7 @@ class Listener:
         self.routes.pop(connection.route, None)
         self._unsent.discard(connection)
         self._unread.pop(connection, None)
+        self.send_buffers.discard(connection)
         self._handshakes.discard(connection)
         self._halves_bytes -= connection.held_bytes
         self._poller.remove(connection.fileno)

@@ -12,6 +12,7 @@ applying.
 """
 
 from collections.abc import Callable, Iterator
+from sys import maxsize
 
 from coord.errors import ProtocolError
 from coord.node.clients.frontend import Connections, Frontend
@@ -28,6 +29,7 @@ from coord.node.state.maintenance import NOTHING, internal_frame
 from coord.node.state.replica import Replica
 from coord.process.clock import Clock
 from coord.protocol.ids import LogIndex, NodeId
+from coord.protocol.limits import APPEND_INFLIGHT_BYTES_MAX
 from coord.raft.core import RaftCore
 from coord.raft.messages import (
     Membership,
@@ -362,4 +364,6 @@ def _raft_settings(settings: NodeSettings) -> RaftSettings:
         append_bytes_max=settings.append_bytes_max,
         append_inflight_max=settings.append_inflight_max,
         uncommitted_bytes_max=settings.proposals_bytes_max,
+        catch_up_bytes_max=settings.memory.share(8, maxsize),
+        append_inflight_bytes_max=settings.memory.share(48, APPEND_INFLIGHT_BYTES_MAX),
     )

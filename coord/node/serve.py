@@ -277,6 +277,7 @@ class _Process:
             # Loading and replaying are slow on a busy processor, and gain nothing from pinning.
             self._affinity.start(self._clock.now_ms(), looks_first=bool(storage.recovered.snapshot))
         node.listen = lambda: transport.poller.wait(0.0)
+        clients.limit_unsent(settings.memory.share(16, sys.maxsize))
         node.accepts = lambda: clients.accepts
         vitals = node.parts.vitals
         vitals.unix_ms = unix_ms

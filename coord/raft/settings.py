@@ -27,6 +27,8 @@ class RaftSettings:
     """Payload bytes towards one peer not yet acknowledged; then the peer is waited for."""
     uncommitted_bytes_max: int = limits.PROPOSALS_BYTES_MAX
     learners_max: int = limits.LEARNERS_MAX
+    catch_up_bytes_max: int = 2**63
+    """Payload bytes that may be kept in memory for a follower that gets a snapshot."""
 
     def __attrs_post_init__(self) -> None:
         """Check what the types cannot."""

@@ -158,6 +158,7 @@ class SnapshotSender:
             allowed_bytes = (
                 progress.catch_up_bytes or self._state.settings.append_inflight_bytes_max
             )
+            allowed_bytes = min(allowed_bytes, self._state.settings.catch_up_bytes_max)
             if log.payload_bytes(needed + 1, index) <= allowed_bytes:
                 return needed
         if shipment is None:
