@@ -189,7 +189,7 @@ def test_a_long_delete_pauses_and_leaves_the_store_that_short_ones_leave() -> No
     store.apply(1, Batch(0, (WriteFrame(INTERNAL_WRITER, 0, 1, tuple(ops)),)))
     delete = WriteFrame(INTERNAL_WRITER, 0, 1, (DeleteRange(b"k", b"l"),))
     store.apply(2, Batch(0, (delete,)), lambda: pauses.append(store.revision))
-    assert pauses == [len(ops) + 1] * 2
+    assert pauses == [len(ops) + 1] * 3
     assert store.key_count == 0
     assert [event.kv.key for event in store.events(len(ops) + 2, len(ops) + 2)[0]] == [
         op.key for op in ops

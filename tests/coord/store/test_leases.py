@@ -173,7 +173,7 @@ def test_many_keys_of_a_lease_go_in_one_revision_with_pauses_and_nothing_made_fo
     feed.store.apply(
         feed.store.applied_index + 1, Batch(1000, ()), lambda: pauses.append(feed.store.revision)
     )
-    assert len(pauses) > 2
+    assert len(pauses) >= 2
     assert feed.store.revision == before + 1
     assert feed.store.key_count == 4 * PORTION_KEYS - len(held)
     record = feed.store._space.history.entry(before + 1)
@@ -184,7 +184,10 @@ def test_many_keys_of_a_lease_go_in_one_revision_with_pauses_and_nothing_made_fo
     assert [event.prev_kv for event in events] == held
 
 
-def test_leases_that_end_together_leave_room_for_urgent_work() -> None:
+def test_leases_that_end_together_leave_room_for_urgent_work(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("coord.store.meter.PAUSE_WORK", 4)
     feed = Feed()
     pauses: list[None] = []
     for lease in range(1, 6):

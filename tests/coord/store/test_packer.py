@@ -58,7 +58,7 @@ def ended(count: int = 6_400, packing: PackingSettings = ALL) -> Feed:
 
 def opened(feed: Feed) -> int:
     """Return how often the values of a block were decompressed."""
-    return feed.store._space.packed._cache.rest.cache_info().misses
+    return feed.store._space.packed.cache.rest.cache_info().misses
 
 
 def test_only_old_unclaimed_small_keys_that_will_stay_are_packed() -> None:
@@ -194,7 +194,7 @@ def test_deleted_values_leave_the_blocks() -> None:
     forget_history(feed)
     settle(feed)
     packed = feed.store._space.packed
-    values = [packed._cache.rest(block.rest)[0] for block in packed.blocks(b"", None)]
+    values = [packed.cache.rest(block.rest)[0] for block in packed.blocks(b"", None)]
     assert not any(b"cancelled" in some for some in values)
 
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from coord.protocol.frames import Batch, WriteFrame
+from coord.protocol.frames import Batch, Budget, WriteFrame
 from coord.protocol.requests import ErrorReply, Reply, WriteOp
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.machine import Applied, Store
@@ -12,13 +12,16 @@ from coord.store.restore import SnapshotLoader
 class Feed:
     """A store with the next log index and the cluster time."""
 
-    def __init__(self, store: Store | None = None) -> None:
+    def __init__(self, store: Store | None = None, budget: Budget | None = None) -> None:
+        self.budget = budget
         self.store = store or Store()
         self.time_ms = self.store.time_ms
 
     def entry(self, *frames: WriteFrame) -> Applied:
         """Apply one entry at the current cluster time."""
-        return self.store.apply(self.store.applied_index + 1, Batch(self.time_ms, frames))
+        return self.store.apply(
+            self.store.applied_index + 1, Batch(self.time_ms, frames, self.budget)
+        )
 
     def do(self, op: WriteOp) -> Any:
         """Apply one operation as an entry; return its reply."""
@@ -41,7 +44,7 @@ class Feed:
 
     def restored(self) -> "Feed":
         """Return a feed for a store loaded from a snapshot of this one."""
-        return Feed(load(b"".join(self.store.snapshot())))
+        return Feed(load(b"".join(self.store.snapshot())), self.budget)
 
 
 def load(snapshot: bytes) -> Store:

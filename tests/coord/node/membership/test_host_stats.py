@@ -1,5 +1,7 @@
 """What a node says of its machine: how fast room goes, how slow its disk is."""
 
+from typing import Any
+
 from coord.monitoring.histogram import Histogram, doubling
 from coord.node.membership.host_stats import HostStats
 from coord.protocol.member_warnings import machine_warnings
@@ -88,19 +90,18 @@ def test_keys_that_grow_steadily_are_a_trend_and_a_burst_is_not() -> None:
 
 
 def test_a_lack_of_memory_is_told_before_it_is_there() -> None:
-    def told(left_mib: int, grows_bytes_s: float = 0.0, unpacked_keys: int = 0) -> str:
+    def told(data_mib: int, **more: Any) -> str:
         machine = MachineStatus(
-            memory_bytes=800 << 20, memory_left_bytes=left_mib << 20, store_bytes=600 << 20,
-            keys_grow_bytes_s=grows_bytes_s, unpacked_keys=unpacked_keys,
-        )  # fmt: skip
-        return "".join(machine_warnings(machine, 0.0))
+            memory_bytes=800 << 20, data_bytes=data_mib << 20, data_limit_bytes=1500 << 20, **more
+        )
+        return " ".join(machine_warnings(machine, 0.0))
 
-    assert told(1_200) == told(1_200, 10_000) == told(-1, 1e9) == ""
-    assert "of the 2,000 MiB of memory it may take: enough for 3" in told(1_200, 100_000)
-    assert "a day would need 9,040 MiB" in told(1_200, 100_000)
-    assert "would need 1,400 MiB to load a snapshot" in told(200)
-    assert "--unpacked-keys (900,000 keys" in told(200, 0, 900_000)
-    assert "the system ends it" in told(50)
+    assert told(300, keys_grow_bytes_s=1_000) == ""
+    assert "1,200 MiB more, enough for 3 h" in told(300, keys_grow_bytes_s=100_000)
+    assert "holds 1,300 MiB of data, and the members' memory allows 1,500 MiB" in told(1300)
+    assert "--unpacked-keys (900,000 keys" in told(1300, unpacked_keys=900_000)
+    assert "only 50 MiB are left" in told(300, memory_left_bytes=50 << 20)
+    assert told(1500, memory_alarm=1).startswith("refuses writes that need more memory. ")
 
 
 def test_a_wait_for_the_processor_is_remembered_for_a_minute() -> None:
