@@ -41,7 +41,7 @@ class AsAtRunTime(griffe.Extension):
             value = member.value if isinstance(member, griffe.Attribute) else None
             if isinstance(value, griffe.ExprCall) and str(value).startswith("_portal_"):
                 wrapped = cls.modules_collection[value.arguments[0].canonical_path]
-                method = copy.copy(wrapped)
+                method = copy.copy(wrapped.final_target if wrapped.is_alias else wrapped)
                 method.labels, method.lineno = set(), member.lineno
                 cls.set_member(name, method)
         for each in (cls, *cls.mro()):

@@ -25,11 +25,12 @@ import pytest
 
 import coord
 from coord import recipes
+from coord.cli.jobs.pipeline_source import find_pipeline
 from coord.recipes import blocking
 from coord.testing import LocalCluster, started_cluster
 from coord.testing.local import in_loop, settle
 from coord.workers import App, Kit, State
-from tests.docs.pages import ROOT, TUTORIALS
+from tests.docs.pages import ROOT, TUTORIALS, blocks
 from tests.docs.snippets import Snippets
 
 DOCS = ROOT / "docs"
@@ -154,6 +155,14 @@ def test_pipelines(page, shop):
     shop.app.pipelines.signal(shown.id, "go")
     page.run()
     assert list(shop.app.pipelines.results(shown.id, "merge")) == [3]
+
+
+def test_pipelines_in_files(tmp_path):
+    shown = blocks((DOCS / "jobs" / "pipelines.md").read_text())
+    for language, stages in {"yaml": 6, "json": 2, "toml": 1}.items():
+        file = tmp_path / f"nightly.{language}"
+        file.write_text("".join(each.text for each in shown if each.language == language))
+        assert len(find_pipeline(str(file)).stages) == stages
 
 
 @runs("jobs/runs.md", "coming-from/airflow.md")

@@ -167,7 +167,7 @@ def test_commands_on_pages_use_only_options_that_exist(project_files: list[str])
     unknown = []
     for page, text in _pages(project_files).items():
         for line in _COMMAND_LINE.findall(text.replace("\\\n", " ")):
-            words = re.sub(r" -- .*|'[^']*'", "", line).split()
+            words = re.sub(r" --(exec)? .*|'[^']*'", "", line).split()
             paths = (" ".join(words[:length]) for length in (3, 2, 1))
             path = next((each for each in paths if each in COMMANDS), None)
             if path is None:
