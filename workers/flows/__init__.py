@@ -13,6 +13,7 @@
     waker              wakes functions whose signals or jobs have come
     retention          forwards the signals of finished functions, and deletes expired histories
     store              reading and mending a journal from outside
+    plaintext          refuses unencrypted signals and answers for an encrypted job
 
 What the rest of the job framework must know about them is in `coord.workers.jobs.durable`.
 """

@@ -52,11 +52,12 @@ from coord.workers.jobs.job import JobId
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import JobStatus, find_surely, range_replies
 from coord.workers.jobs.role_fallback import send
-from coord.workers.jobs.site import TRIES_MAX
+from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.transitions import Move
 from coord.workers.jobs.wakeup import act, author, resuming
+from coord.workers.steward.bulk_reads import read_keys
 
 FORGOTTEN_AT_ONCE = 450  # records per transaction, each of which may rewind a state
 PAGE_KEYS = 5_000
@@ -377,6 +378,14 @@ class FlowStore:
             move = resumed
             changes = [*changes, FlowKeys(self._places, found.id).noting(act(site, what, by))]
         return (await send(site.client, site.places, move.compare, (*changes, *move.ops))).succeeded
+
+
+async def suspended_lines(site: Site, jobs: Sequence[JobStatus]) -> dict[JobId, str]:
+    """Return the line at which each suspended function among some jobs waits for a fix."""
+    ids = [each.id for each in jobs if each.ending is None and each.job and each.job.is_durable]
+    kvs = await read_keys(site.client, [FlowKeys(site.places, each).suspension for each in ids])
+    records = (kv and decode_record(kv.value) for kv in kvs)
+    return {job: record.line for job, record in zip(ids, records, strict=True) if record}
 
 
 def _next_order(view: FlowView) -> int:

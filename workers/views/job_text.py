@@ -33,11 +33,12 @@ def job_json(found: JobStatus) -> dict[str, Any]:
     return dict(found)
 
 
-def job_row(found: JobStatus) -> tuple[object, ...]:
+def job_row(found: JobStatus, suspended_at: str = "") -> tuple[object, ...]:
     """Return a job's row of a listing: id, state, name, attempt, created, further details."""
     created = when(found.created_unix_ms)
     state = found.state.label
-    return str(found.id), state, found.name, found.attempt, created, _remark(found)
+    remark = f"suspended at {suspended_at}" if suspended_at else _remark(found)
+    return str(found.id), state, found.name, found.attempt, created, remark
 
 
 JOB_COLUMNS = ("id", "state", "name", "attempt", "created", "")

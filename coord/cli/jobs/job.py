@@ -1,6 +1,6 @@
 """`coord job`: submit, inspect, wait for, cancel and retry jobs."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import click
 
@@ -16,6 +16,7 @@ from coord.cli.jobs.job_wait import wait
 from coord.cli.jobs.redraw import shown, watch_option
 from coord.cli.output import Format, print_json, print_table, write_out
 from coord.errors import Refused
+from coord.workers.flows.store import suspended_lines
 from coord.workers.jobs.cancellation import WAITING
 from coord.workers.jobs.concurrently import with_each
 from coord.workers.jobs.durable import mark_of
@@ -162,7 +163,7 @@ async def list_(
             jobs += await first_jobs(store.site, each, wanted, limit - len(jobs), is_wanted)
             if len(jobs) == limit:
                 break
-        _print_jobs(jobs, form, ids=ids)
+        _print_jobs(jobs, {} if ids else await suspended_lines(store.site, jobs), form, ids=ids)
 
     prefix = store.places.queue(queue).prefix if queue else store.places.queues
     await shown(store.client, prefix, show_all, watch=watch)
@@ -261,17 +262,20 @@ async def delete(store: JobStore, form: Format, job_ids: Sequence[JobId], yes: b
             click.echo(f"{job_id} deleted")
 
 
-def _print_jobs(jobs: Sequence[JobStatus], form: Format, *, ids: bool) -> None:
+def _print_jobs(
+    jobs: Sequence[JobStatus], suspended: Mapping[JobId, str], form: Format, *, ids: bool
+) -> None:
+    rows = (job_row(found, suspended.get(found.id, "")) for found in jobs)
     if ids:
         for found in jobs:
             click.echo(str(found.id))
     elif form is Format.JSON:
-        print_json([job_json(found) for found in jobs])
+        print_json([job_json(each) | {"is_suspended": each.id in suspended} for each in jobs])
     elif form is Format.TABLE:
-        print_table(JOB_COLUMNS, [job_row(found) for found in jobs])
+        print_table(JOB_COLUMNS, list(rows))
     else:
-        for found in jobs:
-            click.echo("  ".join(str(each) for each in job_row(found)).rstrip())
+        for row in rows:
+            click.echo("  ".join(map(str, row)).rstrip())
 
 
 def _print_state(job_id: JobId, state: State, form: Format) -> None:

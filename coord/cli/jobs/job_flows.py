@@ -10,6 +10,7 @@ from coord.cli.jobs.application import named_codecs
 from coord.cli.jobs.confirmation import YES, confirm
 from coord.cli.jobs.job_store import JOB_ID, with_job_store
 from coord.cli.output import Format, print_json, write_out
+from coord.workers.flows.plaintext import refuse_plaintext
 from coord.workers.flows.store import FlowStore
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.store import JobStore
@@ -18,6 +19,9 @@ IDEMPOTENCY_KEY = click.option(
     "--idempotency-key",
     metavar="KEY",
     help="Send no second signal with this name and key for seven days.",
+)
+_PLAINTEXT = click.option(
+    "--plaintext", is_flag=True, help="Without -A, store VALUE unencrypted in an encrypted job."
 )
 _BY = click.option("--by", default="", help="Who does it. [default: the user]")
 
@@ -35,6 +39,13 @@ def flows_of(store: JobStore) -> FlowStore:
     return FlowStore(store.client, store.places, store.site.timer, named_codecs())
 
 
+async def _checked_value(store: JobStore, job: JobId, text: str | None, plaintext: bool) -> object:
+    value = typed_value(text)
+    if not plaintext:
+        await refuse_plaintext(store.site, job, value, named_codecs(), "--plaintext")
+    return value
+
+
 def _print(form: Format, job_id: JobId, text: str, **details: object) -> None:
     if form is Format.JSON:
         print_json({"id": str(job_id), **details})
@@ -47,6 +58,7 @@ def _print(form: Format, job_id: JobId, text: str, **details: object) -> None:
 @click.argument("name")
 @click.argument("value", required=False)
 @IDEMPOTENCY_KEY
+@_PLAINTEXT
 @_BY
 @write_out()
 @with_job_store
@@ -58,6 +70,7 @@ async def signal(
     value: str | None,
     by: str,
     idempotency_key: str | None,
+    plaintext: bool,
 ) -> None:
     """Send a signal to a durable function, for its next `flow.wait(NAME)`.
 
@@ -67,7 +80,8 @@ async def signal(
     Example:
         coord job signal orders:5000000000000012a0000 approved true
     """
-    await store.signal(job_id, name, typed_value(value), by=by, idempotency_key=idempotency_key)
+    checked = await _checked_value(store, job_id, value, plaintext)
+    await store.signal(job_id, name, checked, by=by, idempotency_key=idempotency_key)
     _print(form, job_id, f"was sent {name}", signal=name)
 
 
@@ -118,11 +132,18 @@ async def redo(store: JobStore, form: Format, job_id: JobId, step: str, by: str,
 @click.argument("job_id", type=JOB_ID, metavar="ID")
 @click.argument("step")
 @click.argument("value", required=False)
+@_PLAINTEXT
 @_BY
 @write_out()
 @with_job_store
 async def answer(
-    store: JobStore, form: Format, job_id: JobId, step: str, value: str | None, by: str
+    store: JobStore,
+    form: Format,
+    job_id: JobId,
+    step: str,
+    value: str | None,
+    by: str,
+    plaintext: bool,
 ) -> None:
     """Set the result of a step, wait or sleep of a durable function, and continue after it.
 
@@ -133,7 +154,8 @@ async def answer(
     Example:
         coord job answer orders:5000000000000012a0000 ship "DHL 5"
     """
-    name = await flows_of(store).answer(job_id, step, typed_value(value), by=by)
+    checked = await _checked_value(store, job_id, value, plaintext)
+    name = await flows_of(store).answer(job_id, step, checked, by=by)
     _print(form, job_id, f"continues after {name}", step=name)
 
 

@@ -6,10 +6,14 @@ import msgspec
 from starlette.requests import Request
 from starlette.routing import Route
 
+from coord.workers.codecs.chain import Codecs
+from coord.workers.codecs.sealing import sealer
 from coord.workers.console.console import Console, console_of
 from coord.workers.console.responses import post, read_body
+from coord.workers.flows.plaintext import find_if_allowed, refuse_plaintext
 from coord.workers.flows.store import FlowStore
 from coord.workers.jobs.job import JobId
+from coord.workers.jobs.store import JobStore
 from coord.workers.views.flow_text import journal_json
 from coord.workers.views.redaction import redacted
 
@@ -20,6 +24,7 @@ class SignalBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     signal: str
     value: Any = None
     idempotency_key: str | None = None
+    plaintext: bool = False
 
 
 class ChoiceBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -33,6 +38,7 @@ class StepBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     step: str
     value: Any = None
+    plaintext: bool = False
 
 
 async def journal_of(console: Console, job_id: JobId, *, full: bool) -> dict[str, Any] | None:
@@ -47,7 +53,8 @@ async def journal_of(console: Console, job_id: JobId, *, full: bool) -> dict[str
 async def signal(request: Request) -> dict[str, Any]:
     """Send a signal."""
     console, body = console_of(request), await read_body(request, SignalBody)
-    await console.jobs.signal(
+    site, seal = console.jobs.site, sealer(await _codecs_for(request, body))
+    await JobStore(site.client, site.places, site.timer, seal=seal).signal(
         request.path_params["id"],
         body.signal,
         body.value,
@@ -73,8 +80,8 @@ async def redo(request: Request) -> dict[str, Any]:
 async def answer(request: Request) -> dict[str, Any]:
     """Set the result of a step."""
     console, body = console_of(request), await read_body(request, StepBody)
-    job = request.path_params["id"]
-    return {"step": await _flows(console).answer(job, body.step, body.value, by=console.user)}
+    job, flows = request.path_params["id"], _flows(console, await _codecs_for(request, body))
+    return {"step": await flows.answer(job, body.step, body.value, by=console.user)}
 
 
 async def resolve(request: Request) -> dict[str, Any]:
@@ -84,9 +91,21 @@ async def resolve(request: Request) -> dict[str, Any]:
     return {}
 
 
-def _flows(console: Console) -> FlowStore:
+async def _codecs_for(request: Request, body: SignalBody | StepBody) -> Codecs | None:
+    """Return the codecs for a value; raise Misuse if it should be encrypted, and would not be."""
+    app, site = request.app.state.application, console_of(request).jobs.site
+    job_id = JobId.parse(request.path_params["id"])
+    codecs: Codecs | None = app.codecs if app else None
+    if codecs and (found := await find_if_allowed(site, job_id)) and app.find(found.name) is None:
+        codecs = None  # the workers of another application could not decode it
+    if not body.plaintext:
+        await refuse_plaintext(site, job_id, body.value, codecs, '"plaintext": true')
+    return codecs
+
+
+def _flows(console: Console, codecs: Codecs | None = None) -> FlowStore:
     jobs = console.jobs
-    return FlowStore(jobs.client, jobs.places, jobs.site.timer)
+    return FlowStore(jobs.client, jobs.places, jobs.site.timer, codecs)
 
 
 ROUTES: list[Route] = [

@@ -1,12 +1,13 @@
 """A person finds out why a durable function is stuck, and lets it go on."""
 
+import base64
 import json
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
-from coord.workers import App, Flow, Kit, State
+from coord.workers import App, Encryption, Flow, Kit, State
 from coord.workers.overview.flow_findings import flow_findings
 
 
@@ -150,8 +151,27 @@ def test_a_suspended_job_is_shown_and_resolved(coord_command: Any) -> None:
         handle.signal("go")
         kit.run()
         assert "is suspended: " in coord_command("job", "show", handle.id).stdout
+        assert "suspended at test_job_flows.py:" in coord_command("job", "list").stdout
+        assert json.loads(coord_command("job", "list", "-w", "json").stdout)[0]["is_suspended"]
         (finding,) = flow_findings(app.flows.view(handle.id), kit.now_unix_ms)
         assert finding.text.startswith("order is suspended at test_job_flows.py")
         assert "ready" in coord_command("job", "retry", handle.id).stdout
         assert coord_command("job", "resolve", handle.id, "same").exit_code == 0
         assert handle.result() == 1
+
+
+@pytest.mark.parametrize("command", ["signal", "answer"])
+def test_an_encrypted_job_gets_plaintext_only_on_request(coord_command: Any, command: str) -> None:
+    app = App(codecs=[Encryption({1: base64.b64encode(bytes(range(32))).decode()})])
+
+    @app.job
+    def order(flow: Flow, customer: str) -> str:
+        return flow.wait("iban", str)
+
+    with Kit(app) as kit:
+        coord_command.cluster = kit._world.cluster
+        handle = order.enqueue("ann")
+        kit.run()
+        assert "with -A" in coord_command("job", command, handle.id, "iban", "DE00").stderr
+        coord_command("job", command, handle.id, "iban", "DE11", "--plaintext")
+        assert handle.result() == "DE11"
