@@ -223,7 +223,8 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
             parameters.
         is_lost: whether it ended with its process, so that no hook has seen its end.
         had_company: for a call, whether its process crashed with more than one job in it.
-        has_crashed: whether its process died of itself, and no other job can be the cause.
+        has_crashed: whether its process died of itself.
+        is_shared: whether other jobs ran in that process, and may be the cause.
         reported_by: see `Context.reported_by`.
     """
 
@@ -239,6 +240,7 @@ class Failed(msgspec.Struct, frozen=True, array_like=True, tag=14):
     is_lost: bool = False
     had_company: bool = False
     has_crashed: bool = False
+    is_shared: bool = False
     reported_by: frozenset[str] = frozenset()
 
 

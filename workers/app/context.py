@@ -443,6 +443,7 @@ class DurableContext(Context):
         "enqueue_recorded",
         "enqueue_recorded_async",
         "is_async",
+        "result_type",
     )
     is_async: ClassVar[bool] = False
     app: object
@@ -474,6 +475,10 @@ class DurableContext(Context):
     ) -> AsyncIterator[list[Told]]:
         """See `endings_recorded`."""
         raise self._other_kind()
+
+    def result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
+        """Return the type in which the body gets a result of the function `name`."""
+        return returns
 
     def _other_kind(self) -> Misuse:
         kind = "the methods that end in _async" if self.is_async else "the blocking methods"

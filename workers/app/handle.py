@@ -115,8 +115,9 @@ class AsyncJobHandle(Generic[R]):
             Undecodable, StorageUnavailable: the codecs cannot read the result.
         """
         timeout_s = to_seconds("timeout", timeout, timeout_s)
-        read = partial(result_of, self.id, await self.wait(timeout_s), self.returns, self.codecs)
-        result: R = await unblocking(self.codecs, read)
+        ending = await self.wait(timeout_s)
+        plain = await unblocking(self.codecs, partial(_plain_result, self.id, ending, self.codecs))
+        result: R = _converted(self.id, ending.name, plain, self.returns)
         return result
 
     async def cancel(self, reason: str = "", *, now: bool = False) -> State:
@@ -369,14 +370,22 @@ def result_of(
         JobFailed: the job did not succeed.
         NotKept: its result is stored in pages with its pipeline.
     """
+    return _converted(job_id, ending.name, _plain_result(job_id, ending, codecs), returns)
+
+
+def _plain_result(job_id: JobId, ending: JobOutcome, codecs: Codecs | None) -> Any:
     if error := _error_of(job_id, ending, codecs):
         raise error
     if ending.result_msgpack:
         plain = msgspec.msgpack.decode(ending.result_msgpack)
     else:
         plain = msgspec.json.decode(ending.result)
-    if codecs is not None:
-        plain = codecs.decode(ending.name, RESULT, plain)
+    return plain if codecs is None else codecs.decode(ending.name, RESULT, plain)
+
+
+def _converted(job_id: JobId, name: str, plain: object, returns: Any) -> Any:
+    if (body := body_here.get()) is not None:
+        returns = body.result_type(job_id, name, plain, returns)
     if returns is Any:
         return plain
     try:

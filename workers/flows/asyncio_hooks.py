@@ -24,7 +24,7 @@ from coord.workers.flows.replay.effects import Alarm, Effects
 from coord.workers.flows.replay.lifecycle import Replay
 from coord.workers.flows.replay.matching import timeout_hint
 from coord.workers.flows.scheduler import Scheduler
-from coord.workers.flows.source import call_site, is_library
+from coord.workers.flows.source import is_library
 from coord.workers.flows.tasks import FlowTask, task_here
 from coord.workers.jobs.checks import TIME_MS_MAX
 
@@ -49,6 +49,7 @@ def install(loop: Any) -> None:
     if getattr(loop.call_at, "func", None) is not _create_timer:
         loop.call_later = partial(_create_timer, loop.call_later, None)
         loop.call_at = partial(_create_timer, loop.call_at, loop.time)
+    asyncio.TaskGroup._is_base_error = _is_base_error  # type: ignore[attr-defined]
 
 
 def _running_body() -> Body | None:
@@ -72,6 +73,14 @@ def _package(frame: FrameType) -> str:
 
 
 # --- tasks ---
+
+_is_base_error_of_asyncio = asyncio.TaskGroup._is_base_error  # type: ignore[attr-defined]
+
+
+def _is_base_error(group: asyncio.TaskGroup, error: BaseException) -> bool:
+    """Tell a TaskGroup what to raise unwrapped; `except Cancelled` would miss a group."""
+    is_cancel = isinstance(error, Cancelled) and _running_body() is not None
+    return is_cancel or bool(_is_base_error_of_asyncio(group, error))
 
 
 def _create_task(other: Any, loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> Any:
@@ -122,7 +131,7 @@ def _create_timer(
         call = run.identify(Kind.SLEEP, "@asyncio.sleep", float(delay_s), requester)
     else:
         call = run.identify(Kind.TIMEOUT, "@timeout", None, requester)
-        call.hint = timeout_hint(call_site(requester), round(1000 * delay_s))
+        call.hint = timeout_hint(call.hint, round(1000 * delay_s))
     run.match(strand_here.get(), call)
     sleeper = args[0] if alarm.is_sleep else None
     if (task := task_here.get()) is not None:

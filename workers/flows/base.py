@@ -27,10 +27,12 @@ from coord.workers.flows.replay.effects import (
 )
 from coord.workers.flows.replay.first import Choices, OnSignal, Winner
 from coord.workers.flows.replay.lifecycle import Replay
+from coord.workers.flows.replay.randomness import RecordedRandom, draw_uuid
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.steps import Step, StepOptions
 from coord.workers.jobs.checks import TIME_MS_MAX
 from coord.workers.jobs.durable import check_signal_name
+from coord.workers.jobs.job import JobId
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.order import fan_out_order
 from coord.workers.jobs.published import DEFAULT_STREAM
@@ -100,6 +102,7 @@ class FlowBase(DurableContext):
         """
         if (step := _step_here.get()) is None:
             raise misuse("flow.key belongs to a step: read it in the function of the step")
+        step.step.note_key_read()
         return step.key
 
     @property
@@ -139,12 +142,13 @@ class FlowBase(DurableContext):
         """Random numbers that are the same at each replay. They are not fit for secrets."""
         strand = self._strand()
         if strand.chance is None:
-            strand.chance = random.Random(self._replay.run.key(strand.prefix))
+            run = self._replay.run
+            strand.chance = RecordedRandom(run, run.key(strand.prefix), self._strand_if_body)
         return strand.chance
 
     def uuid(self) -> uuid.UUID:
         """Return a new UUID, the same at each replay. It is not fit for secrets."""
-        return uuid.UUID(self._replay.run.key(self._strand().name("@uuid")), version=4)
+        return draw_uuid(self._replay.run, self._strand())
 
     def now(self) -> datetime:
         """Return the time at which the function first came here, in UTC."""
@@ -211,6 +215,10 @@ class FlowBase(DurableContext):
             emitted[stream] = index + 1
             self._on_emitted()
 
+    def result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
+        """See DurableContext."""
+        return self._replay.children.result_type(job, name, plain, returns)
+
     # --- for both shells ---
 
     def _open(self, declared: Declaration, on_flow_message: Callable[[bytes], None]) -> None:
@@ -256,6 +264,9 @@ class FlowBase(DurableContext):
             raise misuse("a flow serves the body of its function: not its steps, nor other threads")
         self._replay.run.check()
         return strand_here.get()
+
+    def _strand_if_body(self) -> Strand | None:
+        return self._strand() if body_here.get() is self else None
 
     def _now_unix_ms(self) -> int:
         return self._replay.timers.now(self._replay.run.call(self._strand(), Kind.NOW, "@now"))

@@ -6,9 +6,12 @@ only looked up among loaded classes, and nothing but a data class is instantiate
 
 import dataclasses
 import functools
+import itertools
+import types
 import typing
 from collections import Counter, OrderedDict, defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
 from typing import Any
@@ -21,6 +24,7 @@ from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.flows.source import find_loaded, qualified_name
 
 SCALARS = frozenset((type(None), bool, int, float, str, bytes))
+UNIONS = (typing.Union, types.UnionType)
 _COLLECTIONS: dict[str, Any] = {each.__name__: each for each in (list, tuple, set, frozenset)}
 _MAPPINGS: dict[str, Any] = {each.__name__: each for each in (dict, Counter, OrderedDict)} | {
     f"defaultdict({each.__name__})": functools.partial(defaultdict, each)
@@ -91,6 +95,56 @@ def has_lost_class(original: Any, restored: Any) -> bool:
     return are_sequences and any(map(has_lost_class, original, restored))
 
 
+def has_untyped_part(value: Any, kind: Any) -> bool:
+    """Tell whether its plain form would change a part of a value that its annotation leaves open.
+
+    Such a part stands in the place of `Any`, or in a field that its model excludes.
+    """
+    cls, origin, inner = type(value), typing.get_origin(kind) or kind, typing.get_args(kind)
+    if cls in SCALARS:
+        return False
+    if origin in (*UNIONS, typing.Annotated):
+        return any(has_untyped_part(value, each) for each in inner)
+    if kind is Any or kind is object:
+        return cls not in (list, dict) or has_untyped_part(value, cls)
+    if origin in cls.__mro__ and field_names(cls) is not None:
+        fields = getattr(cls, "model_fields", {}).items()
+        if any(f.exclude and getattr(value, name) is not f.default for name, f in fields):
+            return True
+        hints = _field_types(cls)
+        return any(has_untyped_part(v, hints.get(n, Any)) for n, v in _fields_of(value).items())
+    return any(has_untyped_part(*each) for each in _typed_items(value, origin, inner))
+
+
+def _typed_items(value: Any, origin: Any, inner: tuple[Any, ...]) -> Iterable[tuple[Any, Any]]:
+    """Return the keys and items of a container, each with its annotation."""
+    if isinstance(value, dict) and hasattr(origin, "__required_keys__"):  # a TypedDict
+        return ((each, _field_types(origin).get(key)) for key, each in value.items())
+    if getattr(origin, "__module__", "") not in ("builtins", "collections", "collections.abc"):
+        return ()
+    if not (isinstance(origin, type) and isinstance(value, origin)):
+        return ()
+    kinds = itertools.cycle([each for each in inner if each is not ...] or [Any])
+    if isinstance(value, dict):
+        return zip(itertools.chain.from_iterable(value.items()), kinds, strict=False)
+    return zip(value, kinds, strict=False) if isinstance(value, (*_COLLECTIONS.values(),)) else ()
+
+
+@functools.lru_cache(maxsize=1024)
+def _field_types(cls: Any) -> dict[str, Any]:
+    if hasattr(cls, "model_construct"):
+        return {name: field.annotation for name, field in cls.model_fields.items()}
+    try:
+        return typing.get_type_hints(cls)
+    except NameError:  # then all its fields count as open
+        return {}
+
+
+def _fields_of(value: Any) -> dict[str, Any]:
+    names = (*(field_names(type(value)) or ()), *(getattr(value, "model_extra", None) or ()))
+    return {name: getattr(value, name) for name in names}
+
+
 def _zone_of(value: object) -> str:
     """Return the name of the time zone of a datetime, whose plain form has only the offset."""
     zone = value.tzinfo if isinstance(value, datetime) else None
@@ -102,11 +156,13 @@ def split(value: Any) -> tuple[Any, Any]:
     cls = type(value)
     if cls in SCALARS:
         return value, None
-    if (names := field_names(cls)) is not None:
-        names += tuple(getattr(value, "model_extra", None) or ())
-        fields = {name: split(getattr(value, name)) for name in names}
+    if field_names(cls) is not None:
+        fields = {name: split(each) for name, each in _fields_of(value).items()}
+        fields |= _split_private(value)
         shapes = {name: shape for name, (_, shape) in fields.items() if shape}
-        return {name: plain for name, (plain, _) in fields.items()}, (qualified_name(cls), shapes)
+        given = (sorted(value.model_fields_set),) if hasattr(cls, "model_construct") else ()
+        plain = {name: each for name, (each, _) in fields.items()}
+        return plain, (qualified_name(cls), shapes, *given)
     if isinstance(value, dict):
         pairs = [(split(key), split(item)) for key, item in value.items()]
         return {k[0]: v[0] for k, v in pairs}, (
@@ -120,6 +176,15 @@ def split(value: Any) -> tuple[Any, Any]:
     if zone := _zone_of(value):
         return to_plain(value), ("zone", zone)
     return to_plain(value), (qualified_name(cls), None)
+
+
+def _split_private(value: Any) -> dict[str, tuple[Any, Any]]:
+    """Split the private attributes of a model, which its validators will not compute again."""
+    found = {}
+    for name, each in (getattr(value, "__pydantic_private__", None) or {}).items():
+        with suppress(TypeError):  # such as a connection, which no model stores
+            found[name] = split(each)
+    return found
 
 
 def _mapping_name(value: dict[Any, Any]) -> str:
@@ -137,7 +202,7 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
     """
     if shape is None:
         return plain
-    name, inner = shape
+    name, inner, *given = shape
     if name == "zone":
         return from_plain(plain, datetime).astimezone(ZoneInfo(inner))
     if name in _MAPPINGS:
@@ -150,15 +215,25 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
         raise LookupError(f"the class {name} does not exist, or is not imported")
     if inner is None:
         return from_plain(plain, cls)
-    return _instance(cls, {key: join(each, inner.get(key), likely) for key, each in plain.items()})
+    fields = {key: join(each, inner.get(key), likely) for key, each in plain.items()}
+    if hasattr(cls, "model_construct"):
+        return _model(cls, fields, set(*given) if given else None)
+    return _instance(cls, fields)
+
+
+def _model(cls: Any, fields: dict[str, object], given: set[str] | None) -> object:
+    private = {name: fields.pop(name) for name in cls.__private_attributes__ if name in fields}
+    is_complete = fields.keys() >= cls.model_fields.keys()
+    made = cls.model_construct(given, **fields) if is_complete else cls(**fields)
+    for name, value in private.items():
+        setattr(made, name, value)
+    return made
 
 
 def _instance(cls: Any, fields: dict[str, object]) -> object:
     if (names := field_names(cls)) is None:
         raise TypeError(f"{qualified_name(cls)} is not a data class")
     is_complete = fields.keys() >= set(names)
-    if hasattr(cls, "model_construct"):
-        return cls.model_construct(**fields) if is_complete else cls(**fields)
     fields = {name: fields[name] for name in names if name in fields}
     if not is_complete or issubclass(cls, tuple | msgspec.Struct):
         return cls(**fields)

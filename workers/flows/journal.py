@@ -75,7 +75,7 @@ class Journal:
         record = self.numbered(record)
         self.amend(name, record, *beside)
         self.is_urgent |= not is_lazy
-        if record.is_final and record.kind is not Kind.NOW:
+        if record.is_final and record.kind not in (Kind.NOW, Kind.RANDOM):
             self.has_progressed = self._is_progress_unsent = True
         return record
 

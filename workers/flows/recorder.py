@@ -205,11 +205,11 @@ class Recorder:
         else:
             self._spawn(self._serve(held, held.run, question))
 
-    def end_steps(self, held: Held, crash: str = "") -> None:
+    def end_steps(self, held: Held, crash: str = "", *, is_shared: bool = False) -> None:
         """Note the end of a run; a crash counts against its running steps instead of the job."""
         conduct = self.conduct(held)
         steps, conduct.steps = conduct.steps, None
-        if steps is not None and steps.close(crash):
+        if steps is not None and steps.close(crash, is_shared=is_shared):
             conduct.left = Leave(Sleep(self._store.site.timer.now_unix_ms()))
 
     def cancel(self, held: Held, mark: Mark, reason: str) -> None:

@@ -25,6 +25,7 @@ DETACHED = -1  # the position of a call that cleaned up after a failed attempt
 RETIRED = -2  # the position of a call that a release has removed
 POSITIONS = "@saved#"
 UNREADABLE_NOTE = "this release cannot read its value"
+SHARED_CRASH_NOTE = "its process has died with other jobs in it"
 ENDINGS = "@ending."
 NOTHING = msgspec.msgpack.encode(None)
 
@@ -47,6 +48,7 @@ class Kind(IntEnum):
     TIMEOUT = 12  #: a timer of asyncio that calls back, as that of `asyncio.timeout`
     SUSPENSION = 13  #: why the function cannot continue with this release
     RESOLUTION = 14  #: how a person has resolved an ambiguous call
+    RANDOM = 15  #: a UUID or a random number
 
 
 class Status(IntEnum):
@@ -86,8 +88,11 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
         position: its place among all calls of its task; a fraction if a release has inserted it.
         hint: further evidence of its identity: the state of a step's objects that have no plain
             form, the call site of a wait, or what a loop must know when it resumes. For a
-            suspension, the possible resolutions.
+            suspension, the possible resolutions; for a draw, whether it has a seed of its own.
         types: the shape of its value if that needs one, or the exception of a failed step.
+        keyed_function: the qualified name of the function of a step that has a key.
+        constants: for a wait, hashes of the constants in the calling code and of their order.
+        has_mutated: whether the arguments of a step have changed while it ran.
     """
 
     kind: Kind
@@ -112,6 +117,9 @@ class Record(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, g
     position: int | float = 0
     hint: bytes = b""
     types: bytes = b""
+    keyed_function: str = ""
+    constants: bytes = b""
+    has_mutated: bool = False
 
     @property
     def is_final(self) -> bool:

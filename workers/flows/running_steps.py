@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from coord.workers.flows.journal import putting
 from coord.workers.flows.messages import StepStarted, Write
-from coord.workers.flows.records import Status
+from coord.workers.flows.records import SHARED_CRASH_NOTE, Status
 from coord.workers.jobs.durable import RECORDS
 
 SHOW_AFTER_S = 0.5
@@ -43,12 +43,13 @@ class RunningSteps:
             if self._steps.pop(change.name, None):
                 self._unwritten.pop(change.name, None)
 
-    def close(self, crash: str = "") -> bool:
+    def close(self, crash: str = "", *, is_shared: bool = False) -> bool:
         """End the run; return whether steps were recorded as ended by the given crash."""
         if self._timer is not None:
             self._timer.cancel()
         steps = list(self._steps.values()) if crash else []
-        self._record(steps, Status.CRASHED, error=crash[-CAUSE_CHARS_MAX:])
+        note = SHARED_CRASH_NOTE if is_shared else ""
+        self._record(steps, Status.CRASHED, error=crash[-CAUSE_CHARS_MAX:], note=note)
         return bool(steps)
 
     def _show(self) -> None:

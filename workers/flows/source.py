@@ -1,5 +1,6 @@
 """Where in the code of an application a call is made."""
 
+import dis
 import functools
 import hashlib
 import os
@@ -60,10 +61,48 @@ def call_site(frame: FrameType) -> bytes:
     return short_hash(b"".join(b"%b%d" % (_outline(f.f_code), f.f_lasti) for f in callers(frame)))
 
 
+@functools.lru_cache(maxsize=1024)
 def code_version(code: CodeType) -> bytes:
     """Return a hash that changes with the code of a function, but not with its line numbers."""
-    constants = [each for each in code.co_consts if not isinstance(each, CodeType | frozenset)]
-    return short_hash(code.co_code + ascii((code.co_names, constants)).encode())
+    return short_hash(code.co_code + ascii((code.co_names, _constants(code))).encode())
+
+
+def constants_of(frame: FrameType) -> bytes:
+    """Return a hash of the constants on the way to a call, and then one of how they are used."""
+    codes = [each.f_code for each in callers(frame)]
+    unordered = short_hash(b"".join(map(_unordered_constants, codes)))
+    return unordered + short_hash(b"".join(map(code_version, codes)))
+
+
+def are_swapped(before: bytes, now: bytes) -> bool:
+    """Tell from two results of `constants_of` whether the same constants have changed places."""
+    return before != now and before[:8] == now[:8]
+
+
+@functools.lru_cache(maxsize=1024)
+def _unordered_constants(code: CodeType) -> bytes:
+    return short_hash("".join(sorted(map(ascii, _constants(code)))).encode())
+
+
+def _constants(code: CodeType) -> list[object]:
+    return [each for each in code.co_consts if not isinstance(each, CodeType | frozenset)]
+
+
+def names_in_line(code: CodeType, number: int) -> frozenset[str]:
+    """Return the identifiers in a line of a function, including texts that look like one."""
+    return _names_by_line(code).get(number, frozenset())
+
+
+@functools.lru_cache(maxsize=1024)
+def _names_by_line(code: CodeType) -> dict[int | None, frozenset[str]]:
+    found: dict[int | None, frozenset[str]] = {}
+    for each in dis.get_instructions(code):
+        is_pair = isinstance(each.argval, tuple) and each.opcode in dis.haslocal
+        for name in each.argval if is_pair else (each.argval,):
+            if each.positions and isinstance(name, str) and name.isidentifier():
+                line = each.positions.lineno
+                found[line] = found.get(line, frozenset()) | {name}
+    return found
 
 
 @functools.lru_cache(maxsize=1024)

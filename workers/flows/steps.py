@@ -14,6 +14,7 @@ import msgspec
 from coord.aliases import Aliases, Duration, alias_of
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.arguments import Hints, from_plain, signature_of, to_plain
+from coord.workers.app.context import DurableContext
 from coord.workers.app.function import JobType
 from coord.workers.child_protocol import sendable
 from coord.workers.flows.source import OURS, qualified_name
@@ -27,6 +28,7 @@ _MESSAGE_CHARS_MAX = 1_000
 _PLAIN = (type(None), bool, int, float, str, bytes)
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder().decode
+_key_readers: set[str] = set()  # the functions of steps that have read `flow.key` in this process
 
 
 class StepChanges(TypedDict, total=False):
@@ -137,6 +139,32 @@ class Step:
             return f"{qualified_name(cls)}.{function.__name__}"[-NAME_CHARS_MAX:]
         return qualified_name(function)[-NAME_CHARS_MAX:]
 
+    @property
+    def distinct_name(self) -> str:
+        """Its qualified name; for a lambda, which shares that, also the names that it uses."""
+        function = _inner(self.function)
+        if inspect.isfunction(function) and function.__name__ == "<lambda>":
+            code = function.__code__
+            return f"{self.qualified_name}{code.co_names + code.co_freevars}"[-NAME_CHARS_MAX:]
+        return self.qualified_name
+
+    def may_read_key(self, objects: list[object]) -> bool:
+        """Tell whether it may read `flow.key`, given its arguments without a plain form."""
+        function = _inner(self.function)
+        code = getattr(function, "__code__", None)
+        if _key_readers and self.qualified_name in _key_readers:
+            return True
+        names_key = code is not None and "key" in code.co_names
+        if names_key or self.options.lazy:
+            return names_key
+        if code is not None and code.co_freevars:
+            objects = objects + _closure(inspect.unwrap(function))
+        return any(map(_holds_flow, objects))
+
+    def note_key_read(self) -> None:
+        """Remember that its function reads `flow.key`, by whatever way it has found the flow."""
+        _key_readers.add(self.qualified_name)
+
     def bound(self) -> tuple[list[object], list[object]]:
         """Return what its function is bound to: values that are arguments, and other objects."""
         if _is_bare(self.function):
@@ -150,8 +178,7 @@ class Step:
             held.append(function.__self__)
         elif inspect.isfunction(function) and function.__name__ == "<lambda>":
             held += function.__defaults__ or ()
-            with suppress(ValueError):  # a variable has no value yet
-                held += (cell.cell_contents for cell in function.__closure__ or ())
+            held += _closure(function)
         for each in held:  # steps may change a mutable one, which a replay does not
             (values if _is_immutable(each) else objects).append(each)
         return values, objects
@@ -195,6 +222,18 @@ class Step:
         if not inspect.isfunction(inspect.unwrap(function)):
             return Any
         return _hints(function).declared("return")
+
+
+def _closure(function: object) -> list[object]:
+    values: list[object] = []
+    with suppress(ValueError):  # a variable has no value yet
+        values += (cell.cell_contents for cell in getattr(function, "__closure__", None) or ())
+    return values
+
+
+def _holds_flow(found: object) -> bool:
+    held = (found, *getattr(found, "__dict__", {}).values())
+    return any(issubclass(type(each), DurableContext) for each in held)  # wakes no lazy proxy
 
 
 def _is_bare(function: object) -> bool:

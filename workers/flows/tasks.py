@@ -201,12 +201,10 @@ class FlowTask(asyncio.Task[R]):
         frames = self.frames()
         if self._awaited is None or not frames:
             return False
-        if frames[-1].f_globals.get("__name__") == "asyncio.taskgroups":  # it would raise a group
-            variables = frames[-1].f_locals
-            group = variables.get("self")
-            errors = (*(getattr(group, "_errors", None) or ()), variables.get("exc"))
+        if frames[-1].f_globals.get("__name__") == "asyncio.taskgroups":
+            group = frames[-1].f_locals.get("self")
             is_over = not getattr(group, "_tasks", True)
-            return is_over and any(isinstance(each, Cancelled) for each in errors)
+            return is_over and isinstance(getattr(group, "_base_error", None), Cancelled)
         is_gathering = type(self._awaited).__module__ == "asyncio.tasks"
         is_waiting = any(each.f_code is asyncio.wait.__code__ for each in frames)
         return (is_gathering or is_waiting) and not (is_raising or self.knows_cancel)

@@ -2,11 +2,11 @@
 
 import functools
 import inspect
+import logging
 import sys
-import types
 import typing
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -20,10 +20,12 @@ from coord.workers.codecs.codec import StorageUnavailable, Undecodable
 from coord.workers.codecs.sealing import seal, unseal
 from coord.workers.flows.classes import (
     SCALARS,
+    UNIONS,
     classes_in,
     field_names,
     find_class,
     has_lost_class,
+    has_untyped_part,
     join,
     split,
 )
@@ -37,6 +39,8 @@ ARGUMENT_BYTES_MAX = 200
 ERROR_BYTES_MAX = 64 * 1024  # for the fields of an exception
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder().decode
+
+log = logging.getLogger("coord.workers")
 
 
 class Values:
@@ -67,11 +71,15 @@ class Values:
         if _is_restored(value, packed, kind):
             return self._seal(packed), b""
         try:
-            plain, tree = split(value)
-            packed, shape = _pack(plain), zlib.compress(_pack(tree))
-        except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
-            raise BadValue(message_of(error)) from None
-        _joined(packed, shape, kind)
+            packed, shape = _shaped(value, kind)
+        except BadValue as error:
+            if _is_vague(kind) or not _has_own_classes(value, packed, kind):
+                raise
+            # The step has had its effect, and the annotated parts of its result are complete.
+            log.warning(
+                "%s: a %s is kept in plain form: %s", self._job, type(value).__name__, error
+            )
+            return self._seal(packed), b""
         return self._seal(packed, len(shape)), shape
 
     def decode(self, stored: bytes, kind: Any = Any, shape: bytes = b"") -> Any:
@@ -116,11 +124,19 @@ class Values:
         ]
         fields, room = {}, ERROR_BYTES_MAX
         for name in (*vars(error), *slots, "args"):
-            with suppress(Exception):  # such as a response or a socket: the field is left out
+            if name.startswith("__"):
+                continue
+            try:
                 packed = _pack(split(getattr(error, name)))
                 join(*_unpack(packed))
-                if len(packed) <= room and not name.startswith("__"):
-                    fields[name], room = msgspec.Raw(packed), room - len(packed)
+            except Exception as cause:  # noqa: BLE001 - such as for a response or a socket
+                fault = f"it has no plain form ({type(cause).__name__})"
+            else:
+                fault = f"it takes {len(packed)} bytes" if len(packed) > room else ""
+            if fault:
+                log.warning("%s.%s is not recorded: %s", type(error).__name__, name, fault)
+            else:
+                fields[name], room = msgspec.Raw(packed), room - len(packed)
         return seal(self._codecs, _pack((names, fields)))
 
     def decode_error(self, stored: bytes, failed: StepFailed) -> StepFailed:
@@ -181,8 +197,12 @@ def _is_vague(kind: Any) -> bool:
 
 def _is_restored(value: object, packed: bytes, kind: Any) -> bool:
     """Tell whether an annotation suffices to restore a value."""
-    if _is_vague(kind):
+    if _is_vague(kind) or has_untyped_part(value, kind):
         return False
+    return _has_own_classes(value, packed, kind)
+
+
+def _has_own_classes(value: object, packed: bytes, kind: Any) -> bool:
     is_mentioned = not set(type(value).__mro__).isdisjoint(classes_in(kind))
     is_data = field_names(type(value)) is not None
     try:
@@ -195,6 +215,17 @@ def _is_restored(value: object, packed: bytes, kind: Any) -> bool:
     return is_converted or not has_lost_class(value, restored)
 
 
+def _shaped(value: object, kind: Any) -> tuple[bytes, bytes]:
+    """Return a packed value and its shape; raise BadValue unless they restore it."""
+    try:
+        plain, tree = split(value)
+        packed, shape = _pack(plain), zlib.compress(_pack(tree))
+    except Exception as error:  # noqa: BLE001 - the value's own code may raise anything
+        raise BadValue(message_of(error)) from None
+    _joined(packed, shape, kind)
+    return packed, shape
+
+
 def _joined(packed: bytes, shape: bytes, kind: Any) -> Any:
     try:
         return join(_unpack(packed), _unpack(zlib.decompress(shape)), tuple(classes_in(kind)))
@@ -204,21 +235,49 @@ def _joined(packed: bytes, shape: bytes, kind: Any) -> Any:
 
 def _only_member(packed: bytes, kind: Any) -> Any:
     """Return a value without a shape, such as a signal, as the one member of a union it fits."""
-    if typing.get_origin(kind) not in (typing.Union, types.UnionType):
+    if typing.get_origin(kind) not in UNIONS:
         if checkable(kind) is not Any:
             return decode_value(packed, kind)
         if any(map(field_names, classes_in(kind))):
             raise BadValue(f"it does not tell its classes within {kind}")
         return _unpack(packed)
+    return decode_value(packed, _fitting_type(packed, typing.get_args(kind), kind))
+
+
+def _fitting_type(packed: bytes, members: Iterable[Any], kind: Any) -> Any:
+    """Return the only one of some types that a value fits; raise BadValue if there is none."""
     fitting = []
-    for member in typing.get_args(kind):
+    for member in map(checkable, members):
         with suppress(BadValue):
-            fitting.append(decode_value(packed, checkable(member)))
+            fitting.append((member, decode_value(packed, member)))
     if len(fitting) > 1:
-        fitting = [each for each in fitting if _unpack(pack_value(each)) == _unpack(packed)]
+        fitting = [each for each in fitting if _unpack(pack_value(each[1])) == _unpack(packed)]
     if len(fitting) != 1:
         raise BadValue(f"it does not fit exactly one of {kind}")
-    return fitting[0]
+    return fitting[0][0]
+
+
+def type_by_fields(plain: object, kind: Any) -> Any:
+    """Return the member of a union, or the subclass, that a value in plain form has come from.
+
+    Raises:
+        BadValue: its fields do not tell.
+    """
+    classes = [each for each in classes_in(kind) if field_names(each) is not None]
+    if not (classes and isinstance(plain, dict | list)):
+        return checkable(kind)
+    if typing.get_origin(kind) in UNIONS and (classes[1:] or _is_vague(kind)):
+        kind = _fitting_type(pack_value(plain), typing.get_args(kind), kind)
+    if checkable(kind) is Any:
+        raise BadValue(f"it does not tell its classes within {kind}")
+    if kind in classes and (subclasses := _subclasses(kind)):
+        with suppress(BadValue):  # no subclass has exactly these fields, unless the base has
+            return _fitting_type(pack_value(plain), {kind, *subclasses}, kind)
+    return kind
+
+
+def _subclasses(cls: type) -> list[type]:
+    return [each for direct in type.__subclasses__(cls) for each in (direct, *_subclasses(direct))]
 
 
 def _summary(value: Any) -> object:

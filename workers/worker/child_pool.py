@@ -614,7 +614,8 @@ class ChildPool:
                 log=log_text,
                 is_lost=True,
                 had_company=had_company,
-                has_crashed=not (child.killed_for or is_shared),
+                has_crashed=not child.killed_for,
+                is_shared=is_shared,
             )
             self._notify_ended(held, lost)
         if not child.concurrent:

@@ -424,7 +424,7 @@ class WorkerSession:
             if isinstance(outcome, Snoozed):
                 held.record_output(outcome, self._name, now_unix_ms)
             if held.flow is not None and isinstance(outcome, Failed) and outcome.has_crashed:
-                self._recorder.end_steps(held, outcome.cause)
+                self._recorder.end_steps(held, outcome.cause, is_shared=outcome.is_shared)
             if held.flow is not None and held.flow.left.cancelled is not None:
                 held.cancel_reason = held.flow.left.cancelled
         verdict = judge(held, outcome, self._name, now_unix_ms, self._draw)

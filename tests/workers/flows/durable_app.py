@@ -1,5 +1,6 @@
 """Durable functions for real child processes; their effects are lines of a file."""
 
+import asyncio
 import os
 import signal
 import sys
@@ -60,3 +61,18 @@ def print_ticket(path: Path) -> None:
 def crashing(flow: Flow, path: Path) -> None:
     flow.undo(note, path, "refunded")
     flow.options(max_attempts=2).step(print_ticket, path)
+
+
+both_running = asyncio.Barrier(2)
+
+
+async def print_together(path: Path) -> None:
+    if await both_running.wait() == 0:
+        await asyncio.to_thread(print_ticket, path)
+    await asyncio.Future()
+
+
+@app.job
+async def crashing_together(flow: AsyncFlow, path: Path) -> None:
+    flow.undo(note, path, "refunded")
+    await flow.options(max_attempts=1).step(print_together, path)

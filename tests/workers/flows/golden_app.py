@@ -1,11 +1,13 @@
 """Durable functions that stop in each state of waiting.
 
-Run as a script by a released version, it prints their keys: the content of a golden file.
+Run as a script by a released version, it prints the keys of the named ones, or of all: the content
+of a golden file.
 """
 
 import asyncio
 import json
 import sys
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -168,6 +170,21 @@ async def racing(flow: AsyncFlow) -> Any:
     return winners
 
 
+@app.job
+async def timing_out(flow: AsyncFlow) -> Any:
+    for seconds in (1, 3_600):
+        with suppress(TimeoutError):
+            await asyncio.wait_for(flow.wait("never"), seconds)
+        await flow.step(do, str(flow.now()))
+
+
+@app.job
+def beginning_loop(flow: Flow) -> Any:
+    for month in flow.loop(range(2)):
+        flow.step(do, f"{month} {flow.uuid()} {flow.random.sample(range(99), 3)}")
+        flow.sleep(minutes=30)
+
+
 def finish(kit: Kit, name: str, job_id: str) -> dict[str, Any]:
     """Let a function come to its end; return that, and the effects on the way."""
     outages.clear()
@@ -202,5 +219,5 @@ def _stopped(name: str) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
-    cases = {name: _stopped(name) for name in app.names if name != "double"}
+    cases = {name: _stopped(name) for name in sys.argv[1:] or app.names if name != "double"}
     sys.stdout.write(json.dumps(cases, indent=1) + "\n")

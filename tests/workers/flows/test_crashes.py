@@ -14,6 +14,7 @@ from coord.protocol.requests import LeaseRevoke, Put, Txn, WriteOp
 from coord.recipes.mirror import Mirror
 from coord.testing.local import LocalClient, LocalCluster, in_loop, settle
 from coord.workers import AsyncFlow, Job, JobStore, NoRetry, State
+from coord.workers.flows.records import Status, decode_record
 from coord.workers.jobs import enqueue
 from coord.workers.jobs.job import JobId, JobOutcome
 from coord.workers.testing.hand_timer import HandTimer
@@ -36,8 +37,11 @@ def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def puts(op: object) -> Iterator[bytes]:
+    """Yield the keys that are written, except for the records of steps that have only begun."""
     if isinstance(op, Put):
-        yield op.key
+        record = decode_record(op.value)
+        if record is None or record.status is not Status.RUNNING:
+            yield op.key
     elif isinstance(op, Txn):
         for each in op.success:
             yield from puts(each)
@@ -186,7 +190,8 @@ async def test_a_frozen_worker_writes_nothing_and_starts_no_further_step(shop: S
     async with world.working():
         await frozen.wait()
         records = await world.get(world.store.places.flows, prefix=True)
-        assert [kv.key.rpartition(b"/")[2] for kv in records.kvs] == [b"work#1"]
+        stored = filter(None, (decode_record(kv.value) for kv in records.kvs))
+        assert [each.status for each in stored] == [Status.DONE, Status.RUNNING]
         await settle()
         world.cluster.notice_lost_sessions()
         await world.store.wait(job_id)

@@ -12,7 +12,7 @@ from tests.workers.flows.golden_app import app, finish
 GOLDEN = Path(__file__).parents[2] / "golden"
 CASES = {
     (release, name): case
-    for release in ("0.3", "0.4")
+    for release in ("0.3", "0.4", "0.4-timeouts-loops", "0.4-draws")
     for name, case in json.loads((GOLDEN / f"journals-{release}.json").read_text()).items()
 }
 

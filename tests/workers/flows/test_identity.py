@@ -168,6 +168,42 @@ def test_a_step_that_has_moved_into_a_task_does_not_run_again(releases: Releases
     assert (releases.state, releases.effects) == (State.DONE, [1])
 
 
+@pytest.mark.parametrize(("choice", "effects"), [("same", [1]), ("new", [1, 2])])
+@pytest.mark.parametrize(
+    "new",
+    [
+        "await flow.wait('go'); await flow.step(did, 2)",
+        "await asyncio.gather(pay(flow)); await flow.wait('go')",
+    ],
+)
+def test_a_step_that_is_moved_and_given_other_arguments_suspends(
+    releases: Releases, new: str, choice: str, effects: list[int]
+) -> None:
+    releases.deploy("await flow.step(did, 1); await flow.wait('go')")
+    releases.deploy(f"{new}; await flow.wait('go')", "async def pay(f): await f.step(did, 2)")
+    releases.go()
+    assert "may be a moved and changed form of did#1" in releases.suspension
+    releases.resolve(choice)
+    releases.go()
+    assert (releases.state, releases.effects) == (State.DONE, effects)
+
+
+@pytest.mark.parametrize("keys", [("", "new"), ("old", "new"), ("old", "")])
+def test_a_step_with_another_key_suspends(releases: Releases, keys: tuple[str, str]) -> None:
+    for key in keys:
+        releases.deploy(f"flow.options(key={key!r}).step(did, 1){WAIT}")
+    assert "but not the key of" in releases.suspension
+    releases.resolve("same")
+    releases.go()
+    assert (releases.state, releases.effects) == (State.DONE, [1])
+
+
+def test_two_sleeps_that_have_changed_places_suspend(releases: Releases) -> None:
+    for first, second in ((1, 30), (30, 1)):
+        releases.deploy(f"flow.sleep(days={first}); flow.step(count); flow.sleep(days={second})")
+    assert "has other arguments than @sleep#1" in releases.suspension
+
+
 def test_objects_without_a_plain_form_in_another_order_suspend(releases: Releases) -> None:
     customer = """
         class Customer:

@@ -45,3 +45,16 @@ async def test_a_step_that_kills_its_process_uses_up_its_own_attempts(
     assert ending.cause.startswith("step print_ticket#1 at durable_app.py:")
     assert "failed after 2 attempts: ChildProcessError" in ending.cause
     assert effects.read_text().split() == ["printed", "printed", "refunded"]
+
+
+@in_loop
+async def test_a_crash_among_other_jobs_counts_against_the_steps_and_gives_one_more_attempt(
+    app: str, store: JobStore, tmp_path: Path
+) -> None:
+    effects = tmp_path / "effects"
+    job = Job("crashing_together", {"path": str(effects)}, backoff=AT_ONCE, attempts_max=1)
+    ids = [await store.enqueue("default", job) for _ in range(2)]
+    async with working(store.client, "tests.workers.flows.durable_app:app", slots=2):
+        for job_id in ids:
+            assert "failed after 2 attempts: ChildProcessError" in (await store.wait(job_id)).cause
+    assert effects.read_text().split() == ["printed", "printed", "refunded", "refunded"]

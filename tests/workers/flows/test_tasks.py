@@ -7,6 +7,7 @@ import pytest
 
 from coord.workers import App, AsyncFlow, Cancelled, Kit, NoRetry, NotDeterministic, State
 from tests.workers.flows.both import SECOND
+from tests.workers.flows.releases import Releases
 
 
 def test_the_function_is_left_only_when_all_tasks_wait() -> None:
@@ -207,20 +208,21 @@ def test_the_kit_accepts_a_loop_over_finished_tasks() -> None:
         assert race.enqueue().result() is None
 
 
-def test_a_handler_that_a_group_without_running_tasks_passes_is_named() -> None:
-    app = App()
-
-    @app.job
-    async def order(flow: AsyncFlow) -> None:
+@pytest.mark.parametrize(
+    "block",
+    [
+        "await group.create_task(flow.wait('go'))",
+        "await flow.wait('go')",
+        "group.create_task(flow.wait('go')); await asyncio.Event().wait()",
+    ],
+)
+def test_a_group_without_running_tasks_does_not_wrap_cancelled(
+    releases: Releases, block: str
+) -> None:
+    releases.deploy(f"""
         try:
-            async with asyncio.TaskGroup() as group:
-                await group.create_task(flow.wait("go"))
-        except Cancelled:
-            await flow.step(int)
-
-    with Kit(app) as kit:
-        handle = order.enqueue()
-        kit.run()
-        handle.cancel()
-        with pytest.raises(NotDeterministic, match=r"test_tasks.py:\d+ has wrapped Cancelled"):
-            kit.run()
+            async with asyncio.TaskGroup() as group: {block}
+        except Cancelled: await flow.step(did, 'told')
+    """)
+    releases.handle.cancel()
+    assert (releases.handle.wait().state, releases.effects) == (State.CANCELLED, ["told"])

@@ -3,14 +3,16 @@
 import base64
 from dataclasses import dataclass
 from datetime import date
+from decimal import Decimal
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypedDict, TypeVar
 
 import msgspec
 import pydantic
 import pytest
 
 from coord.workers import App, Encryption, Flow, Kit, LargeValues, NotDeterministic, StepFailed
+from coord.workers.flows.values import Values
 from tests.workers.flows.both import Shop, do
 from tests.workers.flows.releases import Releases
 
@@ -44,6 +46,26 @@ class Dog(pydantic.BaseModel):
     name: str
 
 
+class Account(pydantic.BaseModel):
+    token: Any = pydantic.Field(default="", exclude=True)
+    extra: Any = None
+    limit: int = 5
+
+
+class Session(pydantic.BaseModel):
+    token: str = pydantic.Field(exclude=True)
+    _length: int = 0
+
+    @pydantic.model_validator(mode="after")
+    def measure(self) -> "Session":
+        self._length = len(self.token)
+        return self
+
+
+class Row(TypedDict):
+    price: Any
+
+
 class CardDeclined(ValueError):
     def __init__(self, code: int, *, day: date) -> None:
         super().__init__(f"code {code}")
@@ -63,6 +85,12 @@ LATE = PaidLate("x", date(2026, 3, 1))
         (Order, Order([Paid("x"), LATE])),
         (Cat | Dog, Dog(name="rex")),
         (str | date, LATE.day),
+        (Account, Account(token="secret")),
+        (list[Session], [Session(token="secret")]),
+        (Account | None, Account(extra={"price": Decimal("1.10")})),
+        (dict[str, Any], {"price": Decimal("1.10"), "days": [(LATE.day,)]}),
+        (Row, {"price": Decimal(1)}),
+        (list, [LATE]),
     ],
 )
 def test_a_result_keeps_its_classes(kind: Any, value: object) -> None:
@@ -82,6 +110,54 @@ def test_a_result_keeps_its_classes(kind: Any, value: object) -> None:
         order.enqueue()
         kit.advance(seconds=1)
     assert seen == [value, value]
+    if isinstance(value, Account):
+        assert seen[1].model_fields_set == value.model_fields_set
+
+
+def test_what_cannot_be_recorded_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+    values = Values(None, "order")
+    stored, shape = values.encode_as(Account(token=object(), limit=7), Account)
+    assert values.decode(stored, Account, shape).limit == 7
+    values.encode_error(CardDeclined(51, day=LATE.day))
+    values.encode_error(ValueError("x" * 70_000))
+    assert "Account is kept in plain form" in caplog.text
+    assert "CardDeclined.connection is not recorded: it has no plain form" in caplog.text
+    assert "ValueError.args is not recorded: it takes 700" in caplog.text
+
+
+CHILD = """
+from dataclasses import make_dataclass as data
+from typing import Any
+Paid, Declined = data('Paid', [('id', int)]), data('Declined', [('why', int)])
+Late, Twin = data('Late', [('days', int)], bases=(Paid,)), data('Twin', [('id', int)])
+@app.job
+def charge() -> {}: return {}
+"""
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "call"),
+    [
+        ("Paid | Declined", "Declined(why=1)", "charge.enqueue().result()"),
+        ("Paid | Declined", "Paid(id=1)", "await (await charge.enqueue_async()).result()"),
+        ("Paid | Declined | None", "None", "charge.enqueue().result()"),
+        ("Paid | Declined", "Late(id=1, days=2)", "flow.first(job=charge.enqueue()).value"),
+        ("Paid", "Late(id=1, days=2)", "flow.fan_out([charge.call()], concurrency=1)[0].result()"),
+    ],
+)
+def test_the_result_of_a_child_keeps_its_class(
+    releases: Releases, kind: str, value: str, call: str
+) -> None:
+    releases.deploy(f"return repr({call})", CHILD.format(kind, value))
+    assert releases.handle.result() == value
+
+
+def test_a_result_of_a_child_that_fits_two_classes_suspends(releases: Releases) -> None:
+    body = "return charge.enqueue().result()"
+    releases.deploy(body, CHILD.format("Paid | Twin", "Twin(1)"))
+    assert "the class of the result of charge is unknown at shop1.py:15" in releases.suspension
+    releases.deploy(body, CHILD.format("Any", "Twin(1)"))
+    assert releases.handle.result() == {"id": 1}
 
 
 def test_a_result_that_cannot_be_kept_is_refused_before_the_step(releases: Releases) -> None:
@@ -174,3 +250,34 @@ def test_a_step_that_changes_its_arguments_is_named(shop: Shop, kit: Kit) -> Non
     shop.durable(chat).enqueue()
     with pytest.raises(NotDeterministic, match=r"test_values.py:\d+ changes its arguments"):
         kit.run()
+
+
+@pytest.mark.parametrize("step", ["answer, chat", "functools.partial(answer, chat)"])
+@pytest.mark.parametrize("way_out", ["resolve", "option"])
+def test_a_replay_that_would_miss_such_a_change_suspends(
+    releases: Releases, step: str, way_out: str
+) -> None:
+    body = f"chat = []; flow.step({step}); flow.wait('go'); return chat"
+    answer = "def answer(chat): chat.append(did('hi'))"
+    releases.deploy(body, answer)
+    releases.go()
+    assert "answer#1 at shop1.py:8 would not change its arguments again" in releases.suspension
+    if way_out == "resolve":
+        releases.resolve("same")
+    else:
+        releases.deploy(body.replace("flow.step", "flow.options(strict=False).step"), answer)
+    assert (releases.handle.result(), releases.effects) == ([], ["hi"])
+
+
+@pytest.mark.parametrize(
+    ("fixed", "undone"),
+    [("undo(did, list(cart))", ["a"]), ("options(strict=False).undo(did, cart)", [])],
+)
+def test_an_undo_whose_arguments_have_changed_suspends(
+    releases: Releases, fixed: str, undone: list[str]
+) -> None:
+    body = "cart = ['a']; flow.{}; cart.pop(); refuse()"
+    releases.deploy(body.format("undo(did, cart)"))
+    assert "@undo.did#1 at shop1.py:8 were changed after it was planned" in releases.suspension
+    releases.deploy(body.format(fixed))
+    assert releases.effects == [undone]

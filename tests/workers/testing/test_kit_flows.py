@@ -88,7 +88,7 @@ class Declined:
     [
         ("bug", r"is suspended: KeyError at test_kit_flows.py:\d+"),
         ("set", r"loops over a set at test_kit_flows.py:\d+; use sorted"),
-        ("union", r"the result of charge comes to test_kit_flows.py:\d+ as a dict"),
+        ("union", r"is suspended: .* result of charge is unknown at test_kit_flows.py:\d+"),
     ],
 )
 def test_traps_are_found_by_line_in_a_function_that_waits(
@@ -97,8 +97,8 @@ def test_traps_are_found_by_line_in_a_function_that_waits(
     shop = Shop(is_async=is_async)
 
     @shop.app.job
-    def charge() -> Paid | Declined:
-        return Paid("1")
+    def charge() -> list[Paid | Declined]:
+        return [Paid("1")]
 
     async def careless(flow: Any) -> None:
         names: dict[str, Any] = {"set": {"ann", "bob"}, "union": {1, 2}}
@@ -106,7 +106,8 @@ def test_traps_are_found_by_line_in_a_function_that_waits(
         for payee in payees:
             await do(flow.step(shop.note, payee))
         if trap == "union":
-            await (await charge.enqueue_async()).wait() if is_async else charge.enqueue().wait()
+            result = (await shop.enqueue(charge)).result()
+            await result if is_async else None
         await do(flow.sleep(days=1))
 
     with Kit(shop.app) as kit:

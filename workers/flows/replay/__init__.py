@@ -5,6 +5,7 @@ Each call is a generator that yields effects and is sent their results. It does 
 
     lifecycle      Replay: loads the journal, owns the parts, and decides the outcome
     steps, timers, signals, children, loops, compensation      one part for each kind of call
+    randomness     the draws of `flow.uuid` and `flow.random`
     run            the state that the parts share, and the path that each call takes
     calls          the identity of a call
     matching       which record a call gets, and when a person must decide

@@ -12,6 +12,15 @@ Identity = tuple[str, str, bytes]  # label, function, digest
 
 
 @define
+class DrawSite:
+    """A line that draws random values: its last recorded draw, and its own generator, if any."""
+
+    call: "Call"
+    count: int
+    source: random.Random | None
+
+
+@define
 class Strand:
     """The calls of one task in one round.
 
@@ -20,6 +29,8 @@ class Strand:
         position: that of the latest call.
         occurrences: how many calls of each identity were made.
         numbers: for each label, the count in the name of the latest new record.
+        draw_sites: the lines that have drawn random values, by label and the names in them.
+        shifted: the labels of the draws that no longer follow their sequence.
     """
 
     prefix: str = FIRST_ROUND
@@ -29,9 +40,11 @@ class Strand:
     position: float = 0
     occurrences: dict[Identity, int] = Factory(dict)
     numbers: dict[str, int] = Factory(dict)
+    draw_sites: dict[tuple[str, frozenset[str]], DrawSite] = Factory(dict)
+    shifted: set[str] = Factory(set)
 
     def name(self, label: str) -> str:
-        """Return the next name with a label, for what has no record: a task or a UUID."""
+        """Return the next name with a label, for what is only counted, such as a task."""
         self.counts[label] += 1
         return f"{self.prefix}{label}#{self.counts[label]}"
 
@@ -43,6 +56,7 @@ class Strand:
         """Count anew, in another round."""
         self.prefix, self.counts, self.chance = prefix, Counter(), None
         self.position, self.occurrences, self.numbers = 0, {}, {}
+        self.draw_sites, self.shifted = {}, set()
 
 
 @define
@@ -56,6 +70,7 @@ class Call:
         duration_ms: the length of a sleep, which alone tells those of version 0.3.0 apart.
         name: the name of its record, once it is matched.
         is_inserted: whether it has no record, although calls that follow it have.
+        may_read_key: whether it is a step that may read `flow.key`.
     """
 
     kind: Kind
@@ -73,6 +88,9 @@ class Call:
     occurrence: int = 0
     position: float = 0
     is_inserted: bool = False
+    may_read_key: bool = False
+    keyed_function: str = ""
+    constants: bytes = b""
 
     def __str__(self) -> str:
         return f"{short_name(self.name) or self.label} at {self.line}"
@@ -87,4 +105,5 @@ class Call:
         return Record(
             self.kind, status, 0, now_unix_ms, 0, self.line, self.digest, function=self.function,
             occurrence=self.occurrence, position=self.position, hint=self.hint,
+            keyed_function=self.keyed_function, constants=self.constants,
         )  # fmt: skip

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from coord.errors import CoordError
 from coord.workers.errors import DuplicateJob, NotKept, UnknownJob
-from coord.workers.flows.classes import classes_in, field_names
 from coord.workers.flows.digests import digest_of
 from coord.workers.flows.errors import Suspended, misuse
 from coord.workers.flows.messages import (
@@ -37,10 +36,13 @@ from coord.workers.flows.replay.effects import (
 )
 from coord.workers.flows.replay.failures import leaves
 from coord.workers.flows.replay.run import Run
+from coord.workers.flows.source import calling_line
 from coord.workers.flows.steps import (
+    BadValue,
     decode_value,
     encode_value,
 )
+from coord.workers.flows.values import type_by_fields
 from coord.workers.jobs.durable import (
     NOTES,
 )
@@ -65,8 +67,6 @@ class Children:
 
     def __init__(self, run: Run) -> None:
         self._run = run
-        self._checked: set[str] = set()
-        """The job functions whose result types were checked."""
         self._families: dict[str, str] = {}
         """For each child, the family that keeps its ending."""
         self._behind: set[JobId] = set()
@@ -266,21 +266,27 @@ class Children:
             self._run.errors[job] = job, (*self._run.errors.get(job, (job, (name,)))[1], call.name)
         if (ending := decode_ending(stored)) is None:
             return NotKept.of(job) if stored == NOT_KEPT else UnknownJob(job)
-        if ending.name not in self._checked:
-            self._check_result_type(call, ending.name)
         return ending
 
-    def _check_result_type(self, call: Call, name: str) -> None:
-        """Warn of a result that loses its class: unlike a step, a job stores only the fields."""
-        self._checked.add(name)
-        app: Any = self._run.declared.app
-        if name not in app.names or (signature := app.job_type(name).signature).returns is not Any:
-            return
-        if any(map(field_names, classes_in(signature.declared_result))):
-            self._run.warn(
-                f"the result of {name} comes to {call.line} as a dict, since a job does not store "
-                "which class it returns; give it one class, or a union of tagged structs"
+    def result_type(self, job: JobId, name: str, plain: object, returns: Any) -> Any:
+        """Return the type of a job's result, of which only the fields are stored; or suspend."""
+        run = self._run
+        app: Any = run.declared.app
+        record = run.journal.records.get(self._endings.get(job, ""))
+        # After an ending that an earlier version has recorded, the function must go the same way.
+        if (record and not record.occurrence) or app.find(name) is None:
+            return returns
+        declared = app.job_type(name).signature.declared_result if returns is Any else returns
+        try:
+            return type_by_fields(plain, declared)
+        except BadValue as error:
+            line = calling_line()
+            note = (
+                f"the class of the result of {name} is unknown at {line}: {error}. Annotate that "
+                "job with Any to get the fields, or with classes that differ in their fields"
             )
+            run.suspend_for_fix(line, note)
+            raise Suspended from None
 
 
 def _contexts(error: BaseException | None) -> set[int]:
@@ -297,7 +303,7 @@ def _contexts(error: BaseException | None) -> set[int]:
 def _record_of(stored: bytes) -> Record:
     ending = decode_ending(stored)
     ended_unix_ms = ending.ended_unix_ms if ending else 0
-    return Record(Kind.ENDING, Status.DONE, ended_unix_ms=ended_unix_ms, value=stored)
+    return Record(Kind.ENDING, Status.DONE, ended_unix_ms=ended_unix_ms, value=stored, occurrence=1)
 
 
 def _child(new: NewJob) -> Child:

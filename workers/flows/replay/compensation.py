@@ -60,20 +60,16 @@ class Compensation:
 
     def _check_arguments(self, cause: str) -> None:
         # Copying the arguments instead would break an undo that gets a list which is filled later.
-        planned_by_current: dict[tuple[str, bytes], bytes] = {}
         for call, step in self.undos:
-            if step.options.strict is False:
+            if step.options.strict is False or self._run.journal.records[call.name].is_final:
                 continue
-            planned, current = self._planned_digests[call.name], _digest(step)
-            note = (
-                f"the arguments of {call} were changed after it was planned. Pass a copy, or "
-                "use flow.options(strict=False).undo(...) if it should see the changes"
-            )
-            if planned_by_current.setdefault((call.label, current), planned) != planned:
+            if _digest(step) != self._planned_digests[call.name]:
+                note = (
+                    f"the arguments of {call} were changed after it was planned. Pass a copy, or "
+                    "use flow.options(strict=False).undo(...) if it should see the changes"
+                )
                 self._run.suspend_for_fix(call.line, note, cause)
                 raise Suspended
-            if current != planned:
-                self._run.warn(note)
 
     def compensate(self, undoing: Record) -> Effects[None]:
         """Run the undos, latest first, and raise the outcome."""

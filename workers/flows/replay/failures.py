@@ -7,7 +7,7 @@ from types import FrameType
 
 from coord.errors import CoordError
 from coord.workers.app.context import Declaration, NoRetry, Retry, Snooze
-from coord.workers.flows.errors import Cancelled, StepFailed
+from coord.workers.flows.errors import StepFailed
 from coord.workers.flows.source import is_library, line_text
 from coord.workers.flows.steps import (
     message_of,
@@ -56,19 +56,6 @@ def is_expected(error: BaseException, frames: Iterable[FrameType]) -> bool:
     """Tell whether some functions name the class of an exception, as `except KeyError` does."""
     names = {cls.__name__ for cls in type(error).__mro__ if not issubclass(Exception, cls)}
     return any(not names.isdisjoint(frame.f_code.co_names) for frame in frames)
-
-
-def missed_handler(error: BaseException, declared: Declaration) -> str:
-    """Return the line at which a group has carried Cancelled past `except Cancelled`, or ""."""
-    if isinstance(error, BaseExceptionGroup) and has_any(error, (Cancelled,)):
-        for frame, number in traceback.walk_tb(error.__traceback__):
-            code = frame.f_code
-            has_star = dis.opmap["CHECK_EG_MATCH"] in code.co_code[::2]
-            if "Cancelled" in code.co_names and not (
-                has_star or is_library(frame, declared.module)
-            ):
-                return line_text(code.co_filename, number)
-    return ""
 
 
 def origin_of(error: BaseException, declared: Declaration) -> str:

@@ -38,7 +38,6 @@ from coord.workers.flows.replay.failures import (
     chain,
     has_any,
     leaves,
-    missed_handler,
 )
 from coord.workers.flows.replay.first import First
 from coord.workers.flows.replay.loops import Loops
@@ -147,8 +146,6 @@ class Replay:
         run = self.run
         if run.is_frozen:
             return True
-        if error is not None and (line := missed_handler(error, run.declared)):
-            run.warn(f"the TaskGroup at {line} has wrapped Cancelled; write `except* Cancelled`")
         self._exit = self._classify(error)
         is_final = self._exit not in (Exit.RETRY, Exit.SUSPEND)
         run.phase = Phase.UNWINDING if is_final else Phase.FROZEN

@@ -10,8 +10,9 @@ meets no ambiguity, and a call that lost its record in a crash gets the same nam
 
 import bisect
 from collections import OrderedDict, defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
+from itertools import chain, product
 
 from attrs import Factory, define
 from msgspec.structs import replace
@@ -19,12 +20,13 @@ from msgspec.structs import replace
 from coord.workers.flows.journal import Journal
 from coord.workers.flows.records import DETACHED, RETIRED, Kind, Record, Status
 from coord.workers.flows.replay.calls import Call, Identity, Strand
-from coord.workers.flows.source import find_loaded
+from coord.workers.flows.source import are_swapped, find_loaded
 
 _INSERTED = 2**-20  # the distance of an inserted call from the one before it
 _SLEEP_TOLERANCE_MS = 1_000
 _WAITS = (Kind.SLEEP, Kind.SIGNAL, Kind.RESULT, Kind.FIRST, Kind.TIMEOUT)
 _STEPS = (Kind.STEP, Kind.UNDO)
+_MOVABLE = (Kind.STEP, Kind.ENQUEUE, Kind.RANDOM)
 
 
 class Ambiguity(Enum):
@@ -40,15 +42,41 @@ class Ambiguity(Enum):
     OTHER_LOOP = "may begin another loop than that of"
     PAST_LOOP = "begins another round, although the loop may have ended before"
     OTHER_ITEMS = "begins with other items than the finished rounds of"
+    MOVED_AND_CHANGED = "may be a moved and changed form of"
+    OTHER_KEY = "has the function and the arguments, but not the key of"
+    OTHER_DRAW = "is an added draw, or a changed line of"
+    SHIFTED = "would draw other values than before, because other draws have changed; see"
+    MUTATED = "would not change its arguments again, as it did in"
+
+    @property
+    def fix(self) -> str:
+        """What to deploy."""
+        if self is Ambiguity.MUTATED:
+            return "it with strict=False if the function does not need the change"
+        return "code that fits the journal"
 
     @property
     def choices(self) -> tuple[str, ...]:
         """The resolutions that are possible."""
-        if self in (Ambiguity.ONE_MORE, Ambiguity.NOT_CANCELLED, Ambiguity.PAST_LOOP):
-            return ("new",)
-        if self in (Ambiguity.ONE_FEWER, Ambiguity.OTHER_LOOP, Ambiguity.OTHER_ITEMS):
-            return ("same",)
-        return () if self is Ambiguity.OBJECTS else ("same", "new")
+        match self:
+            case (
+                Ambiguity.ONE_MORE
+                | Ambiguity.NOT_CANCELLED
+                | Ambiguity.PAST_LOOP
+                | Ambiguity.SHIFTED
+            ):
+                return ("new",)
+            case (
+                Ambiguity.ONE_FEWER
+                | Ambiguity.OTHER_LOOP
+                | Ambiguity.OTHER_ITEMS
+                | Ambiguity.MUTATED
+            ):
+                return ("same",)
+            case Ambiguity.OBJECTS:
+                return ()
+            case _:
+                return ("same", "new")
 
 
 Resolve = Callable[[Call, Ambiguity, str], bool]
@@ -70,6 +98,14 @@ class _Entry:
     @property
     def identity(self) -> Identity:
         return self.label, self.record.function, self.record.digest
+
+    @property
+    def traits(self) -> tuple[object, ...]:
+        """What a changed call may still share with it: the label, or function and arguments."""
+        record = self.record
+        if record.kind not in _MOVABLE or record.status is Status.ABANDONED:
+            return ()
+        return self.label, (record.function or record.keyed_function or self.label, record.digest)
 
 
 @define
@@ -113,6 +149,8 @@ class Matcher:
         self._resolve = resolve
         self._histories: dict[str, _History] = {}
         self._unreached: dict[Identity, dict[_Entry, None]] = defaultdict(dict)
+        self._by_trait: dict[object, dict[_Entry, None]] | None = None
+        """The same entries. Most replays claim all before a new call, and never need this index."""
 
     def restore(self) -> None:
         """Index the journal, once that is loaded."""
@@ -174,22 +212,59 @@ class Matcher:
         entries = history.unclaimed[call.label] if history else ()
         return any(_has_same_arguments(each.record, call) for each in entries)
 
+    def has_unclaimed(self, strand: Strand, label: str) -> bool:
+        """Tell whether a strand has records with a label that no call has claimed yet."""
+        history = self._histories.get(strand.prefix)
+        return history is not None and bool(history.unclaimed[label])
+
     def is_recorded_elsewhere(self, call: Call) -> bool:
-        """Tell whether another task or round has an unclaimed record of an identical call."""
-        return self._elsewhere(call) is not None
+        """Tell whether a new call may have an unclaimed record at another place or key."""
+        return bool(self._unreached) and any(self._elsewhere(call))
 
     def match_elsewhere(self, call: Call) -> None:
-        """Give a new call that record, if it has been moved; all tasks must have replayed."""
-        entry = self._elsewhere(call)
-        if entry is not None and self._resolve(call, Ambiguity.MOVED, entry.name):
+        """Give a new call that record, if it is its own; for a step, all tasks have replayed."""
+        entry, doubt = next(self._elsewhere(call), (None, None))
+        if entry and doubt and self._resolve(call, doubt, entry.name):
             self._claim(call, entry)
 
-    def _elsewhere(self, call: Call) -> _Entry | None:
+    def _elsewhere(self, call: Call) -> Iterator[tuple[_Entry, Ambiguity]]:
+        """Yield the records that a new call may own, the most likely first."""
+        prefix = call.name[: call.name.rfind("/") + 1]
+        for entry, doubt in self._candidates(call, prefix):
+            # A draw cannot wait until the other tasks have claimed their records.
+            is_early = call.kind is Kind.RANDOM and self._may_be_claimed(entry, prefix)
+            if entry.name in self._journal.records and not is_early:
+                yield entry, doubt
+
+    def _may_be_claimed(self, entry: _Entry, prefix: str) -> bool:
+        are_in_main_task = entry.prefix.count("/") == prefix.count("/") == 1
+        return not (are_in_main_task or self._histories[entry.prefix].is_replayed)
+
+    def _candidates(self, call: Call, prefix: str) -> Iterator[tuple[_Entry, Ambiguity]]:
         for entry in self._unreached.get(call.identity, ()):
-            is_other = entry.prefix != call.name[: call.name.rfind("/") + 1]
-            if is_other and entry.name in self._journal.records:
-                return entry
-        return None
+            if entry.prefix != prefix:
+                yield entry, Ambiguity.MOVED
+        if (function := call.function or call.keyed_function) and call.strict is not False:
+            bare = function.replace(":", ".").rpartition(".")[2]  # all that version 0.3.0 has kept
+            for name, digest in product((function, bare), (call.digest, *call.former_digests)):
+                for entry in self._with_trait((name, digest)):
+                    if entry.label != call.label:
+                        yield entry, Ambiguity.OTHER_KEY
+        for entry in self._with_trait(call.label):
+            record = entry.record
+            # `_similar` has asked about the others of its own strand.
+            is_missed = entry.prefix != prefix or self._histories[prefix].is_replayed
+            is_alike = _is_same_function(record.function, call.function)
+            if is_missed and is_alike and record.position > 0:
+                yield entry, Ambiguity.MOVED_AND_CHANGED
+
+    def _with_trait(self, trait: object) -> Iterable[_Entry]:
+        if self._by_trait is None:
+            self._by_trait = defaultdict(dict)
+            for entry in chain.from_iterable(self._unreached.values()):
+                for each in entry.traits:
+                    self._by_trait[each][entry] = None
+        return self._by_trait.get(trait, ())
 
     # --- calls with a record ---
 
@@ -225,7 +300,7 @@ class Matcher:
                     return self._similar(strand, history, call)
                 return entry
             is_next = entry is history.after(strand.position)
-            if is_next and call.kind in _WAITS and call.hint and call.hint == record.hint:
+            if is_next and call.kind in _WAITS and _is_same_line(record, call):
                 return entry  # the same line with another time: the recorded time holds
             is_removed = history.is_replayed and 0 < record.position < strand.position
             if not is_removed and (changed is None or is_next):
@@ -300,10 +375,13 @@ class Matcher:
         self._unreached[identity].pop(entry, None)
         if not self._unreached[identity]:
             del self._unreached[identity]
+        if self._by_trait is not None:
+            for each in entry.traits:
+                self._by_trait[each].pop(entry, None)
 
     def _rebind(self, call: Call, entry: _Entry) -> _Entry:
         """Give a record the identity of a call, for later runs."""
-        record = replace(entry.record, digest=call.digest, hint=call.hint)
+        record = replace(entry.record, digest=call.digest, hint=call.hint or entry.record.hint)
         self._journal.amend(entry.name, replace(record, occurrence=call.occurrence))
         return entry
 
@@ -366,6 +444,11 @@ def _may_be_of_removed_call(strand: Strand, history: _History, entry: _Entry) ->
     return history.is_replayed or history.next_identical(entry) is not None
 
 
+def _is_same_line(record: Record, call: Call) -> bool:
+    """Tell whether a wait stands where that of a record did, and has not changed places."""
+    return b"" != call.hint == record.hint and not are_swapped(record.constants, call.constants)
+
+
 def timeout_hint(site: bytes, length_ms: int) -> bytes:
     """Return the hint of a timeout. Its length comes from a clock, so it cannot be in a digest."""
     return site + length_ms.to_bytes(8)
@@ -373,7 +456,9 @@ def timeout_hint(site: bytes, length_ms: int) -> bytes:
 
 def _may_be_other_timeout(record: Record, call: Call) -> bool:
     """Tell whether a timeout differs from its record in both its place and its length."""
-    if call.kind is not Kind.TIMEOUT or record.hint[:-8] in (b"", call.hint[:-8]):
+    if call.kind is not Kind.TIMEOUT or not record.hint[:-8]:
+        return False
+    if record.hint[:-8] == call.hint[:-8] and not are_swapped(record.constants, call.constants):
         return False
     difference_ms = int.from_bytes(record.hint[-8:]) - int.from_bytes(call.hint[-8:])
     return abs(difference_ms) > _SLEEP_TOLERANCE_MS

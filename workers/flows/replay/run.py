@@ -53,6 +53,7 @@ from coord.workers.flows.source import (
     callers,
     calling_frame,
     code_version,
+    constants_of,
     line_text,
     short_hash,
 )
@@ -67,6 +68,7 @@ from coord.workers.jobs.job import JOURNAL_FORMAT
 LINGER_MS = 1_000
 MISFIT_MS = 2_000  # after which any worker tries again to read a record that this one cannot
 RECHECK_MS_MAX = 3_600_000  # a suspended function is replayed ever more rarely, down to this
+_TIMED = (Kind.SLEEP, Kind.SIGNAL, Kind.FIRST, Kind.TIMEOUT)
 _ADVICE = {"same": "to go on with the record", "new": "to make the call"}
 
 
@@ -181,8 +183,8 @@ class Run:
         call = Call(kind, label, line, frame.f_code, frame.f_lasti)
         if arguments is not None:
             call.digest = self.digester.digest(arguments)
-        if kind in (Kind.SLEEP, Kind.SIGNAL, Kind.FIRST):
-            call.hint = call_site(frame)
+        if kind in _TIMED:
+            call.hint, call.constants = call_site(frame), constants_of(frame)
         return call
 
     def match(self, strand: Strand, call: Call) -> Call:
@@ -213,6 +215,8 @@ class Run:
     def resolve(self, call: Call, ambiguity: Ambiguity, name: str) -> bool:
         """Tell whether a record is that of a call; suspend the function if nobody has decided."""
         record, job = self.journal.records[name], self.link.id
+        if ambiguity is Ambiguity.ARGUMENTS and call.kind is Kind.RANDOM:
+            ambiguity = Ambiguity.OTHER_DRAW
         problem = f"{call} {ambiguity.value} {short_name(name)}, recorded at {record.line}"
         redo = f"coord job redo {job} --from '{short_name(name)}'"
         if ambiguity is Ambiguity.ARGUMENTS and call.strict is False:
@@ -223,7 +227,9 @@ class Run:
                 self.has_begun = True  # which keeps this line in the log
             return True
         # A decision holds for this place in this code, so also for the other rounds of a loop.
-        place = f"{call.label} {call.offset} {ambiguity.name}".encode() + code_version(call.code)
+        # Once later calls are recorded, a moved and changed call looks like a changed one.
+        question = Ambiguity.ARGUMENTS if ambiguity is Ambiguity.MOVED_AND_CHANGED else ambiguity
+        place = f"{call.label} {call.offset} {question.name}".encode() + code_version(call.code)
         resolution = RESOLUTIONS + short_hash(place).hex()
         decided = self.journal.records.get(resolution)
         if decided is not None and decided.note in ambiguity.choices:
@@ -236,7 +242,7 @@ class Run:
                 )
         ways = [f"`coord job resolve {job} {each}` {_ADVICE[each]}" for each in ambiguity.choices]
         advice = ", or ".join(ways) or f"`{redo}` to repeat the work from there"
-        note = f"{problem}. Deploy code that fits the journal, or use {advice}"
+        note = f"{problem}. Deploy {ambiguity.fix}, or use {advice}"
         self.suspend_for_fix(call.line, note, "", resolution if ways else None, ambiguity.choices)
         raise Suspended
 

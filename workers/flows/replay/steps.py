@@ -18,6 +18,7 @@ from coord.workers.flows.messages import (
     Write,
 )
 from coord.workers.flows.records import (
+    SHARED_CRASH_NOTE,
     Kind,
     Record,
     Status,
@@ -26,11 +27,13 @@ from coord.workers.flows.records import (
 from coord.workers.flows.replay.calls import Call, Strand
 from coord.workers.flows.replay.effects import (
     BEGIN,
+    FLUSH,
     Effects,
     Invoke,
     Wait,
 )
 from coord.workers.flows.replay.failures import has_any
+from coord.workers.flows.replay.matching import Ambiguity
 from coord.workers.flows.replay.run import Run
 from coord.workers.flows.source import short_hash
 from coord.workers.flows.steps import (
@@ -54,6 +57,8 @@ class StepCalls:
         self._run = run
         self._states: dict[int, tuple[object, bytes]] = {}
         """For the latest objects without a plain form, their state when they were first passed."""
+        self._mutating: set[str] = set()
+        """The steps that have changed their arguments in this run."""
 
     def call(self, strand: Strand, kind: Kind, step: Step) -> Call:
         """Name a step or an undo."""
@@ -70,7 +75,11 @@ class StepCalls:
             objects += run.digester.opaque
         if objects:
             call.hint = short_hash(b"".join(map(self._state, objects)))
-        call.function = "" if step.options.key else step.qualified_name
+        if step.options.key:
+            call.keyed_function = step.distinct_name
+        else:
+            call.function = step.qualified_name
+        call.may_read_key = step.may_read_key(objects)
         call.strict = step.options.strict
         return run.match(strand, call)
 
@@ -87,6 +96,8 @@ class StepCalls:
         """Return the result of a step, which is run unless it is recorded."""
         run, kind = self._run, step.returns
         record = yield from run.perform(call, partial(self._attempts, call, step, kind))
+        if record.has_mutated and call.strict is not False and call.name not in self._mutating:
+            run.resolve(call, Ambiguity.MUTATED, call.name)
         if record.status is Status.DONE:
             return None if call.kind is Kind.UNDO else run.value(call, record, kind)
         trace = run.values.unseal_text(record.error)
@@ -109,6 +120,11 @@ class StepCalls:
             yield BEGIN
             crash = ChildProcessError(record.error)
             record = run.journal.keep(call.name, self._failed(call, step, record, crash))
+        if call.may_read_key and call.name not in run.journal.records:
+            # Its key goes by its name, which no other call may get after a crash and a release.
+            yield from run.begin(call, is_lazy=True)
+            record = run.journal.keep(call.name, replace(record, status=Status.RUNNING))
+            yield FLUSH
         while not record.is_final:
             yield from run.begin(call, is_lazy=step.options.lazy)
             if record.due_unix_ms and not run.is_due(record):
@@ -120,22 +136,30 @@ class StepCalls:
                 if isinstance(error, TypeError) and not step.fits_signature:
                     run.suspend_for_bug(error, call.line)  # of the body: the step has not run
                 run.check()
+                record = self._with_mutation(call, step, record)
                 record = run.journal.keep(call.name, self._failed(call, step, record, error))
             else:
-                self._check_unchanged(call, step)
+                record = self._with_mutation(call, step, record)
                 record = self._returned(call, step, kind, record, result)
         return record
 
-    def _check_unchanged(self, call: Call, step: Step) -> None:
-        """Warn of a step that has changed its arguments, which a replay does not do."""
+    def _with_mutation(self, call: Call, step: Step, record: Record) -> Record:
+        """Return a record that tells whether its step has changed its arguments."""
         are_scalars = SCALARS.issuperset(map(type, (*step.args, *step.kwargs.values())))
-        if are_scalars or call.kind is Kind.UNDO or call.strict is False:
-            return
-        digest = self._run.digester.digest((step.args, step.kwargs))
-        if digest not in (call.digest, *call.former_digests):
+        is_immutable = are_scalars and not isinstance(step.function, partial)
+        if is_immutable or call.kind is Kind.UNDO or call.strict is False:
+            return record
+        digester, (values, _) = self._run.digester, step.bound()
+        digest = digester.digest((step.args, step.kwargs))
+        if isinstance(step.function, partial):
+            digest = digester.digest((digest, values))
+        has_mutated = digest not in (call.digest, *call.former_digests)
+        if has_mutated:
+            self._mutating.add(call.name)
             self._run.warn(
-                f"{call} changes its arguments, and a replay will not; return the change"
+                f"{call} changes its arguments, which suspends a replay; return the change"
             )
+        return replace(record, has_mutated=has_mutated)
 
     def _invoke(self, call: Call, step: Step, record: Record) -> Invoke:
         run, started = self._run, None
@@ -174,6 +198,9 @@ class StepCalls:
     def _failed(self, call: Call, step: Step, record: Record, error: Exception) -> Record:
         """Return the record of a step after a failed attempt."""
         job, options, now_unix_ms = self._run.link.job, step.options, self._run.now_unix_ms()
+        # Another job may have caused the crash, which alone must not start the undos of this one.
+        is_spared = record.status is Status.CRASHED and record.note == SHARED_CRASH_NOTE
+        attempts_max = (options.attempts_max or job.attempts_max) + is_spared
         record = replace(record, status=Status.WAITING, ended_unix_ms=now_unix_ms)
         if isinstance(error, Snooze):
             return replace(record, due_unix_ms=now_unix_ms + error.after_ms)
@@ -183,7 +210,7 @@ class StepCalls:
         record = replace(record, attempts=attempts, error=trace, error_kind=kind)
         hopeless: tuple[type[BaseException], ...] = options.no_retry_for
         hopeless += (NoRetry, *self._run.declared.no_retry_for)
-        if attempts >= (options.attempts_max or job.attempts_max) or has_any(error, hopeless):
+        if attempts >= attempts_max or has_any(error, hopeless):
             types = self._run.values.encode_error(error)
             return replace(record, status=Status.FAILED, due_unix_ms=0, types=types)
         after_ms = error.after_ms if isinstance(error, Retry) else None
