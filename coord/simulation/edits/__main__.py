@@ -25,7 +25,7 @@ def main() -> int:
         if outcome == "wrong":
             case = shrink(case)
             _write(f"seed {seed} ({case.edit}): {play(case).reason}")
-            _write(f"signals {case.signals}, cancel at hour {case.cancel_hour}")
+            _write(f"signals {case.signals}, cancel at {case.cancel_hour}, crashes {case.crashes}")
             _write(function_source(case.old, case.is_async), f"\nfrom run {case.deploy_run}:")
             _write(function_source(case.new, case.is_async), "\n")
     _write(f"{'edit':10}", *(f"{each:>16}" for each in OUTCOMES))

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from attrs import evolve
 
 from coord.simulation.edits.model import Model
-from coord.simulation.edits.programs import Case, Statement, walk
+from coord.simulation.edits.programs import Case, copy_of, walk
 from coord.simulation.edits.worker import MemoryWorker
 
 OUTCOMES = ("right", "suspended", "suspended again", "wrong")
@@ -28,13 +28,15 @@ def play(case: Case) -> Verdict:
     for run in range(RUNS_MAX):
         if run == case.deploy_run and case.new != case.old:
             worker.deploy(program := case.new)
-        state, calls = worker.run(), len(model.results) + len(model.deadlines)
+        state, calls = worker.run(), model.calls
         stop_at = worker.last_probe if state == "suspended" else None
         expected = model.run(program, worker.hour, stop_at)
         if difference := _difference(worker, model, state, expected):
             return Verdict("wrong", f"run {run}, hour {worker.hour}: {difference}")
         if program is case.new and case.edit != "NameError":
-            has_diverged |= len(model.results) + len(model.deadlines) > calls
+            has_diverged |= model.calls > calls
+        if state == "crashed":
+            continue
         if state == "waiting":
             worker.hour = worker.wake_hour() + delays.choice((0, 0, 0, 3))
         elif state != "suspended":
@@ -59,13 +61,9 @@ def _difference(worker: MemoryWorker, model: Model, state: str, expected: str) -
 def shrink(case: Case) -> Case:
     """Remove statements from both releases as long as the case stays wrong."""
     for site in sorted({each.site for _, each in walk(case.old + case.new)}):
-        old, new = _without(case.old, site), _without(case.new, site)
+        old, new = copy_of(case.old, site), copy_of(case.new, site)
         for deploy_run in range(1, case.deploy_run + 1):
             smaller = evolve(case, old=old, new=new, deploy_run=deploy_run)
             if play(smaller).outcome == "wrong":
                 return shrink(smaller)
     return case
-
-
-def _without(block: list[Statement], site: int) -> list[Statement]:
-    return [evolve(each, body=_without(each.body, site)) for each in block if each.site != site]

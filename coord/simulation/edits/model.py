@@ -1,9 +1,10 @@
 """What a program should do. The model knows which statement is which, so it never has to guess."""
 
-from coord.simulation.edits.programs import LOOPS, WORK, Case, Statement
+from coord.simulation.edits.programs import DRAWS, LOOPS, WORK, Case, Statement
 
 Key = tuple[int, str]  # a site, and the items or rounds of the loops around it
 Probe = tuple[str, Key]
+OWN_VALUE = "its own value"  # of a draw: the same as before, and unlike that of any other
 
 
 class _Stop(Exception):
@@ -21,6 +22,14 @@ class Model:
         self._cancel_hour = case.cancel_hour
         self._finished_rounds: set[Key] = set()
         self._planned: set[Key] = set()
+        self._crashes = case.crashes
+        self._charged: dict[Key, str] = {}
+        self._children: dict[Key, str] = {}
+
+    @property
+    def calls(self) -> int:
+        """A number that grows with each call that is begun."""
+        return len(self.results) + len(self.deadlines) + len(self._charged)
 
     def run(self, program: list[Statement], hour: int, stop_at: Probe | None) -> str:
         """Run a program as far as it gets, or to where the job was suspended; return its state."""
@@ -51,6 +60,8 @@ class Model:
             elif each.kind == "undo":
                 self._planned.add(key)
                 self._undos[key], self.results[key] = each, None
+            elif each.kind in DRAWS:
+                self.results[key] = OWN_VALUE
             elif key not in self.results:
                 self.results[key] = self._call(each, key)
             if self._stop_at == ("leave", key):
@@ -67,7 +78,11 @@ class Model:
         is_cancelled = self._cancel_hour is not None and self._cancel_hour <= self._hour
         if is_cancelled and self._planned <= self._undos.keys():
             raise _Stop("cancelled")
-        if call.kind == "step":
+        if call.kind == "idempotent":
+            return self._charge(call, key)
+        if call.kind == "child":
+            return self._child(call, key)
+        if call.kind in ("step", "failing"):
             return self._perform(call, key[1])
         if call.kind == "gather":
             return [self._perform(call, key[1] + side) for side in "<>"]
@@ -80,6 +95,20 @@ class Model:
         if self._hour < due:
             raise _Stop("waiting")
         return None
+
+    def _charge(self, call: Statement, key: Key) -> str:
+        if key not in self._charged:
+            self._charged[key] = self._perform(call, key[1])
+            if len(self._charged) in self._crashes:
+                raise _Stop("crashed")
+        return self._charged[key]
+
+    def _child(self, call: Statement, key: Key) -> str:
+        if key not in self._children:
+            self._children[key] = self._perform(call, key[1])
+        if self._hour < self.deadlines.setdefault(key, self._hour + 1):
+            raise _Stop("waiting")
+        return self._children[key]
 
     def _perform(self, call: Statement, items: str) -> str:
         self.effects.append(f"{call.name}({call.number}{items})")

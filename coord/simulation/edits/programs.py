@@ -1,14 +1,18 @@
 """Draws a case: a program, an edit of it, and the events of its life."""
 
 from collections.abc import Iterator
-from copy import deepcopy
 from random import Random
 
-from attrs import Factory, define, frozen
+from attrs import Factory, define, evolve, frozen
 
-EDITS = ("none", "add", "remove", "move", "rename", "arguments", "set order", "NameError")
+EDITS = (
+    "none", "add", "remove", "move", "rename", "arguments", "set order", "NameError", "swap waits",
+    "move+args", "new key",
+)  # fmt: skip
 FUNCTIONS = ("Cars.book", "Hotels.book", "Bank.charge", "Mail.send")
-WORK = ("step", "undo", "gather")
+STEPS = ("step", "failing", "idempotent")  # the last passes `flow.key` on, and may crash
+WORK = (*STEPS, "undo", "gather", "child")
+DRAWS = ("uuid", "random")
 WAITS = ("sleep", "wait", "first", "timeout")
 LOOPS = ("loop", "set")
 
@@ -26,11 +30,15 @@ class Statement:
     number: int = 0
     items: str = ""
     body: list["Statement"] = Factory(list)
+    key: str = ""
 
 
 @frozen
 class Case:
-    """Two releases, the run before which the second is deployed, and events by hour."""
+    """Two releases, the run before which the second is deployed, and events by hour.
+
+    The worker is lost after the effects of those idempotent steps whose numbers are in `crashes`.
+    """
 
     edit: str
     is_async: bool
@@ -39,6 +47,7 @@ class Case:
     deploy_run: int
     signals: dict[int, str]
     cancel_hour: int | None
+    crashes: tuple[int, ...] = ()
 
 
 def walk(block: list[Statement]) -> Iterator[tuple[list[Statement], Statement]]:
@@ -48,6 +57,11 @@ def walk(block: list[Statement]) -> Iterator[tuple[list[Statement], Statement]]:
         yield from walk(each.body)
 
 
+def copy_of(block: list[Statement], without: int | None = None) -> list[Statement]:
+    """Return a deep copy of a block, without the statement at one site."""
+    return [evolve(e, body=copy_of(e.body, without)) for e in block if e.site != without]
+
+
 def draw_case(seed: int) -> Case:
     """Return the case of a seed; consecutive seeds take the kinds of edit in turn."""
     random, edit = Random(seed), EDITS[seed % len(EDITS)]
@@ -55,7 +69,7 @@ def draw_case(seed: int) -> Case:
         generator = _Generator(random)
         old = [generator.statement(0) for _ in range(random.randint(3, 7))]
         waits = sum(each.kind in WAITS for _, each in walk(old))
-        new = deepcopy(old)
+        new = copy_of(old)
         generator.edit(new, edit)
         if waits and (new != old or edit == "none"):
             break
@@ -63,11 +77,8 @@ def draw_case(seed: int) -> Case:
     signals = {random.randint(1, 40): random.choice("xy") for _ in range(random.randint(0, 5))}
     cancel_hour = random.randint(2, 25) if random.random() < 0.25 else None
     is_async, deploy_run = random.random() < 0.5, random.randint(1, waits)
-    return Case(edit, is_async, old + end, new + end, deploy_run, signals, cancel_hour)
-
-
-def _outline(block: list[Statement]) -> list[object]:
-    return [each.kind if each.kind in WAITS else each.site for each in block]
+    crashes = tuple(number for number in range(1, 4) if random.random() < 0.5)
+    return Case(edit, is_async, old + end, new + end, deploy_run, signals, cancel_hour, crashes)
 
 
 class _Generator:
@@ -79,16 +90,19 @@ class _Generator:
     def statement(self, depth: int) -> Statement:
         random = self._random
         self._sites += 1
-        site, kinds = self._sites, ["step"] * 4 + ["gather", *WAITS]
+        site, kinds = self._sites, ["step", "idempotent", *STEPS, "gather", "child", *WAITS, *DRAWS]
         kind = random.choice(kinds + {0: ["undo", "undo", *LOOPS], 1: ["set"]}.get(depth, []))
         if kind in LOOPS:
             body = [self.statement(depth + 1) for _ in range(random.randint(1, 3))]
             return Statement(site, kind, items="abc"[: random.randint(2, 3)], body=body)
         if kind in WAITS:
             return Statement(site, kind, random.choice("xy"), site)
+        if kind in (*DRAWS, "child"):
+            return Statement(site, kind, kind, site)
         name = random.choice(FUNCTIONS)
         self._uses[name] += 1  # calls share a function or their arguments, but not both
-        return Statement(site, kind, name, self._uses[name])
+        key = f"key{site}" if kind in STEPS and random.random() < 0.15 else ""
+        return Statement(site, kind, name, self._uses[name], key=key)
 
     def edit(self, program: list[Statement], edit: str) -> None:
         block, chosen = self._random.choice(list(walk(program)))
@@ -98,16 +112,20 @@ class _Generator:
                 block.insert(at, self.statement(0 if block is program else 2))
             case "remove":
                 block.remove(chosen)
-            case "move":
-                moved = [each for each in block if each is not chosen]
-                moved.insert(at, chosen)
-                # Swapping two waits of one kind gives the same text as changing their arguments.
-                if _outline(moved) != _outline(block):
-                    block[:] = moved
-            case "rename" if chosen.kind in WORK:
+            case "move" | "move+args" if edit == "move" or chosen.kind in WORK:
+                block.remove(chosen)
+                block.insert(at, chosen)
+                chosen.number += 0 if edit == "move" else 100
+            case "swap waits" if chosen.kind in WAITS:
+                other = self._random.choice([each for each in block if each.kind == chosen.kind])
+                here, there = block.index(chosen), block.index(other)
+                block[here], block[there] = other, chosen
+            case "new key" if chosen.kind in STEPS:
+                chosen.key = self._random.choice(("", "another"))
+            case "rename" if chosen.name in FUNCTIONS:
                 for each in [each for _, each in walk(program) if each.name == chosen.name]:
                     each.name += "_v2"
-            case "arguments" if chosen.kind not in LOOPS:
+            case "arguments" if chosen.kind not in LOOPS + DRAWS:
                 chosen.number += 100
             case "set order" if chosen.kind == "set":
                 chosen.items = "".join(self._random.sample(chosen.items, len(chosen.items)))

@@ -7,14 +7,35 @@ from coord.simulation.edits.programs import FUNCTIONS, LOOPS, WORK, Statement, w
 _HEAD = """import asyncio
 from datetime import timedelta
 from coord.workers.app.context import NoRetry
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.new_job import NewJob
+class Declined(NoRetry):
+    pass
+def child(flow, *args):
+    ids = flow.enqueue_recorded([NewJob("default", Job("child", {"args": args}))])
+    return list(flow.endings_recorded(ids, None))[0][0][1].cause
+async def child_async(flow, *args):
+    ids = await flow.enqueue_recorded_async([NewJob("default", Job("child", {"args": args}))])
+    return [each async for each in flow.endings_recorded_async(ids, None)][0][0][1].cause
 async def within(flow, name, hours):
     try:
         async with asyncio.timeout(hours * 3600):
             return await flow.wait(name)
     except TimeoutError:
         return None"""
+_STEP = """class {owner}:
+    {prefix}def {method}(number, items, flow=None, fails=False):
+        result = perform("{owner}.{method}", number, items, flow)
+        if fails:
+            raise Declined(result)
+        return result"""
 _DEF = {
-    "step": "{wait}flow.step({call})",
+    "step": "{wait}{steps}.step({call})",
+    "failing": "{wait}{steps}.step({call}, fails=True)",
+    "idempotent": "{wait}{steps}.step({call}, flow)",
+    "child": "child(flow, {number}, {items})",
+    "uuid": "(value{number} := flow.uuid())",
+    "random": "(value{number} := flow.random.random())",
     "undo": "flow.undo({call})",
     "gather": "[flow.step({call} + '<'), flow.step({call} + '>')]",
     "sleep": "{wait}flow.sleep(hours={number})",
@@ -25,6 +46,7 @@ _DEF = {
     "typo": "misspelled",
 }
 _ASYNC_DEF = _DEF | {
+    "child": "await child_async(flow, {number}, {items})",
     "gather": "await asyncio.gather(flow.step({call} + '<'), flow.step({call} + '>'))",
     "timeout": "await within(flow, {name!r}, {number})",
 }
@@ -36,8 +58,7 @@ def module_source(program: list[Statement], is_async: bool) -> str:
     for original in FUNCTIONS:
         name = f"{original}_v2" if f"{original}_v2" in used else original
         owner, method = name.split(".")
-        lines.append(f"class {owner}:\n    {'async ' * is_async}def {method}(number, items):")
-        lines.append(f"        return perform({name!r}, number, items)")
+        lines.append(_STEP.format(owner=owner, prefix="async " * is_async, method=method))
     return "\n".join([*lines, function_source(program, is_async)])
 
 
@@ -69,5 +90,11 @@ def _lines(block: list[Statement], is_async: bool, loops: tuple[int, ...]) -> It
                 call=f"{each.name}, {each.number}, {items}",
                 name=each.name,
                 number=each.number,
+                items=items,
+                steps=f"flow.options(key={each.key!r})" if each.key else "flow",
             )
-            yield f"{indent}leave({key}, {call})"
+            if each.kind == "failing":
+                yield f"{indent}try: {call}"
+                yield f"{indent}except Declined as error: leave({key}, error.args[0])"
+            else:
+                yield f"{indent}leave({key}, {call})"

@@ -10,21 +10,24 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from types import ModuleType
 from typing import Any, cast
+from uuid import UUID
 
 import msgspec
 
 from coord.simulation.cluster.virtual_loop import VirtualLoop
-from coord.simulation.edits.model import Key, Probe
+from coord.simulation.edits.model import OWN_VALUE, Key, Probe
 from coord.simulation.edits.programs import Case, Statement
 from coord.simulation.edits.source import module_source
 from coord.workers.app.context import Declaration, NoRetry, Running, Snooze
+from coord.workers.errors import WorkerStopping
 from coord.workers.flows import messages
 from coord.workers.flows.async_flow import AsyncFlow
 from coord.workers.flows.flow import Flow
 from coord.workers.flows.messages import Answer, Change, Edit, Leave, Load, Peek, Write
 from coord.workers.flows.steps import encode_value
 from coord.workers.jobs.durable import SentSignal, marked
-from coord.workers.jobs.job import Job
+from coord.workers.jobs.job import Job, JobOutcome, decode_job, encode_ending
+from coord.workers.jobs.states import State
 
 HOUR_MS = 3_600_000
 MODULE = "simulated_release"
@@ -46,6 +49,10 @@ class MemoryWorker:
         self.last_probe: Probe | None = None
         self._case, self._left = case, Leave()
         self._journal: dict[str, bytes] = {}
+        self._children: dict[str, JobOutcome] = {}
+        self._charged: dict[str, str] = {}
+        self._unanswered: set[str] = set()
+        self._drawn: dict[Key, object] = {}
         self._signals = {f"{name}/{hour:016x}": hour for hour, name in sorted(case.signals.items())}
 
     def deploy(self, program: list[Statement]) -> None:
@@ -62,7 +69,7 @@ class MemoryWorker:
         """Replay the function once, and return the state of the job."""
         flow = (AsyncFlow if self._case.is_async else Flow)(cast("Running", self), self)
         declared, body = Declaration(None, 1, (), module=MODULE), partial(self._module.main, flow)
-        sys.modules[MODULE], self.results = self._module, {}
+        sys.modules[MODULE], self.results, self.is_over = self._module, {}, False
         try:
             if isinstance(flow, AsyncFlow):
                 _run_in_virtual_time(flow.conduct(declared, body))
@@ -71,6 +78,8 @@ class MemoryWorker:
         except Snooze:
             self.fault = flow._replay.run.fault
             return "suspended" if self.fault else "waiting"
+        except WorkerStopping:
+            return "crashed"
         except NoRetry:
             return "failed" if self._left.cancelled is None else "cancelled"
         except Exception as error:  # noqa: BLE001 - reported as a difference from the model
@@ -86,7 +95,11 @@ class MemoryWorker:
         hours = [hour for key, hour in self._signals.items() if key.startswith(sleep.signals)]
         if self._case.cancel_hour and not sleep.knows_cancel:
             hours.append(self._case.cancel_hour)
-        return max(self.hour, min([sleep.due_unix_ms // HOUR_MS, *hours]))
+        times_ms = [
+            sleep.due_unix_ms,
+            *(self._children[job].ended_unix_ms for (job,) in sleep.jobs),
+        ]
+        return max(self.hour, min(hours + [each // HOUR_MS for each in times_ms if each]))
 
     def send(self, body: bytes) -> None:
         """Carry out a request, and answer it."""
@@ -95,7 +108,7 @@ class MemoryWorker:
         match question.request:
             case Load():
                 found = sorted(self._journal.items())
-            case Write(changes):
+            case Write(changes) if not self.is_over:
                 for change in changes:
                     self._apply(change)
             case Peek(name, after):
@@ -104,6 +117,13 @@ class MemoryWorker:
                     for key, hour in self._signals.items()
                     if key.startswith(name) and key > after and hour <= self.hour
                 ]
+            case messages.Enqueue(children=children):
+                found = [(self._enqueue(each), b"") for each in children]
+            case messages.Collect(jobs):
+                ended = (
+                    j for j, _ in jobs if self._children[j].ended_unix_ms <= self.now_unix_ms()
+                )
+                found = [(job, encode_ending(self._children[job])) for job in ended]
             case Leave() as left:
                 self._left = left
             case messages.StepStarted():
@@ -146,10 +166,36 @@ class MemoryWorker:
         self.last_probe = "enter", (site, path)
 
     def _leave(self, site: int, path: str, result: object) -> None:
+        if isinstance(result, UUID | float):
+            self._drawn.setdefault((site, path), result)
+            owners = [key for key, value in self._drawn.items() if value == result]
+            result = OWN_VALUE if owners == [(site, path)] else f"the value of {owners}"
         self.last_probe, self.results[site, path] = ("leave", (site, path)), result
 
-    def _perform(self, name: str, number: int, items: str) -> str:
+    def _enqueue(self, child: messages.Child) -> str:
+        """Start a child, which ends an hour later and names its effect in its ending."""
+        job: Any = decode_job(child.value)
+        job_id, effect = (
+            f"default:5{len(self._children):020x}",
+            self._perform(job.name, *job.args["args"]),
+        )
+        self._children[job_id] = JobOutcome(
+            State.DONE, job.name, cause=effect, ended_unix_ms=self.now_unix_ms() + HOUR_MS
+        )
+        return job_id
+
+    def _perform(self, name: str, number: int, items: str, flow: Flow | None = None) -> str:
+        """Act as a service that recognises the idempotency key of a request it has not answered."""
+        if flow is not None and flow.key in self._unanswered:
+            self._unanswered.remove(flow.key)
+            return self._charged[flow.key]
         self.effects.append(f"{name}({number}{items})")
+        if flow is not None:
+            self._charged[flow.key] = self.effects[-1]
+            if len(self._charged) in self._case.crashes:
+                self._unanswered.add(flow.key)
+                self.is_over = True
+                raise WorkerStopping
         return self.effects[-1]
 
 

@@ -7,7 +7,7 @@ import pytest
 from coord.simulation.edits.campaign import Verdict, play, shrink
 from coord.simulation.edits.programs import EDITS, Case, Statement, draw_case, walk
 from coord.workers.flows.digests import Digester
-from coord.workers.flows.replay import failures
+from coord.workers.flows.replay import failures, matching, randomness
 from coord.workers.flows.replay.compensation import Compensation
 from coord.workers.flows.replay.matching import Matcher
 from coord.workers.flows.replay.run import Run
@@ -23,7 +23,7 @@ def seeds(edit: str, count: int) -> range:
 
 @pytest.mark.parametrize("edit", EDITS)
 def test_each_case_is_right_or_suspended(edit: str) -> None:
-    verdicts = {seed: play(draw_case(seed)) for seed in seeds(edit, 25)}
+    verdicts = {seed: play(draw_case(seed)) for seed in seeds(edit, 20)}
     assert not {seed: each for seed, each in verdicts.items() if each.outcome == "wrong"}
     assert (Verdict("suspended") in verdicts.values()) == (edit != "none")
 
@@ -37,6 +37,9 @@ def test_each_case_is_right_or_suspended(edit: str) -> None:
         pytest.param("rename", Matcher, "_renamed", lambda *_: None, id="renames unseen"),
         pytest.param("NameError", failures, "BUGS", (), id="bugs fail"),
         pytest.param("remove", Compensation, "check_complete", lambda *_: None, id="undo lost"),
+        pytest.param("move+args", Matcher, "_with_trait", lambda *_: (), id="moves unseen"),
+        pytest.param("swap waits", matching, "are_swapped", lambda *_: False, id="swaps unseen"),
+        pytest.param("remove", randomness, "_draw", lambda *given: given[4], id="draws shift"),
     ],
 )
 def test_a_planted_fault_is_found_and_shrunk(
@@ -68,6 +71,17 @@ def test_an_added_timeout_or_loop_is_not_taken_for_the_next(
     assert play(Case("add", True, [old], [added, old], 1, {}, None)) == Verdict("suspended")
 
 
-@pytest.mark.parametrize("seed", [6370, 10931])
-def test_a_loop_never_runs_in_the_first_round_of_another(seed: int) -> None:
-    assert play(draw_case(seed)) == Verdict("suspended")
+@pytest.mark.parametrize("is_async", [False, True])
+def test_the_key_of_a_crashed_step_does_not_pass_to_an_added_one(
+    monkeypatch: pytest.MonkeyPatch, is_async: bool
+) -> None:
+    hotel, car = Statement(1, "idempotent", "Hotels.book"), Statement(2, "idempotent", "Cars.book")
+    case = Case("add", is_async, [hotel], [car, hotel], 1, {}, None, crashes=(1,))
+    assert play(case) == Verdict("right")
+    monkeypatch.setattr(Step, "may_read_key", lambda *_: False)
+    assert play(case).outcome == "wrong"
+
+
+def test_a_loop_never_runs_in_the_first_round_of_another() -> None:
+    added = Statement(9, "loop", items="ab", body=[Statement(8, "sleep", "x", 8)])
+    assert play(Case("add", False, [LOOP], [added, LOOP], 1, {}, None)) == Verdict("suspended")
