@@ -1,10 +1,11 @@
 """The outbox on PostgreSQL and three members, while each of its parts is killed.
 
-    python -m benchmarks.outbox [kills] [outage] [backlog] [--seconds 120] [--seed N]
+    python -m benchmarks.outbox [kills] [policies] [outage] [backlog] [--seconds 120] [--seed N]
 
 kills: two applications commit or roll back, and two relays run; one of these, the database or the
 leader is killed every few seconds. outage: the whole cluster is stopped for a minute. backlog: one
 relay finds 100,000 rows. The exit status is 1 if a job is missing, doubled, or from a rollback.
+policies: the same kills with a worker and a mix of unique and order keys, against a model.
 """
 
 import itertools
@@ -16,16 +17,18 @@ import sys
 import tempfile
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
+from typing import Any
 
 import click
 import psutil
 
 import coord
+from benchmarks import outbox_model
 from benchmarks.coord_cluster import CoordCluster, pause
-from coord.testing.local_cluster import wait_for
+from coord.testing.local_cluster import free_base_port, wait_for
 from coord.workers import App, Outbox, Relay, State
 from coord.workers.jobs.job import decode_job
 from tests.databases import Database, is_installed, started_database
@@ -66,10 +69,13 @@ class Shop:
     """The processes of one run."""
 
     def __init__(self, stack: ExitStack, seed: int) -> None:
+        self.module = __spec__.name
         self.chance = random.Random(seed)
         self.database: Database = stack.enter_context(started_database("postgresql"))
         self.cluster = CoordCluster(
-            Path(stack.enter_context(tempfile.TemporaryDirectory())), 24_500, options=("--restart",)
+            Path(stack.enter_context(tempfile.TemporaryDirectory())),
+            free_base_port(3),
+            options=("--restart",),
         )
         self.cluster.start()
         stack.callback(self.cluster.stop)
@@ -86,8 +92,8 @@ class Shop:
         """Start applications and relays, in place of those of the same names."""
         for name in names:
             url, seed = self.database.url, 2 * self.chance.randrange(2**30) + int(name[-1]) % 2
-            write = ["-c", f"from {__spec__.name} import *; write_orders({url!r}, {seed})"]
-            relay = ["-m", "coord.cli", "outbox", "relay", "-A", f"{__spec__.name}:app", url]
+            write = ["-c", f"from {self.module} import *; write_orders({url!r}, {seed})"]
+            relay = ["-m", "coord.cli", "outbox", "relay", "-A", f"{self.module}:app", url]
             command = [sys.executable, *(relay if name.startswith("relay") else write)]
             self.end(name)
             self.running[name] = subprocess.Popen(command, stderr=subprocess.DEVNULL)
@@ -98,10 +104,35 @@ class Shop:
             process.kill()
             process.wait()
 
-    def judge(self, what: str) -> bool:
-        """Compare the jobs with the committed orders, once the table is empty."""
+    def kill_in_turns(self, seconds: float) -> str:
+        """Start applications and relays, and kill each part in turn; return what was killed."""
+        parts = ["application 1", "application 2", "relay 1", "relay 2"]
+        self.start(*parts)
+        killed: Counter[str] = Counter()
+        end_s, turns = time.monotonic() + seconds, [*parts, "database", "leader"]
+        for part in itertools.cycle(self.chance.sample(turns, len(turns))):
+            pause(self.chance.uniform(1, 4))
+            if time.monotonic() > end_s:
+                break
+            killed[part.split()[0]] += 1
+            if part == "database":
+                self.database.kill()
+                self.database.start()
+            elif part == "leader":
+                self.cluster.refresh()
+                self.cluster.kill(self.cluster.leader()["name"])
+            else:
+                self.start(part)
+        return f"killed {dict(killed)}"
+
+    def drain(self) -> None:
+        """End the applications, and wait until the table is empty."""
         self.end("application 1", "application 2")
         wait_for(lambda: not self.relay.waiting(), 120, lambda: "rows are left")
+
+    def judge(self, what: str) -> bool:
+        """Compare the jobs with the committed orders, once the table is empty."""
+        self.drain()
         with self.database.connect() as connection:
             commits = {order for (order,) in connection.execute("SELECT id FROM orders")}
         jobs = Counter(
@@ -115,9 +146,6 @@ class Shop:
 
 def kills(shop: Shop, seconds: float) -> bool:
     """Kill each part in turn, and measure the time from `add` until the job is in the cluster."""
-    parts = ["application 1", "application 2", "relay 1", "relay 2"]
-    shop.start(*parts)
-    killed: Counter[str] = Counter()
     delays_ms: list[int] = []
     with coord.connect(timeout_ms=120_000) as client:
         watch = client.watch(app.places.queue("default").ready, prefix=True)
@@ -129,24 +157,49 @@ def kills(shop: Shop, seconds: float) -> bool:
                         delays_ms.append(app.timer.now_unix_ms() - job.created_unix_ms)
 
         threading.Thread(target=follow, daemon=True).start()
-        end_s, turns = time.monotonic() + seconds, [*parts, "database", "leader"]
-        for part in itertools.cycle(shop.chance.sample(turns, len(turns))):
-            pause(shop.chance.uniform(1, 4))
-            if time.monotonic() > end_s:
-                break
-            killed[part.split()[0]] += 1
-            if part == "database":
-                shop.database.kill()
-                shop.database.start()
-            elif part == "leader":
-                shop.cluster.refresh()
-                shop.cluster.kill(shop.cluster.leader()["name"])
-            else:
-                shop.start(part)
-        is_well = shop.judge(f"killed {dict(killed)}")
+        is_well = shop.judge(shop.kill_in_turns(seconds))
     p50, p99 = (statistics.quantiles(delays_ms, n=100)[at] for at in (49, 98))
     click.echo(f"{len(delays_ms) / seconds:.0f} jobs/s; delay p50 {p50:.0f} ms, p99 {p99:.0f} ms")
     return is_well
+
+
+def policies(shop: Shop, seconds: float) -> bool:
+    """Kill each part in turn while a worker runs jobs of all policies, and ask the model."""
+    shop.module = outbox_model.__name__
+    with shop.database.connect() as connection:
+        connection.execute(outbox_model.TABLE)
+
+    def waiting() -> list[dict[str, Any]]:
+        return [found.args or {} for found in app.jobs.every("default", State.LATER)]
+
+    def is_idle() -> bool:
+        if any(not args["key"].startswith("replace") for args in waiting()):
+            return False
+        counts = app.jobs.counts("default")
+        return not any(counts[state] for state in (State.PARKED, State.READY, State.HELD))
+
+    with tempfile.NamedTemporaryFile("r") as log:
+        worker = [sys.executable, "-m", "coord.cli", "worker", "start", "-A", shop.module]
+        shop.running["worker"] = subprocess.Popen(
+            [*worker, "-c1", "--ttl=60", "--log-level=error"], env=os.environ | {"RUNS": log.name}
+        )
+        killed = shop.kill_in_turns(seconds)
+        shop.drain()
+        wait_for(is_idle, 120, lambda: "jobs are left")
+        runs = [line.split()[1:] for line in dict.fromkeys(log)]  # attempts of one job count once
+    commits, effects = defaultdict(list), defaultdict(list)
+    for key, call in (*runs, *((args["key"], args["call"]) for args in waiting())):
+        effects[key].append(call)
+    with shop.database.connect() as connection:
+        for key, call in connection.execute("SELECT key, call FROM commits ORDER BY number"):
+            commits[key].append(call)
+    calls = [call for each in commits.values() for call in each]
+    faults = Counter({"without a receipt": sum(outbox.find(call) is None for call in calls)})
+    for key in commits.keys() | effects.keys():
+        faults.update(outbox_model.faults_of(key, commits[key], effects[key]))
+    counted = f"{len(calls):,} commits of {len(commits)} keys, {len(runs):,} runs"
+    click.echo(f"{killed}: {counted}; {dict(faults)}")
+    return bool(runs) and not faults.total()
 
 
 def outage(shop: Shop, seconds: float) -> bool:
@@ -182,7 +235,7 @@ def backlog(shop: Shop, seconds: float) -> bool:
     return shop.judge(f"{rate:,.0f} rows/s, with {first_mib} MiB at first and {last_mib} at last")
 
 
-RUNS = {"kills": kills, "outage": outage, "backlog": backlog}
+RUNS = {"kills": kills, "policies": policies, "outage": outage, "backlog": backlog}
 
 
 @click.command(help=__doc__)
