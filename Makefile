@@ -115,9 +115,8 @@ test-macos: ## run `make test` under a mask that makes Linux look like macOS
 test-keyboard: bytecode ## do every action of the console by keyboard alone; needs Chromium
 	KEYBOARD=1 $(PYTEST) --timeout 300 -m "" $(addprefix tests/workers/console/test_,every_action.py pages.py understanding.py users.py)
 
-test-web: $(VENV)/.stamp ## test Django, FastAPI, Flask, Litestar, OpenTelemetry, Sentry and databases
-	$(INSTALL) --group web-tests --editable '.[django,opentelemetry,sentry]'
-	$(PYTEST) tests/web
+test-web: ## test the web integrations, also with Wagtail, S3, PostgreSQL, MariaDB and PgBouncer
+	@PYTHON="$(PYTHON)" .ci/test-web
 
 test-celery: $(VENV)/.stamp ## run the integration tests of kombu and Celery on coord and Redis (one hour)
 	$(INSTALL) --group bench pytest-subtests pydantic django $(if $(CELERY),'celery==$(CELERY).*' 'kombu==$(CELERY).*')
