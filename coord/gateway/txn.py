@@ -20,6 +20,7 @@ from coord.protocol.requests import (
     PutReply,
     Range,
     RangeReply,
+    SizeReply,
     SortOrder,
     SortTarget,
     Txn,
@@ -233,5 +234,5 @@ def _op_responses(replies: Iterable[TxnOpReply], branch: Iterable[Message]) -> I
         elif isinstance(reply, DeleteReply):
             yield _Op(response_delete_range=delete_response(reply, header))
         else:
-            assert not isinstance(reply, GiveBackReply), "never requested"
+            assert not isinstance(reply, GiveBackReply | SizeReply), "never requested"
             yield _Op(response_range=range_response(reply, header))

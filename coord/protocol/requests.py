@@ -104,6 +104,7 @@ class Range(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
     that write, and members of older versions, ignore `claimed` and answer with a RangeReply.
 
     `value_prefix` omits keys whose values do not begin with it. It is ignored by the same ones.
+    So is `size`, which asks for a SizeReply about the current keys, whatever the other options are.
     """
 
     key: Key
@@ -120,6 +121,7 @@ class Range(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=3):
     max_create_revision: Count = 0
     claimed: bool = False
     value_prefix: Annotated[bytes, Meta(max_length=limits.KEY_BYTES_MAX)] = b""
+    size: bool = False
 
 
 class Compare(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -369,7 +371,8 @@ class TxnReply(msgspec.Struct, frozen=True, array_like=True, tag=4):
     revision: int
     succeeded: bool
     replies: tuple[
-        "PutReply | DeleteReply | RangeReply | TxnReply | ClaimReply | GiveBackReply", ...
+        "PutReply | DeleteReply | RangeReply | TxnReply | ClaimReply | GiveBackReply | SizeReply",
+        ...,
     ]
 
 
@@ -385,6 +388,18 @@ class GiveBackReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=
 
     revision: int
     moved: bool
+
+
+class SizeReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=19):
+    """The number of keys in a range, and the size of keys and values before `next_key`.
+
+    `next_key` is empty at the end of the range. The size may lack up to a byte per key.
+    """
+
+    revision: int
+    count: int
+    size_bytes: int
+    next_key: bytes = b""
 
 
 class CompactReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=7):
@@ -641,7 +656,7 @@ class ErrorReply(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=31)
     detail: str = ""
 
 
-TxnOpReply = PutReply | DeleteReply | RangeReply | TxnReply | ClaimReply | GiveBackReply
+TxnOpReply = PutReply | DeleteReply | RangeReply | TxnReply | ClaimReply | GiveBackReply | SizeReply
 Reply = (
     PutReply
     | DeleteReply
@@ -649,6 +664,7 @@ Reply = (
     | TxnReply
     | ClaimReply
     | GiveBackReply
+    | SizeReply
     | CompactReply
     | LeaseGrantReply
     | LeaseRevokeReply

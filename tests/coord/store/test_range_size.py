@@ -1,0 +1,25 @@
+"""The size of a range, whatever is packed and however short the pages are."""
+
+import pytest
+
+from coord.protocol.requests import DeleteRange, Put, Range, RangeReply, SizeReply
+from coord.store import range_size
+from coord.store.sizes import kvs_bytes
+from tests.coord.store.test_packer import ended
+
+
+@pytest.mark.parametrize("page_keys", [1, 3, 300, 8192])
+def test_the_pages_add_up(monkeypatch: pytest.MonkeyPatch, page_keys: int) -> None:
+    monkeypatch.setattr(range_size, "PAGE_KEYS", page_keys)
+    feed = ended(640)
+    puts = (Put(b"done/%05d" % number, bytes(5_000)) for number in range(0, 300, 37))
+    feed.many(DeleteRange(b"done/00100"), *puts)
+    assert feed.store.packed_count > 500
+    low, high, size_bytes = b"done/00010", b"done/00600", 0
+    whole = feed.store.read(Range(low, high))
+    assert isinstance(whole, RangeReply)
+    while low:
+        page = feed.store.read(Range(low, high, size=True))
+        assert isinstance(page, SizeReply)
+        low, size_bytes = page.next_key, size_bytes + page.size_bytes
+    assert 0 <= kvs_bytes(whole.kvs) - size_bytes < whole.count
