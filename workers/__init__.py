@@ -35,7 +35,7 @@ __all__, __getattr__ = lazy_names(
             "NotEnded NotKept NotReplayable NothingToRetry NothingToUndo PipelineEnded "
             "PipelineFailed PipelineRuns PipelineStillRunning ScheduleChanged SoftLimitExceeded "
             "StillFilling UnknownFunction UnknownGate UnknownJob UnknownPipeline UnknownSchedule "
-            "WorkerStopping"
+            "QuotaExceeded WorkerStopping"
         ),
         "coord.workers.flows.async_flow": "AsyncFlow",
         "coord.workers.flows.errors": "Cancelled JournalNotEditable NotMendable StepFailed",
@@ -56,6 +56,8 @@ __all__, __getattr__ = lazy_names(
         "coord.workers.jobs.events": "EventType LifecycleEvent",
         "coord.workers.jobs.order": "Order",
         "coord.workers.jobs.published": "StreamItem",
+        "coord.workers.jobs.quota": "Quota QuotaView",
+        "coord.workers.quotas.store": "QuotaStore",
         "coord.workers.jobs.run_info": "RunInfo",
         "coord.workers.jobs.states": "State",
         "coord.workers.jobs.store": "JobStore",

@@ -40,6 +40,7 @@ from coord.workers.errors import PipelineEnded as PipelineEnded
 from coord.workers.errors import PipelineFailed as PipelineFailed
 from coord.workers.errors import PipelineRuns as PipelineRuns
 from coord.workers.errors import PipelineStillRunning as PipelineStillRunning
+from coord.workers.errors import QuotaExceeded as QuotaExceeded
 from coord.workers.errors import ScheduleChanged as ScheduleChanged
 from coord.workers.errors import SoftLimitExceeded as SoftLimitExceeded
 from coord.workers.errors import StillFilling as StillFilling
@@ -93,6 +94,8 @@ from coord.workers.jobs.new_job import WhenTaken as WhenTaken
 from coord.workers.jobs.options import Unique as Unique
 from coord.workers.jobs.order import Order as Order
 from coord.workers.jobs.published import StreamItem as StreamItem
+from coord.workers.jobs.quota import Quota as Quota
+from coord.workers.jobs.quota import QuotaView as QuotaView
 from coord.workers.jobs.run_info import RunInfo as RunInfo
 from coord.workers.jobs.states import State as State
 from coord.workers.jobs.store import JobStore as JobStore
@@ -114,6 +117,7 @@ from coord.workers.pipelines.spec import ForEach as ForEach
 from coord.workers.pipelines.spec import Pipeline as Pipeline
 from coord.workers.pipelines.spec import Stage as Stage
 from coord.workers.pipelines.store import PipelineStore as PipelineStore
+from coord.workers.quotas.store import QuotaStore as QuotaStore
 from coord.workers.schedules.calendar import Calendar as Calendar
 from coord.workers.schedules.runs import RunRecord as RunRecord
 from coord.workers.schedules.schedule import Backfill as Backfill

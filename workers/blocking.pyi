@@ -23,6 +23,7 @@ from coord.workers.jobs.listing import Page
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.new_job import NewJob, WhenTaken
 from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.quota import Quota, QuotaView
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 from coord.workers.jobs.waits import Told
@@ -147,6 +148,8 @@ class JobStore:
         wait_max_ms: int | timedelta = ...,
         *,
         max_wait: Duration | None = ...,
+        quota_wait: Duration | None = ...,
+        quota_wait_ms: int = ...,
     ) -> JobId:
         """Enqueue one job, in one transaction, or two if its queue is under a limit."""
     def enqueue_many(self, news: Iterable[NewJob]) -> builtins.list[JobId]:
@@ -290,6 +293,25 @@ class PipelineStore:
         """Iterate over the results of a stage's successful jobs; see `results`."""
     def failures(self, pipeline: str, stage: str) -> Iterator[Failure]:
         """Iterate over a stage's failed jobs, except those cancelled as the pipeline stopped."""
+
+class QuotaStore:
+    """The quotas of one space, accessed through one client."""
+    def __init__(
+        self,
+        client: Client | BlockingProxy,
+        /,
+        places: KeyLayout | None = ...,
+        timer: Timer | None = ...,
+        on_change: Callable[[], None] | None = ...,
+    ) -> None: ...
+    @property
+    def activity(self) -> ActivityLog: ...
+    def set(self, name: str, quota: Quota) -> None:
+        """Set or replace a quota. Producers follow it within a second, and no job is removed."""
+    def remove(self, name: str) -> bool:
+        """Remove a quota, and return whether it existed; raise Misuse for an invalid name."""
+    def list(self) -> Sequence[QuotaView]:
+        """Return the quotas with their usage, by name; not those of queues the user cannot read."""
 
 class ScheduleStore:
     """The schedules of one space, accessed through one client."""

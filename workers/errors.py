@@ -8,6 +8,7 @@ from coord.workers.jobs.errors import DuplicateJob as DuplicateJob
 from coord.workers.jobs.errors import JobFailed as JobFailed
 from coord.workers.jobs.errors import NotKept as NotKept
 from coord.workers.jobs.errors import NotReplayable as NotReplayable
+from coord.workers.jobs.errors import QuotaExceeded as QuotaExceeded
 from coord.workers.jobs.errors import UnknownJob as UnknownJob
 from coord.workers.jobs.job import JobId
 

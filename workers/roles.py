@@ -33,6 +33,7 @@ def viewer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
         return _granting("read", [space])
     at = KeyLayout(space)
     places = [at.workers, at.features, at.functions, last_functions_key(at), at.subscriptions]
+    places += [at.quotas]
     places += [at.limits, at.steward, at.uniques, at.former_holders, at.forwards, at.outbox]
     by_id = (
         *_requests(at), at.log_pieces, at.progress, at.flows, at.signals, at.streams, at.awaited,

@@ -19,6 +19,7 @@ GROUPS: dict[str, dict[str, tuple[str, str]]] = {
         "pipeline": ("jobs.pipeline:pipeline", "Run stages of jobs that wait for each other."),
         "gate": ("jobs.gate:gate", "Keep a queue closed until a condition is met."),
         "limit": ("jobs.limit:limit", "Limit how many jobs run at once or start per period."),
+        "quota": ("jobs.quota:quota", "Bound how many jobs a queue or a space holds."),
         "apply": ("jobs.apply:apply", "Set schedules, gates and limits from a file or from code."),
         "diff": ("jobs.apply:diff", "Show what `apply` would change."),
         "export": ("jobs.apply:export", "Write schedules, gates and limits as a file for `apply`."),

@@ -8,6 +8,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from django.db import connections, transaction
+from msgspec.structs import replace
 
 from coord.errors import CoordError, Refused
 from coord.workers.app.call import Call, Sending
@@ -38,6 +39,7 @@ def enqueue_at_commit(app: App, call: Call[Any], row_id: str, using: str) -> Non
     with Sending([call]).within(app.hooks) as calls:
         (new,) = app.new_jobs(calls)
     check_job(new.job)
+    new = replace(new, ignores_quotas=True)  # after the commit, a refusal would lose the job
 
     async def enqueue() -> None:
         row, kept_ms = Row(row_id, time.time_ns() // 1000, new), DAY_MS + lookup_ms(new)

@@ -65,7 +65,14 @@ def new_job(
         detail = f"job {name}: it expires {early_ms} ms before it is due, so it could never run"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     policy = unique.policy if unique else WhenTaken.REJECT
-    return NewJob(options.queue, job, options.priority, policy, unique.wait_max_ms if unique else 0)
+    return NewJob(
+        options.queue,
+        job,
+        options.priority,
+        policy,
+        unique.wait_max_ms if unique else 0,
+        quota_wait_ms=options.quota_wait_ms,
+    )
 
 
 def _due(options: JobOptions, now_unix_ms: int) -> int:

@@ -123,6 +123,7 @@ class JobType(Generic[P, R]):
         Raises:
             BadArguments: the arguments do not match the function; nothing was enqueued.
             DuplicateJob: its unique key is taken; nothing was enqueued.
+            QuotaExceeded: a quota has no room, also after `quota_wait`; nothing was enqueued.
             NotDone: nothing was enqueued.
             MaybeDone: the job may have been enqueued. Repeating is safe with a unique key and the
                 policy "keep".

@@ -13,7 +13,13 @@ from starlette.routing import Route
 from coord.aliases import from_data
 from coord.errors import CoordError, ErrorCode, MaybeDone, Misuse, NotDone, Unavailable
 from coord.workers.console.console import console_of
-from coord.workers.errors import UnknownGate, UnknownJob, UnknownPipeline, UnknownSchedule
+from coord.workers.errors import (
+    QuotaExceeded,
+    UnknownGate,
+    UnknownJob,
+    UnknownPipeline,
+    UnknownSchedule,
+)
 
 BODY_BYTES_MAX = 2_000_000
 IDLE_S = 15.0  # proxies usually end a response after 60 s without data
@@ -138,6 +144,8 @@ def _status_of(error: CoordError) -> int:
             return 504
         case Unavailable():
             return 503
+        case QuotaExceeded():
+            return 429
         case NotDone():
             unknown = 404 if isinstance(error, UNKNOWN) else 409
             return ACCESS_STATUS.get(error.code, unknown) if error.code is not None else unknown

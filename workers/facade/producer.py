@@ -248,7 +248,12 @@ class Producer(AppBase):
             (new,) = await self.new_jobs_async([call])
         store = await self.store()
         job_id = await store.enqueue(
-            new.queue, new.job, new.priority, new.when_taken, new.wait_max_ms
+            new.queue,
+            new.job,
+            new.priority,
+            new.when_taken,
+            new.wait_max_ms,
+            quota_wait_ms=new.quota_wait_ms,
         )
         return self._handle(store, job_id, call)
 

@@ -72,6 +72,14 @@ class Stores(AppBase):
         return cast("blocking.LimitStore", self._facing(LimitStore))
 
     @property
+    def quotas(self) -> "blocking.QuotaStore":
+        """The quotas, with blocking versions of all methods of QuotaStore."""
+        from coord.workers.quotas.store import QuotaStore
+
+        guard = self.wait(self.store()).site.quotas
+        return cast("blocking.QuotaStore", self._facing(QuotaStore, guard.invalidate))
+
+    @property
     def before_start(self) -> Callable[[Pipeline], Pipeline] | None:
         """Applies hooks and codecs to a pipeline, for a `PipelineStore`; None without any."""
         return self._prepared if self.hooks or self.codecs else None

@@ -454,7 +454,7 @@ class Recorder:
             )
             jobs[number] = NewJob(
                 child.queue, job, child.priority, WhenTaken(child.when_taken), child.wait_max_ms,
-                note, (_fence(held),),
+                note, (_fence(held),), ignores_quotas=True,
             )  # fmt: skip
         missing = [number for number in jobs if number not in ids]
         try:

@@ -7,5 +7,6 @@ store                           `JobStore`, the front of the next three rows
 enqueue, debounce, spawns       creating jobs
 lookup, listing, search, waits  reading jobs, and waiting for their end
 cancellation, wakeup, purge     changing and removing jobs
+quota, quota_usage, quota_guard how much a queue may hold, and how a producer keeps to that
 features, functions             what the living workers support, for rolling upgrades
 """

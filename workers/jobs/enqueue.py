@@ -6,7 +6,7 @@ which of the two is the case, so that the next attempt can take it into account.
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Iterable, Sequence
 from contextlib import suppress
 from functools import lru_cache
 
@@ -14,7 +14,7 @@ import msgspec
 from attrs import define, evolve, field
 
 from coord.client import ops
-from coord.errors import CoordError, ErrorCode, Misuse, Refused, error_from
+from coord.errors import CoordError, ErrorCode, Misuse, NotDone, Refused, error_from
 from coord.protocol.limits import TXN_OPS_MAX
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import Compare, Put, PutReply, Range, TxnOp, TxnOpReply, TxnReply
@@ -24,7 +24,7 @@ from coord.workers.jobs.cancellation import WAITING, cancelled
 from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.debounce import can_join, can_stand_for, debounced, is_debounced, join
 from coord.workers.jobs.durable import FlowKeys
-from coord.workers.jobs.errors import DuplicateJob, NotReplayable
+from coord.workers.jobs.errors import DuplicateJob, NotReplayable, QuotaExceeded
 from coord.workers.jobs.features import Feature
 from coord.workers.jobs.job import JobId, rank
 from coord.workers.jobs.keys import KeyLayout, QueueKeys
@@ -32,6 +32,7 @@ from coord.workers.jobs.lookup import JobStatus, find, find_surely, range_replie
 from coord.workers.jobs.names import check_name
 from coord.workers.jobs.new_job import NewJob, WhenTaken, check_debounce
 from coord.workers.jobs.order import check_order, order_limit
+from coord.workers.jobs.quota_guard import RoomWait
 from coord.workers.jobs.role_fallback import send
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.jobs.states import State
@@ -49,10 +50,17 @@ _OP_BYTES = 120  # size of an index entry
 async def enqueue(site: Site, new: NewJob) -> JobId:
     """Enqueue one job; see `JobStore.enqueue`."""
     await _require_features(site, (new,))
-    for _ in range(TRIES_MAX):
-        new, job_id = await try_enqueue(site, new)
+    failed, waiting = 0, None
+    while failed < TRIES_MAX:
+        try:
+            new, job_id = await try_enqueue(site, new)
+        except NotDone as error:
+            waiting = waiting or RoomWait(site.timer)
+            await waiting.pause(error, new.quota_wait_ms)
+            continue
         if job_id is not None:
             return job_id
+        failed += 1
     raise Contended
 
 
@@ -85,29 +93,28 @@ async def _try(site: Site, new: NewJob, move: Move) -> TxnReply:
     """
     if new.origin is not None:  # an assignment would give it a new id
         return await site.client.txn(move.compare, move.ops, obstacles(site, new))
+    txn, news = site.quotas.txn, (new,)
     at, slots = site.places.queue(new.queue), site.slots
     slot_reads = slots.reads(new.queue)
     slot = slots.take(new.queue, new.job)
     handing = assign(at, slot, move) if slot is not None else None
     if slot is None:
-        reply = await site.client.txn(move.compare, (*move.ops, *slot_reads), obstacles(site, new))
+        reply = await txn(news, move.compare, (*move.ops, *slot_reads), obstacles(site, new))
         answers = reply.replies[-len(slot_reads) :] if reply.succeeded else ()
     elif handing is None:
         slots.used(new.queue, slot)
-        return await site.client.txn(move.compare, move.ops, obstacles(site, new))
+        return await txn(news, move.compare, move.ops, obstacles(site, new))
     else:
         usual = move.nested(*obstacles(site, new))
         records = slot_reads[1:]
         try:
-            reply = await site.client.txn(
-                handing.compare, (*handing.ops, *records), (usual, *slot_reads)
-            )
+            reply = await txn(news, handing.compare, (*handing.ops, *records), (usual, *slot_reads))
         except Refused as error:
             if error.code is not ErrorCode.PERMISSION_DENIED:
                 raise
             # This user may enqueue jobs, but not write all keys of a worker's lease.
             slots.forget()
-            return await site.client.txn(move.compare, move.ops, obstacles(site, new))
+            return await txn(news, move.compare, move.ops, obstacles(site, new))
         if reply.succeeded:
             slots.used(new.queue, slot)
             slots.learn_functions(reply.replies[len(handing.ops) :])
@@ -377,11 +384,12 @@ class _Batch:
         self._site = site
         self._limited: set[str] = set()
         self._built: deque[_Chunk] = deque()
+        self._waiting = RoomWait(site.timer)
         self.pending = deque(enumerate(news))
         self.ids: dict[int, JobId] = {}
 
     async def send_some(self) -> bool:
-        """Send one transaction of pending jobs; return whether any of them is done now.
+        """Send one transaction of pending jobs; return False if it has met contention.
 
         The next transaction is built while the cluster handles this one.
         """
@@ -394,15 +402,15 @@ class _Batch:
         queues = sorted({placed.new.queue for placed in chunk.placed})
         uniques = sorted(chunk.uniques)
         obstacles = self._obstacles(queues, uniques)
-        sending = asyncio.ensure_future(self._site.client.txn(compare, steps, obstacles))
+        news = [placed.new for placed in chunk.placed]
         try:
-            if self.pending and not self._built:
-                with suppress(Misuse):  # raised again when it is the turn of that job
-                    self._built.append(await self._fill())
-        finally:
-            # Wait for the transaction even if this task was cancelled: its jobs may be enqueued by
-            # now.
-            reply = await sending
+            reply = await self._while_building(
+                self._site.quotas.txn(news, compare, steps, obstacles)
+            )
+        except NotDone as error:
+            await self._await_room(chunk, error)
+            return True
+        self._waiting = RoomWait(self._site.timer)
         if not reply.succeeded:
             answers = range_replies(reply)
             found = zip(queues, answers, strict=False)
@@ -424,6 +432,32 @@ class _Batch:
             self.ids[placed.at] = made_id(placed.new, reply.replies[first])
             first += len(placed.move.ops)
         return True
+
+    async def _while_building(self, txn: Awaitable[TxnReply]) -> TxnReply:
+        sending = asyncio.ensure_future(txn)
+        try:
+            if self.pending and not self._built:
+                with suppress(Misuse):  # raised again when it is the turn of that job
+                    self._built.append(await self._fill())
+        finally:
+            # Wait for the transaction even if this task was cancelled: its jobs may be enqueued by
+            # now.
+            reply = await sending
+        return reply
+
+    async def _await_room(self, chunk: _Chunk, error: NotDone) -> None:
+        """Put a refused chunk back, split after the jobs that fit; raise unless it may wait."""
+        fitting = error.fitting if isinstance(error, QuotaExceeded) else 0
+        wait_ms = chunk.placed[fitting].new.quota_wait_ms
+        task = asyncio.current_task()
+        if wait_ms and task is not None and task.cancelling():
+            raise asyncio.CancelledError from error  # the refusal has taken its place
+        if not (fitting and wait_ms):
+            await self._waiting.pause(error, wait_ms)
+        for some in filter(None, (chunk.placed[fitting:], chunk.placed[:fitting])):
+            self._built.appendleft(part := _Chunk())
+            for placed in some:
+                part.takes(placed)
 
     def _build_again(self, chunks: list[_Chunk]) -> None:
         jobs = [(placed.at, placed.new) for chunk in chunks for placed in chunk.placed]

@@ -4,6 +4,7 @@ from typing import Self
 
 from coord.errors import CoordError, NotDone, Refused
 from coord.workers.jobs.job import JobId, JobOutcome
+from coord.workers.jobs.quota import Quota
 from coord.workers.jobs.tracebacks import headline
 
 
@@ -21,6 +22,27 @@ class DuplicateJob(Refused):
     def __init__(self, job_id: JobId) -> None:
         super().__init__(f"its unique key is taken by job {job_id}")
         self.job_id = job_id
+
+
+class QuotaExceeded(Refused):
+    """A quota has no room for a job; nothing of its transaction was enqueued.
+
+    Attributes:
+        name: the name of the quota, "space" or "queue.Q".
+        quota: what it allows.
+        fitting: how many jobs of the transaction would have fitted.
+        is_too_large: whether the job alone exceeds the quota, so that waiting cannot help.
+    """
+
+    def __init__(
+        self, name: str, quota: Quota, fitting: int = 0, is_too_large: bool = False
+    ) -> None:
+        what = "is smaller than this one job" if is_too_large else "has no room"
+        super().__init__(f"quota {name} {what}: it allows {quota}")
+        self.name = name
+        self.quota = quota
+        self.fitting = fitting
+        self.is_too_large = is_too_large
 
 
 class NotReplayable(Refused):

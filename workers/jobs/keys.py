@@ -29,6 +29,8 @@ Under the prefix of the space ("coord/" by default; Q is a queue, ITEM and ID ar
     limit/NAME/waiting/ID      parked behind the limit, in this order
     limit/NAME/admitted/ID     counted by the limit: ready or held; PENDING until it has started
     limit/NAME/line/SEQ        a job with this order key that has not ended   value: queue, rank
+    quota/rule/NAME            how much "space" or "queue.Q" may hold     value: Quota
+    quota/usage                the Usage of each queue, while the space has a quota
     admission                  rewritten to make admissions fail whose outcome is unknown
     permit/NAME                workers may pass the slots of this limit on    value: Permit
     group/GROUP/open/ID        a job of the group that has not ended
@@ -266,6 +268,20 @@ class KeyLayout:
     def permit(self, limit: str) -> bytes:
         """Return the key of the permit that is stored under the name of a limit."""
         return self.permits + limit.encode()
+
+    @property
+    def quotas(self) -> bytes:
+        """The prefix of the quotas, and of the report of their usage."""
+        return self.space + b"quota/"
+
+    def quota(self, name: str) -> bytes:
+        """Return the key of a quota; for "", the prefix of all."""
+        return self.quotas + b"rule/" + name.encode()
+
+    @property
+    def quota_usage(self) -> bytes:
+        """The key of the steward's report of the usage."""
+        return self.quotas + b"usage"
 
     def rule(self, limit: str) -> bytes:
         """Return the key of a limit's rule."""

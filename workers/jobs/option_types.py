@@ -30,6 +30,8 @@ class OptionChanges(TypedDict, total=False):
     total_limit_ms: int
     result_ttl: Duration
     result_ttl_ms: int
+    quota_wait: Duration
+    quota_wait_ms: int
     unique: Unique | None
     order: Order | str | None
     limits: tuple[str, ...] | list[str] | str

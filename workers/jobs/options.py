@@ -209,6 +209,12 @@ class JobOptions:
         default=DAY_MS,
         metadata=_row("Time to keep the result or failure.", "one day", "--result-ttl", "--keep"),
     )
+    quota_wait_ms: int = field(
+        default=0,
+        metadata=_row(
+            "Time that enqueuing waits for room in a full quota.", "none", "--quota-wait"
+        ),
+    )
     unique: Unique | None = field(
         default=None,
         metadata=_row(

@@ -2,14 +2,14 @@
 
 from attrs import frozen
 
-from coord.auth.records import Access
 from coord.client import ops
 from coord.errors import ErrorCode, Refused
 from coord.protocol.requests import TxnOp
 from coord.recipes.parts.interfaces import only
-from coord.workers.interfaces import permissions_of, user_of
+from coord.workers.interfaces import user_of
 from coord.workers.jobs.lookup import range_replies
-from coord.workers.jobs.names import check_name, is_name
+from coord.workers.jobs.names import check_name
+from coord.workers.jobs.queue_names import permitted_queues, stored_queues
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.states import State
 
@@ -43,29 +43,13 @@ class QueueView:
 async def queues(site: Site) -> list[str]:
     """Return the names of all queues that have any data, or of those that the user's roles name."""
     try:
-        return await _stored_queues(site)
+        return await stored_queues(site.client, site.places)
     except Refused as error:
-        if error.code is ErrorCode.PERMISSION_DENIED and (own := await _permitted_queues(site)):
+        if error.code is ErrorCode.PERMISSION_DENIED and (
+            own := await permitted_queues(site.client, site.places)
+        ):
             return own
         raise
-
-
-async def _permitted_queues(site: Site) -> list[str]:
-    given, at = await permissions_of(site.client), site.places
-    keys = {each.key for each in given if each.access is not Access.WRITE}
-    names = {key.removeprefix(at.queues)[:-1].decode(errors="replace") for key in keys}
-    return sorted(name for name in names if is_name(name) and at.queue(name).prefix in keys)
-
-
-async def _stored_queues(site: Site) -> list[str]:
-    prefix = site.places.queues
-    start, end = prefix, ops.prefix_end(prefix)
-    names = []
-    while kv := only(await site.client.get(start, range_end=end, limit=1)):
-        name = kv.key.removeprefix(prefix).partition(b"/")[0].decode()
-        names.append(name)
-        start = ops.prefix_end(site.places.queue(name).prefix)
-    return sorted(names)
 
 
 async def view(site: Site, queue: str) -> QueueView:

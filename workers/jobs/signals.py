@@ -225,6 +225,8 @@ async def _deliver(site: Site, new: NewJob, delivery: _Delivery, *guards: Compar
         holder = has_key(unique, taken)
         raise SignalRefused(f"job {holder} has ended, and its unique key is still reserved")
     else:
+        if not delivery.source:  # a forwarded signal was accepted before
+            await site.quotas.require_room(new)
         # This signal carries no start: a function that never consumes it must not start for ever.
         job_id, move = await _start(site, new)
     is_stored = await _store(site, job_id, delivery, Move((*move.compare, *guards), move.ops))

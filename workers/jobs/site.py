@@ -8,6 +8,7 @@ from coord.workers.interfaces import JobClient
 from coord.workers.jobs.features import Features
 from coord.workers.jobs.free_slots import FreeSlots
 from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.quota_guard import QuotaGuard
 
 TRIES_MAX = 100  # attempts that fail because of concurrent changes
 
@@ -22,6 +23,7 @@ class Site:
     leases: ExpiryLeases
     slots: FreeSlots = field(init=False)
     features: Features = field(init=False)
+    quotas: QuotaGuard = field(init=False)
 
     @slots.default
     def _no_slots(self) -> FreeSlots:
@@ -30,3 +32,7 @@ class Site:
     @features.default
     def _no_features(self) -> Features:
         return Features(self.client, self.places)
+
+    @quotas.default
+    def _no_quotas(self) -> QuotaGuard:
+        return QuotaGuard(self.client, self.places, self.timer)

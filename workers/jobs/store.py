@@ -78,6 +78,8 @@ class JobStore:
         wait_max_ms: int | timedelta = 0,
         *,
         max_wait: Duration | None = None,
+        quota_wait: Duration | None = None,
+        quota_wait_ms: int = 0,
     ) -> JobId:
         """Enqueue one job, in one transaction, or two if its queue is under a limit.
 
@@ -88,6 +90,7 @@ class JobStore:
             when_taken: what to do if its unique key is taken.
             max_wait: with `DEBOUNCE`, the job is due at the latest so long after the first of
                 the calls it stands for; 0 for no maximum.
+            quota_wait: how long to wait for room in a full quota, or in a full cluster.
 
         Returns:
             The id of the job; with `KEEP` or `DEBOUNCE`, maybe that of the job that has the key.
@@ -95,11 +98,14 @@ class JobStore:
         Raises:
             DuplicateJob: the unique key is taken; with `REPLACE`, by a job that runs or has ended;
                 with `DEBOUNCE`, by such a job that was enqueued with another policy.
+            QuotaExceeded: a quota has no room for it.
             Misuse: the name of the queue or the priority is invalid, or the job cannot be encoded.
             MaybeDone: the job may have been enqueued; see the module.
         """
         wait_max_ms = to_ms("max_wait", max_wait, wait_max_ms, 0)
-        new = NewJob(queue, job, priority, when_taken, wait_max_ms)
+        if quota_wait is not None:
+            quota_wait_ms = to_ms("quota_wait", quota_wait, quota_wait_ms, 0)
+        new = NewJob(queue, job, priority, when_taken, wait_max_ms, quota_wait_ms=quota_wait_ms)
         job_id = await enqueue.enqueue(self.site, new)
         if when_taken not in (WhenTaken.KEEP, WhenTaken.DEBOUNCE):  # it may be an old one
             self._newest = job_id, self.site.timer.now_unix_ms()
@@ -117,7 +123,7 @@ class JobStore:
         Raises:
             DuplicateJob: the unique key of a job with `WhenTaken.REJECT` is taken; no job of the
                 same transaction was enqueued.
-            Misuse, MaybeDone: as for `enqueue`.
+            QuotaExceeded, Misuse, MaybeDone: as for `enqueue`.
         """
         return await enqueue.enqueue_many(self.site, news)
 

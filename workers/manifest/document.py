@@ -12,6 +12,7 @@ from coord.durations import exact_text
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.pipeline_data import pipeline_as_data, without_remarks
 from coord.workers.gates.gate import Gate, check_gate
+from coord.workers.jobs.quota import Quota, parse_size
 from coord.workers.limits.rule import Limit
 from coord.workers.manifest.store import ManifestStore
 from coord.workers.pipelines.spec import Pipeline
@@ -23,7 +24,7 @@ from coord.workers.schedules.settings import (
     with_settings,
 )
 
-SECTIONS = ("schedules", "gates", "limits")
+SECTIONS = ("schedules", "gates", "limits", "quotas")
 ENTRIES_MAX = 10_000
 DataPath = tuple[str | int, ...]
 
@@ -92,6 +93,8 @@ def manifest_as_data(
             entry.pop("name", None)
         plain = msgspec.to_builtins(entry, builtin_types=(bytes,))
         data[f"{each.kind.name}s"][each.name] = _standard(plain)
+    if not data["quotas"]:
+        del data["quotas"]  # older versions refuse the section
     return data
 
 
@@ -113,6 +116,11 @@ def _definition(
 ) -> Definition[Any]:
     if section == "limits":
         return store.limits.definition(name, from_data(entry, Limit))
+    if section == "quotas":
+        entry = resolved_names(entry, Quota.__struct_fields__)
+        if isinstance(entry.get("max_bytes"), str):
+            entry["max_bytes"] = parse_size(entry["max_bytes"])
+        return store.quotas.definition(name, from_data(entry, Quota))
     if section == "gates":
         if entry.setdefault("name", name) != name:
             raise _invalid("name differs from its heading")

@@ -1,4 +1,4 @@
-"""Applies all schedules, gates and limits of one source together."""
+"""Applies all schedules, gates, limits and quotas of one source together."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -6,9 +6,11 @@ from typing import Any
 from coord.workers.app.catalog import Catalog
 from coord.workers.gates.kind import GateKind
 from coord.workers.gates.store import GateStore
+from coord.workers.jobs.quota_usage import read_quotas
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.kind import LimitKind
 from coord.workers.limits.store import LimitStore
+from coord.workers.quotas.kind import QuotaKind
 from coord.workers.reconcile.kind import Definition, Kind
 from coord.workers.reconcile.plan import Change
 from coord.workers.reconcile.reconciler import Reconciler, source_name
@@ -25,13 +27,14 @@ class ManifestStore:
         self._site = client, places, timer = jobs.client, jobs.places, jobs.site.timer
         self.reconciler = Reconciler(client, places, jobs.activity)
         self.limits = LimitKind(client, places)
+        self.quotas = QuotaKind(client, places)
         self.gates = GateKind(client, places, timer)
         self.schedules = ScheduleKind(EditContext(client, ScheduleKeys(places), timer), catalog)
 
     @property
     def kinds(self) -> tuple[Kind[Any], ...]:
         """The kinds in the order of adding, so that no job starts before its limit and gate."""
-        return self.limits, self.gates, self.schedules
+        return self.limits, self.gates, self.schedules, self.quotas
 
     async def apply(
         self, source: str, definitions: Sequence[Definition[Any]], **settings: Any
@@ -63,10 +66,12 @@ class ManifestStore:
         limits = await LimitStore(*self._site).list()
         gates = await GateStore(*self._site).list()
         schedules = await ScheduleStore(*self._site).list()
+        quotas, _ = await read_quotas(self.quotas.client, self.quotas.places)
         values: tuple[dict[str, Any], ...] = (
             {each.name: each.rule for each in limits if each.rule and not each.pattern},
             {gate.name: gate for gate, _ in gates},
             {each.schedule.name: each.schedule for each in schedules},
+            quotas,
         )
         found = []
         for kind, named in zip(self.kinds, values, strict=True):

@@ -10,6 +10,7 @@ from coord.recipes.parts.interfaces import only
 from coord.workers.jobs.job import PRIORITY_MAX, decode_job, rank
 from coord.workers.jobs.lookup import range_replies
 from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.quota import QuotaView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.limits.store import LimitStore
@@ -18,6 +19,7 @@ from coord.workers.overview.reader import read_queues
 from coord.workers.overview.relays import RelayReport, read_reports
 from coord.workers.overview.run_health import RunHealth, read_run_health
 from coord.workers.overview.values import SCHEDULES_MAX
+from coord.workers.quotas.store import QuotaStore
 from coord.workers.schedules.store import ScheduleStore
 
 
@@ -32,6 +34,7 @@ class JobNumbers:
         workers: number of living workers.
         schedules_late: number of schedules that are overdue by more than LATE_MS.
         runs: the health of schedules and pipelines.
+        quotas: the quotas, with their usage.
         relays: the last report on each outbox.
     """
 
@@ -42,6 +45,7 @@ class JobNumbers:
     schedules_late: int
     runs: RunHealth = field(factory=RunHealth)
     relays: tuple[RelayReport, ...] = ()
+    quotas: tuple[QuotaView, ...] = ()
 
 
 async def count_jobs(store: JobStore) -> JobNumbers:
@@ -63,6 +67,7 @@ async def count_jobs(store: JobStore) -> JobNumbers:
         late,
         runs,
         await read_reports(store),
+        tuple(await QuotaStore(store.client, store.places, store.site.timer).list()),
     )
 
 

@@ -1,7 +1,7 @@
 """The metrics of a worker, and those of all jobs, which only the steward reports."""
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from coord.monitoring.metrics import Kind, Metric
 from coord.workers.jobs.states import State
@@ -20,6 +20,14 @@ def _by_state(numbers: JobNumbers) -> dict[tuple[str, ...], float]:
         for queue in numbers.queues
         for state in _STATES
     }
+
+
+def _quotas(numbers: JobNumbers) -> Iterator[tuple[tuple[str, str], int, int]]:
+    for view in numbers.quotas:
+        if view.quota.max_jobs:
+            yield (view.name, "jobs"), view.jobs, view.quota.max_jobs
+        if view.quota.max_bytes:
+            yield (view.name, "bytes"), view.size_bytes, view.quota.max_bytes
 
 
 def _shut(numbers: JobNumbers) -> dict[tuple[str, ...], float]:
@@ -93,6 +101,12 @@ OF_ALL_JOBS: tuple[Metric[JobNumbers], ...] = (
            _by_outbox(lambda it: bool(it.failure)), labels=("outbox",)),
     Metric("coord_outbox_report_timestamp_seconds", GAUGE, "When a relay last reported.",
            _by_outbox(lambda it: it.unix_ms / 1000), labels=("outbox",)),
+    Metric("coord_quota_used", GAUGE, "Jobs or bytes that count against a quota.",
+           lambda it: {labels: used for labels, used, _ in _quotas(it)},
+           labels=("quota", "resource")),
+    Metric("coord_quota_max", GAUGE, "Jobs or bytes that a quota allows.",
+           lambda it: {labels: most for labels, _, most in _quotas(it)},
+           labels=("quota", "resource")),
     Metric("coord_workers", GAUGE, "Workers that are alive.", lambda it: it.workers),
     Metric("coord_schedules_late", GAUGE, "Schedules that are overdue by more than ten seconds.",
            lambda it: it.schedules_late),

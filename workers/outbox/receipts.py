@@ -16,7 +16,7 @@ from coord.client import ops
 from coord.errors import ErrorCode, Misuse, Refused
 from coord.protocol.requests import RangeReply, TxnOp
 from coord.recipes.errors import Contended
-from coord.workers.jobs.errors import DuplicateJob
+from coord.workers.jobs.errors import DuplicateJob, QuotaExceeded
 from coord.workers.jobs.headers import ROW_ID
 from coord.workers.jobs.job import DAY_MS, JobId
 from coord.workers.jobs.new_job import NewJob, WhenTaken
@@ -34,7 +34,12 @@ async def receipts_of(store: JobStore, rows: Sequence[str]) -> dict[str, JobId]:
 
 
 async def enqueue_rows(
-    store: JobStore, rows: Sequence[Row], *, is_ahead: bool = False, kept_ms: int = ROW_KEPT_MS_MAX
+    store: JobStore,
+    rows: Sequence[Row],
+    *,
+    is_ahead: bool = False,
+    kept_ms: int = ROW_KEPT_MS_MAX,
+    full: dict[str, str] | None = None,
 ) -> dict[str, JobId | str]:
     """Enqueue the rows that have no receipt, in order; return their jobs, or why they have none.
 
@@ -46,6 +51,7 @@ async def enqueue_rows(
         rows: the rows, oldest first.
         is_ahead: whether earlier rows with the same keys may still wait.
         kept_ms: how long to keep the receipts.
+        full: the queues that a quota has refused, with the reason; their rows are not tried.
 
     Raises:
         CoordError: some may have been enqueued; the call can be repeated.
@@ -54,6 +60,7 @@ async def enqueue_rows(
     missing = [row for row in rows if row.id not in done]
     if not missing:
         return done
+    full = {} if full is None else full
     lease = await store.site.leases.lease_for(kept_ms, len(missing))
     try:
         return done | await _enqueue(store, missing, lease, is_ahead=is_ahead)
@@ -63,16 +70,21 @@ async def enqueue_rows(
         if error.code in (ErrorCode.LEASE_NOT_FOUND, ErrorCode.NO_SPACE):
             raise
         if len(missing) == 1:
+            if isinstance(error, QuotaExceeded) and not error.is_too_large:
+                full[missing[0].new.queue] = str(error)
             return done | await _after_error(store, missing[0], lease, error)
     blocked: set[str] = set()
     for half in (missing[: len(missing) // 2], missing[len(missing) // 2 :]):
         free = []
         for row in half:
-            if blocked.isdisjoint(row.keys):
-                free.append(row)
-            else:
+            if not blocked.isdisjoint(row.keys):
                 blocked |= row.keys
-        done |= await enqueue_rows(store, free, is_ahead=is_ahead, kept_ms=kept_ms)
+            elif row.new.queue in full:
+                done[row.id] = full[row.new.queue]
+                blocked |= row.keys
+            else:
+                free.append(row)
+        done |= await enqueue_rows(store, free, is_ahead=is_ahead, kept_ms=kept_ms, full=full)
         blocked.update(*(row.keys for row in free if not isinstance(done.get(row.id), JobId)))
     return done
 

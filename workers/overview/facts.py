@@ -15,6 +15,7 @@ from coord.errors import CoordError
 from coord.workers.jobs.lookup import JobStatus
 from coord.workers.jobs.order import line_key, order_limit
 from coord.workers.jobs.queues import QueueView
+from coord.workers.jobs.quota import QuotaView
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
 from coord.workers.jobs.tracebacks import headline
@@ -26,6 +27,7 @@ from coord.workers.overview.relays import RelayReport, read_reports
 from coord.workers.overview.run_health import RunHealth, read_run_health
 from coord.workers.overview.values import Overview
 from coord.workers.pipelines.job_explanation import order_reason
+from coord.workers.quotas.store import QuotaStore
 
 DEAD_LOOKED_AT = 50  # per queue
 UNMOVED_MS = 1_000
@@ -75,6 +77,7 @@ class Facts:
         cluster: facts about the members.
         flows: what is wrong with durable functions.
         runs: the health of schedules and pipelines.
+        quotas: the quotas, with their usage.
         relays: the last report on each outbox.
     """
 
@@ -92,6 +95,7 @@ class Facts:
     flows: tuple[Finding, ...] = ()
     runs: RunHealth = field(factory=RunHealth)
     relays: tuple[RelayReport, ...] = ()
+    quotas: tuple[QuotaView, ...] = ()
 
 
 async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
@@ -122,6 +126,7 @@ async def find_facts(store: JobStore, *, compare_all: bool = False) -> Facts:
             read_ms=read_ms,
             counts=await _counts(store),
             cluster=cluster,
+            quotas=tuple(await QuotaStore(store.client, store.places, store.site.timer).list()),
             flows=await find_flow_findings(store),
             relays=await read_reports(store),
             runs=await read_run_health(store.site),
@@ -142,6 +147,7 @@ async def quick_facts(store: JobStore, overview: Overview) -> Facts:
         limits=tuple(await LimitStore(store.client, store.places, store.site.timer).list()),
         due_unix_ms=await _soonest_due(store),
         cluster=ClusterFacts(listed=overview.listed),
+        quotas=tuple(await QuotaStore(store.client, store.places, store.site.timer).list()),
         relays=await read_reports(store),
         runs=await read_run_health(store.site),
     )

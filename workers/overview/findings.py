@@ -23,6 +23,7 @@ LATE_MS = 10_000  # what should have happened earlier than this is late
 WAITED_MS = 30_000
 AHEAD_MS = 2_000  # difference to this machine's clock
 SLOW_READ_MS = 250.0
+QUOTA_SHARE = 0.8
 CAUSES_TOLD = 5
 
 
@@ -38,6 +39,7 @@ def findings(facts: Facts) -> list[Finding]:
         found += _schedules(facts, facts.overview)
         found += run_findings(facts.runs, facts.unix_ms)
         found += _limits(facts)
+        found += _quotas(facts)
         found += facts.flows
         found += relay_findings(facts.relays, facts.unix_ms)
     order = list(Severity)
@@ -51,6 +53,15 @@ def is_healthy(found: list[Finding]) -> bool:
 
 def _jobs(count: int) -> str:
     return f"{count} job is" if count == 1 else f"{count} jobs are"
+
+
+def _quotas(facts: Facts) -> Iterator[Finding]:
+    for view in facts.quotas:
+        if view.is_full:
+            helps = f"add workers, cancel jobs, or raise it: coord quota set {view.name}"
+            yield warning(f"quota {view.name}", f"is full ({view}), and refuses new jobs; {helps}")
+        elif view.share >= QUOTA_SHARE:
+            yield note(f"quota {view.name}", f"is {view.share:.0%} used ({view})")
 
 
 def _store(facts: Facts) -> Iterator[Finding]:

@@ -20,9 +20,11 @@ from coord.recipes.parts.interfaces import KeptLease, KeyStore, only
 from coord.workers.gates.condition_reads import check_pipelines_exist
 from coord.workers.gates.conditions import refuse_seconds, with_fixed_times
 from coord.workers.interfaces import user_of
+from coord.workers.jobs.errors import QuotaExceeded
 from coord.workers.jobs.features import Feature, Features
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.names import check_name
+from coord.workers.jobs.quota_usage import refuse_if_full
 from coord.workers.jobs.relative_time import resolve_relative
 from coord.workers.jobs.run_info import RunInfo, plain_params
 from coord.workers.jobs.site import Site
@@ -59,6 +61,12 @@ async def start(
         detail = f"pipeline {pipeline.name!r} waits for a RunTime: give a due time, or schedule it"
         raise error_from(ErrorCode.INVALID_OPTION, detail)
     places = PipelineKeys(site.places)
+    try:
+        queues = {call.queue for stage in pipeline.stages for call in stage.calls}
+        await refuse_if_full(site.client, site.places, queues)
+    except QuotaExceeded:
+        if not (once and (await site.client.get(places.once(once), prefix=True)).kvs):
+            raise
     run = first_run(pipeline, site.timer.now_unix_ms(), hooked=hooked)
     run = msgspec.structs.replace(run, once=once, info=info, user=await user_of(site.client))
     encoded = encode(pipeline)

@@ -101,6 +101,7 @@ class PipelineStore:
             Misuse: it cannot run; the message says what is wrong. Nothing was started or stored.
             UnknownPipeline: a stage waits for the id of a pipeline that does not exist.
             Refused: a gate needs all workers to be upgraded first.
+            QuotaExceeded: a quota over one of its queues is full; nothing was started.
             MaybeDone: it may have been started; with `once`, call again.
             Exception: whatever a hook raises; nothing was started.
         """

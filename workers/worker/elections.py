@@ -13,6 +13,7 @@ from coord.workers.gates.chore import GateChore
 from coord.workers.interfaces import JobClient
 from coord.workers.limits.chore import AdmissionChore
 from coord.workers.pipelines.chore import PipelineChore
+from coord.workers.quotas.chore import QuotaChore
 from coord.workers.schedules.chore import ScheduleChore
 from coord.workers.schedules.deadlines import DeadlineChore
 from coord.workers.steward.chore import Chore
@@ -77,4 +78,5 @@ def all_chores(timer: Timer) -> Sequence[Chore]:
         PipelineChore(timer),
         ScheduleChore(timer),
         DeadlineChore(timer),
+        QuotaChore(timer),
     )

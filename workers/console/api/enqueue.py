@@ -63,7 +63,12 @@ async def start(request: Request) -> dict[str, str]:
     new = call.new_job(console.jobs.site.timer.now_unix_ms())
     job = msgspec.structs.replace(new.job, needs_hooks=True)
     job_id = await console.jobs.enqueue(
-        new.queue, job, new.priority, new.when_taken, new.wait_max_ms
+        new.queue,
+        job,
+        new.priority,
+        new.when_taken,
+        new.wait_max_ms,
+        quota_wait_ms=new.quota_wait_ms,
     )
     await console.jobs.activity.record("start", "job", job_id, body.name)
     return {"id": str(job_id)}

@@ -11,12 +11,14 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
+from coord.cli.jobs.apply import apply, export
 from coord.cli.jobs.doctor import doctor
 from coord.cli.jobs.gate import gate
 from coord.cli.jobs.job import job
 from coord.cli.jobs.limit import limit
 from coord.cli.jobs.pipeline import pipeline
 from coord.cli.jobs.queue import queue
+from coord.cli.jobs.quota import quota
 from coord.cli.jobs.top import top
 from coord.cli.main import CommandLine
 from coord.cli.recipes.connection import AioConnector
@@ -26,12 +28,15 @@ from coord.workers.jobs.store import JobStore
 from coord.workers.testing.hand_timer import HandTimer
 
 COMMANDS = {
+    "apply": apply,
     "doctor": doctor,
+    "export": export,
     "gate": gate,
     "job": job,
     "limit": limit,
     "pipeline": pipeline,
     "queue": queue,
+    "quota": quota,
     "top": top,
 }
 

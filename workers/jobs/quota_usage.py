@@ -1,0 +1,126 @@
+"""Reads quotas, and measures their usage from the keys of the jobs: no counter can drift."""
+
+from collections.abc import Awaitable, Collection, Mapping
+from typing import TypeVar
+
+import msgspec
+
+from coord.client import ops
+from coord.errors import ErrorCode, Refused
+from coord.protocol.requests import Range, RangeReply, SizeReply
+from coord.recipes.parts.decoding import UNREADABLE
+from coord.recipes.parts.interfaces import KeyStore, only
+from coord.workers.jobs.concurrently import with_each
+from coord.workers.jobs.errors import QuotaExceeded
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.queue_names import permitted_queues, stored_queues
+from coord.workers.jobs.quota import (
+    QUEUE_PREFIX,
+    SPACE,
+    Quota,
+    QuotaView,
+    Usage,
+    decode_quota,
+    quotas_over,
+)
+
+T = TypeVar("T")
+
+
+async def if_permitted(request: Awaitable[T]) -> T | None:
+    """Return the result of a request; None if the user lacks a permission."""
+    try:
+        return await request
+    except Refused as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise
+        return None
+
+
+async def read_quotas(client: KeyStore, places: KeyLayout) -> tuple[dict[str, Quota], int]:
+    """Return the quotas by name, and the revision of the read.
+
+    A role that was written by hand need not cover them; it finds none, at revision 0.
+    """
+    prefix = places.quota("")
+    reply = await if_permitted(client.get(prefix, prefix=True))
+    if reply is None:
+        return {}, 0
+    return {
+        kv.key.removeprefix(prefix).decode(errors="replace"): quota
+        for kv in reply.kvs
+        if (quota := decode_quota(kv.value))
+    }, reply.revision
+
+
+async def read_views(
+    client: KeyStore, places: KeyLayout, quotas: Mapping[str, Quota]
+) -> tuple[QuotaView, ...]:
+    """Return quotas with their usage, as far as the user may read that."""
+
+    async def view(name: str) -> QuotaView | None:
+        used = await if_permitted(measure(client, places, name, quotas[name]))
+        return None if used is None else QuotaView(name, quotas[name], used.jobs, used.size_bytes)
+
+    return tuple(filter(None, await with_each(list(quotas), view)))
+
+
+async def refuse_if_full(client: KeyStore, places: KeyLayout, queues: Collection[str]) -> None:
+    """Raise QuotaExceeded if a quota over one of these queues is full."""
+    quotas, _ = await read_quotas(client, places)
+    over = {name: quotas[name] for queue in sorted(queues) for name in quotas_over(queue, quotas)}
+    for view in await read_views(client, places, over):
+        if view.is_full:
+            raise QuotaExceeded(view.name, view.quota)
+
+
+async def measure(client: KeyStore, places: KeyLayout, name: str, quota: Quota) -> Usage:
+    """Return the usage of a quota.
+
+    A user who may not read all queues measures its own, and takes the others from the
+    steward's last report.
+    """
+    if name != SPACE:
+        return await _queue_usage(client, places, name.removeprefix(QUEUE_PREFIX), quota)
+    every = await if_permitted(stored_queues(client, places))
+    found = await read_report(client, places) if every is None else {}
+    readable = await permitted_queues(client, places) if every is None else every
+    found |= await usage_by_queue(client, places, readable, quota)
+    return sum(found.values(), Usage())
+
+
+async def read_report(client: KeyStore, places: KeyLayout) -> dict[str, Usage]:
+    """Return the usage of each queue as the steward has last reported it."""
+    kv = only(await client.get(places.quota_usage))
+    try:
+        return msgspec.json.decode(kv.value, type=dict[str, Usage]) if kv else {}
+    except UNREADABLE:
+        return {}  # the steward replaces it
+
+
+async def usage_by_queue(
+    client: KeyStore, places: KeyLayout, queues: Collection[str], quota: Quota
+) -> dict[str, Usage]:
+    """Return what each of some queues takes of a quota."""
+    names = sorted(queues)
+    found = await with_each(names, lambda queue: _queue_usage(client, places, queue, quota))
+    return dict(zip(names, found, strict=True))
+
+
+async def _queue_usage(client: KeyStore, places: KeyLayout, queue: str, quota: Quota) -> Usage:
+    at = places.queue(queue)
+    reads = [
+        Range(prefix, ops.prefix_end(prefix), count_only=True, size=quota.max_bytes > 0)
+        for prefix in (at.later, at.parked, at.ready, at.held)
+    ]
+    jobs = size_bytes = 0
+    for read, page in zip(reads, (await client.txn(success=reads)).replies, strict=True):
+        assert isinstance(page, RangeReply | SizeReply)
+        jobs += page.count
+        while isinstance(page, SizeReply):
+            size_bytes += page.size_bytes
+            if not page.next_key:
+                break
+            rest = msgspec.structs.replace(read, key=page.next_key)
+            (page,) = (await client.txn(success=[rest])).replies
+    return Usage(jobs, size_bytes)

@@ -1,0 +1,60 @@
+"""Writes a quota, also for a source that declares it; see `coord.workers.reconcile`."""
+
+from typing import ClassVar
+
+import msgspec
+from attrs import frozen
+
+from coord.client import ops
+from coord.errors import Refused
+from coord.protocol.requests import Range, SizeReply
+from coord.recipes.parts.interfaces import KeyStore
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.quota import Quota, check_quota, check_quota_name, decode_quota
+from coord.workers.jobs.transitions import Move
+from coord.workers.reconcile.kind import Definition, Kind
+from coord.workers.reconcile.merge import Fields
+
+
+@frozen
+class QuotaKind(Kind[Quota]):
+    """The quotas of one space."""
+
+    name: ClassVar[str] = "quota"
+    client: KeyStore
+    places: KeyLayout
+
+    def definition(self, name: str, quota: Quota) -> Definition[Quota]:
+        """Return the declaration of a quota; raise Misuse if it or its name is invalid."""
+        return Definition(self, check_quota_name(name), check_quota(quota))
+
+    def key(self, name: str) -> bytes:
+        """See Kind."""
+        return self.places.quota(name)
+
+    def encode(self, value: Quota) -> bytes:
+        """See Kind."""
+        return msgspec.json.encode(value)
+
+    def decode(self, stored: bytes) -> Quota | None:
+        """See Kind."""
+        return decode_quota(stored)
+
+    def fields(self, value: Quota) -> Fields:
+        """See Kind."""
+        return msgspec.structs.asdict(value)
+
+    def build(self, name: str, fields: Fields) -> Quota:
+        """See Kind."""
+        return check_quota(Quota(**fields))
+
+    async def write(
+        self, name: str, old: Quota | None, new: Quota | None, by: str, why: str
+    ) -> Move:
+        """See Kind."""
+        key = self.key(name)
+        if new is not None and new.max_bytes:
+            (probe,) = (await self.client.txn(success=[Range(key, size=True)])).replies
+            if not isinstance(probe, SizeReply):
+                raise Refused(f"quota {name}: max_bytes needs the members to be upgraded first")
+        return Move((), (ops.delete(key) if new is None else ops.put(key, self.encode(new)),))

@@ -1,0 +1,59 @@
+"""QuotaStore: sets quotas, and reads them with their usage."""
+
+from collections.abc import Callable, Sequence
+
+from coord.recipes.parts.timer import Timer, WallTimer
+from coord.workers.interfaces import JobClient
+from coord.workers.jobs.activity import ActivityLog, recorded
+from coord.workers.jobs.keys import KeyLayout
+from coord.workers.jobs.quota import Quota, QuotaView, check_quota_name
+from coord.workers.jobs.quota_usage import read_quotas, read_views
+from coord.workers.quotas.kind import QuotaKind
+from coord.workers.reconcile.reconciler import collect
+
+
+class QuotaStore:
+    """The quotas of one space, accessed through one client."""
+
+    def __init__(
+        self,
+        client: JobClient,
+        places: KeyLayout | None = None,
+        timer: Timer | None = None,
+        on_change: Callable[[], None] | None = None,
+    ) -> None:
+        """Prepare; `on_change` is called after each change through this store."""
+        self._client = client
+        self._places = places or KeyLayout()
+        self._kind = QuotaKind(client, self._places)
+        self._on_change = on_change or (lambda: None)
+        self.activity: ActivityLog = ActivityLog(client, self._places, timer or WallTimer())
+
+    @recorded("quota")
+    async def set(self, name: str, quota: Quota) -> None:
+        """Set or replace a quota. Producers follow it within a second, and no job is removed.
+
+        Args:
+            name: "queue.Q" for the queue Q, or "space" for all queues together.
+            quota: what is allowed.
+
+        Raises:
+            Misuse: the name or the quota is invalid.
+            Refused: it has `max_bytes`, and the member that answers is too old to tell sizes.
+        """
+        if not collect(self._kind.definition(name, quota)):
+            move = await self._kind.write(name, None, quota, by="", why="")
+            await self._client.txn(success=move.ops)
+            self._on_change()
+
+    @recorded("quota")
+    async def remove(self, name: str) -> bool:
+        """Remove a quota, and return whether it existed; raise Misuse for an invalid name."""
+        reply = await self._client.delete(self._places.quota(check_quota_name(name)))
+        self._on_change()
+        return reply.deleted > 0
+
+    async def list(self) -> Sequence[QuotaView]:
+        """Return the quotas with their usage, by name; not those of queues the user cannot read."""
+        quotas, _ = await read_quotas(self._client, self._places)
+        return await read_views(self._client, self._places, quotas)
