@@ -248,7 +248,15 @@ class Context(HidesPlumbing):
         cancelled: true once the job is asked to end; check it regularly in long loops.
     """
 
-    _plumbing: ClassVar[tuple[str, ...]] = ("age_ms", "is_coroutine", "reported_by", "say")
+    _plumbing: ClassVar[tuple[str, ...]] = (
+        "age_ms",
+        "codecs",
+        "is_coroutine",
+        "reported_by",
+        "say",
+    )
+    codecs: Codecs | None = None
+    """Those of its application."""
     is_coroutine = False
     """Whether the function is an `async def`."""
 
@@ -285,7 +293,9 @@ class Context(HidesPlumbing):
         """The run that the job belongs to, with its due time, interval and parameters.
 
         Raises:
-            NoRetry: it belongs to none, or its unique key lets it stand for several.
+            NoRetry: it belongs to none, or its unique key lets it stand for several, or a
+                parameter is not encrypted although that is required.
+            Undecodable: the key of a parameter is missing.
         """
         if (found := run_of(self.job)) is None:
             raise NoRetry(
@@ -297,7 +307,11 @@ class Context(HidesPlumbing):
                 f"{self.name} reads ctx.run, but its unique key merges the calls of different "
                 "runs: declare it with Unique(per_run=True)"
             )
-        return found
+        if (codecs := self.codecs) is None:
+            return found
+        if codecs.requires_seal and not all(map(codecs.is_sealed, found.params.values())):
+            raise NoRetry(f"{self.name} requires encryption, and a parameter of its run is plain")
+        return msgspec.structs.replace(found, params=codecs.decode_params(found.params))
 
     @property
     def max_attempts(self) -> int:

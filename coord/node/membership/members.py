@@ -513,7 +513,9 @@ class Members:
         held = known.get(request.name)
         if not self._consensus.serves:
             if self._consensus.soft_state.leader or held is None or not held.node:
-                return JoinDecision.WAIT, "a word of the leader"
+                # The node shows the last answer, whoever has sent it.
+                approval = self._missing_approval(request, held)
+                return JoinDecision.WAIT, approval or "a word of the leader"
             if held.node == self._settings.node:
                 return JoinDecision.DOUBTED, _name_in_use(held)
             return JoinDecision.DOUBTED, _data_lost(held)
@@ -527,18 +529,18 @@ class Members:
                 f"it with --join, or run `coord member add {request.name} {request.address}` "
                 "first"
             )
-        if self._lacks_approval(request, held):
-            return JoinDecision.WAIT, (
-                "approval, because log-ins are required: as root, run "
-                f"`coord member add {shlex.join((request.name, request.address))}`"
-            )
+        if approval := self._missing_approval(request, held):
+            return JoinDecision.WAIT, approval
         return self._admit(request, held)
 
-    def _lacks_approval(self, request: JoinRequest, expected: Member | None) -> bool:
-        """Whether root must still name a node, with its address: a member gets all data."""
+    def _missing_approval(self, request: JoinRequest, expected: Member | None) -> str:
+        """Return what root must do before a node gets all data; "" if nothing."""
         if not (self._settings.joins_need_approval and self._applier.requires_log_ins):
-            return False
-        return expected is None or secured(expected.address) != secured(request.address)
+            return ""
+        if expected and (expected.node or secured(expected.address) == secured(request.address)):
+            return ""
+        command = f"coord member add {shlex.join((request.name, request.address))}"
+        return f"approval, because log-ins are required: as root, run `{command}`"
 
     def _refuse_namesake(self, held: Member, asker: int, now_ms: float) -> tuple[JoinDecision, str]:
         """Refuse a new node with the name of a member, which either runs or has lost its data."""
