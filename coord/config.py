@@ -29,6 +29,7 @@ _TCP = re.compile(
 _IPC = re.compile(r"ipc://.+")
 _WILDCARDS = ("*", "0.0.0.0", "[::]")
 _ID_MASK = 2**63 - 1
+_FEATURE_LEVEL_MIN = 4  # that of 0.3.0
 _NUMBER_MAX = 2**50  # larger values are typing errors
 
 
@@ -108,6 +109,8 @@ class NodeConfig:
     """For development: acknowledge writes before they are on the disk."""
     open_join: bool = False
     """Admit new members without certificate or approval, although log-ins are required."""
+    feature_level: int = 0
+    """Keep the cluster at the formats of this level, as for a downgrade; 0: the newest."""
 
     def __attrs_post_init__(self) -> None:
         """Adapt the scheme of addresses to the TLS options, and check all settings."""
@@ -310,6 +313,7 @@ def _number_faults(config: NodeConfig) -> list[str]:
         "snapshot_replay_ms": (0, _NUMBER_MAX),
         "unpacked_keys": (0, _NUMBER_MAX),
         "memory_bytes": (0, _NUMBER_MAX),
+        "feature_level": (_FEATURE_LEVEL_MIN if config.feature_level else 0, _NUMBER_MAX),
     }
     faults = [
         f"{name.replace('_', '-')} is {getattr(config, name)}; {least} to {most} are allowed"

@@ -39,6 +39,11 @@ _NUMBERS: tuple[tuple[str, int, str], ...] = (
         "Memory that a member may take; growth is refused in time. 0 for what the system allows.",
     ),
     (
+        "feature-level",
+        0,
+        "Keep the log at the format of this level; 4 allows a return to 0.3.0. 0 for the newest.",
+    ),
+    (
         "log-bytes-in-memory",
         limits.LOG_BYTES_IN_MEMORY,
         "Bytes of log kept in memory for slow followers.",

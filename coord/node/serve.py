@@ -110,6 +110,7 @@ def settings_from(config: NodeConfig) -> NodeSettings:
         disk_reserve_bytes=config.disk_reserve_bytes,
         snapshot_replay_ms=config.snapshot_replay_ms,
         packing=PackingSettings(config.unpacked_keys),
+        feature_level=config.feature_level,
     )
 
 

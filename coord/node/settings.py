@@ -75,6 +75,8 @@ class NodeSettings:
     snapshot_replay_ms: int = limits.SNAPSHOT_REPLAY_MS
     packing: PackingSettings = attrs.Factory(PackingSettings)
     memory: MemoryPlan = attrs.Factory(MemoryPlan)
+    feature_level: int = 0
+    """The greatest level that this node announces; 0: that of its version."""
 
     @property
     def client_cluster(self) -> int:

@@ -44,7 +44,9 @@ class Directory:
         """Which members hear each other."""
         self._clients = {self._own: settings.client_address}
         self._etcd_urls: dict[int, tuple[str, ...]] = {}
-        self._levels = {self._own: FEATURE_LEVEL}
+        self.own_level = min(settings.feature_level or FEATURE_LEVEL, FEATURE_LEVEL)
+        """The feature level that this node announces."""
+        self._levels = {self._own: self.own_level}
         self._versions = {self._own: VERSION}
         self.troubles: dict[int, Degradation] = {}
         """What the other members report."""

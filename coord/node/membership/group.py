@@ -10,7 +10,7 @@ from coord.node.membership.host_stats import HostStats
 from coord.node.membership.loop_latency import LoopLatency
 from coord.node.membership.members import Members
 from coord.node.membership.memory_policy import MemoryPolicy
-from coord.node.peers import FEATURE_LEVEL, PACKED_LEVEL, Degradation, Introduce, peer_frames
+from coord.node.peers import PACKED_LEVEL, Degradation, Introduce, peer_frames
 from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.replica import Replica
@@ -155,7 +155,7 @@ class Group:
                     name=own.name,
                     client_address=own.client_address,
                     peer_address=own.peer_address,
-                    level=FEATURE_LEVEL,
+                    level=self.directory.own_level,
                     version=VERSION,
                     is_followed=self.is_watched,
                     troubles=self._degradation.now,
