@@ -34,10 +34,12 @@ class ClusterConnection:
         CoordError: no member answers, or the login is refused.
     """
 
-    def __init__(self, address: Address, timeout_ms: float | None = None) -> None:
+    def __init__(
+        self, address: Address, timeout_ms: float | None = None, *, use_reserve: bool = False
+    ) -> None:
         # New messages and results can be read from the leader first.
         self._blocking = coord.connect(
-            address.endpoints or None, read_from="leader", **address.access
+            address.endpoints or None, read_from="leader", use_reserve=use_reserve, **address.access
         )
         self._portal = self._blocking._portal
         self.client: Client = self._blocking._client

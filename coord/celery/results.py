@@ -70,7 +70,7 @@ class Results(AsyncBackendMixin, BaseKeyValueStoreBackend):  # type: ignore[misc
         if self._connected is None or not self._connected[0].is_usable:
             with self._connecting:
                 if self._connected is None or not self._connected[0].is_usable:
-                    cluster = ClusterConnection(self.address)
+                    cluster = ClusterConnection(self.address, use_reserve=True)
                     store = cluster.run(_new_store(cluster, self.address.prefix))
                     self._connected = (cluster, store)
         return self._connected

@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from celery import current_task
 from kombu.exceptions import ChannelError, OperationalError
 from kombu.exceptions import ConnectionError as KombuConnectionError
 from kombu.transport import virtual
@@ -91,7 +92,10 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         timeout_s = self.client.connect_timeout
         self.address = address = connection_address(self.client, self.scheme)
         check_options(options, address.space)
-        self.cluster = ClusterConnection(address, timeout_s * 1000 if timeout_s else None)
+        # A task that sends its retry or its successor is a part of draining the backlog.
+        self.cluster = ClusterConnection(
+            address, timeout_s * 1000 if timeout_s else None, use_reserve=bool(current_task)
+        )
         lease_ms = int(float(options.get("lease_seconds") or LEASE_S) * 1000)
         self._inbox.clear()
         self._inbox_waker = Waker()

@@ -122,7 +122,9 @@ def console(
     @asynccontextmanager
     async def open_jobs(user: str, password: str) -> AsyncIterator[JobStore]:
         as_user = Access(**{**own_access, "user": user, "password": password})
-        async with aio.connect(endpoints, timeout_ms=timeout_ms, **as_user) as client:
+        async with aio.connect(
+            endpoints, timeout_ms=timeout_ms, use_reserve=True, **as_user
+        ) as client:
             yield JobStore(client, places, seal=sealer(application.codecs if application else None))
 
     async def served() -> None:
