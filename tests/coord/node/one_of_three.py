@@ -1,5 +1,7 @@
 """A node of a cluster of three, driven by hand."""
 
+from typing import Any
+
 from coord.node.driver import Node
 from coord.node.peers import (
     FEATURE_LEVEL,
@@ -63,7 +65,10 @@ class OneOfThree:
     """Node 1 of three."""
 
     def __init__(
-        self, packing: PackingSettings | None = None, storage: InstantStorage | None = None
+        self,
+        packing: PackingSettings | None = None,
+        storage: InstantStorage | None = None,
+        **settings: Any,
     ) -> None:
         members = {number: (f"n{number}", f"tcp://h:{number}") for number in (1, 2, 3)}
         self.settings = NodeSettings(
@@ -73,6 +78,7 @@ class OneOfThree:
             client_address="tcp://h:9",
             members=members,
             packing=packing or PackingSettings(),
+            **settings,
         )
         self.peers, self.clients, self.clock = RecordingPeers(), RecordingListener(), ManualClock()
         self.storage = storage or InstantStorage()
@@ -114,8 +120,8 @@ class Follower(OneOfThree):
 class Leader(OneOfThree):
     """Leads; the others answer everything, but new entries only while `accepts` is set."""
 
-    def __init__(self, packing: PackingSettings | None = None) -> None:
-        super().__init__(packing)
+    def __init__(self, packing: PackingSettings | None = None, **settings: Any) -> None:
+        super().__init__(packing, **settings)
         self.accepts = True
         self.silent: set[int] = set()
         """Members that answer nothing."""

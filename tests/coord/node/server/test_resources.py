@@ -2,7 +2,9 @@
 
 from pathlib import Path
 
-from coord.node.server.resources import Resources, memory_left_bytes
+import pytest
+
+from coord.node.server.resources import Resources, memory_left_bytes, memory_limit_bytes
 
 MIB = 2**20
 
@@ -49,3 +51,21 @@ def test_a_setting_lowers_what_is_left(tmp_path: Path) -> None:
     told = Resources(tmp_path, most)()
     assert told.memory_bytes + told.memory_left_bytes == most
     assert Resources(tmp_path, MIB)().memory_left_bytes == 0
+
+
+def test_the_limit_is_the_least_of_the_setting_and_the_groups(tmp_path: Path) -> None:
+    system = _system(tmp_path, "/a/b", {"a": (str(300 * MIB), 250, 30), "a/b": ("max", 90, 0)})
+    limits = [memory_limit_bytes(setting * MIB, *system) // MIB for setting in (0, 200, 400)]
+    assert limits == [300, 200, 300]
+
+
+@pytest.mark.parametrize("mounted", ["memory/docker/1", "memory"])
+def test_groups_of_version_1_count_also_inside_a_container(tmp_path: Path, mounted: str) -> None:
+    process, groups = _system(tmp_path, "/", {})
+    (process / "cgroup").write_text("5:cpu,cpuacct:/\n4:memory:/docker/1\n0::/\n")
+    (group := groups / mounted).mkdir(parents=True)
+    (group / "memory.limit_in_bytes").write_text(f"{300 * MIB}\n")
+    (group / "memory.usage_in_bytes").write_text(f"{290 * MIB}\n")
+    (group / "memory.stat").write_text(f"total_active_file {MIB}\ntotal_inactive_file {2 * MIB}\n")
+    assert memory_limit_bytes(0, process, groups) == 300 * MIB
+    assert memory_left_bytes(process, groups) == 13 * MIB

@@ -1,0 +1,172 @@
+"""A cluster refuses growth before its memory runs out, and a backlog can still drain."""
+
+from typing import Any
+
+import pytest
+
+from coord import ops
+from coord.errors import ErrorCode
+from coord.node.memory_plan import MemoryAlarm, MemoryPlan
+from coord.node.peers import FEATURE_LEVEL, PACKED_LEVEL, Degradation, Introduce
+from coord.protocol.frames import Budget, ReadFrame, ReadReply, WriteFrame, WriteReply
+from coord.protocol.limits import MIB
+from coord.protocol.requests import (
+    Claim,
+    DeleteRange,
+    ErrorReply,
+    LeaseGrant,
+    LeaseKeepAlive,
+    OpenWriter,
+    Put,
+    Range,
+    RangeReply,
+    Txn,
+    WriteOp,
+)
+from coord.raft.messages import SnapshotMeta
+from tests.coord.node.one_of_three import ROUTE, Leader
+
+PLAN = MemoryPlan(
+    limit_bytes=200 * MIB,
+    full_bytes=MIB,
+    exhausted_bytes=2 * MIB,
+    history_bytes=MIB // 4,
+    budget=Budget(expiry_keys=2),
+)
+VALUE, SESSION, KEPT = bytes(100_000), 1, 2
+HOLDS = (ops.exists("held/1"),)
+
+
+class Cluster(Leader):
+    """Has a session, a long lease, and a claimed job."""
+
+    def __init__(self, **settings: Any) -> None:
+        super().__init__(memory=PLAN, **settings)
+        self.memory, self._number = self.node.parts.memory, -1
+        for op in (OpenWriter(), LeaseGrant(60_000, SESSION), LeaseGrant(10**9, KEPT)):
+            assert self.writes(op)
+        assert self.writes(Txn((), (Put(b"ready/1", bytes(900)), Put(b"ready/2", bytes(900)))))
+        assert self.writes(Claim(b"ready/", b"held/", SESSION))
+
+    def writes(self, op: WriteOp, use_reserve: bool = False) -> bool:
+        self._number += 1
+        self.send(WriteFrame(5, self._number, self._number, (op,), use_reserve))
+        self.pass_ms(40)
+        ((reply,),) = [
+            each.replies for each in self.clients.take(ROUTE) if type(each) is WriteReply
+        ]
+        assert type(reply) is not ErrorReply or reply.code == ErrorCode.NO_SPACE
+        return type(reply) is not ErrorReply
+
+    def fill(self, use_reserve: bool = False) -> int:
+        return sum(self.writes(Put(b"big/", VALUE, sequence=True), use_reserve) for _ in range(24))
+
+    def hear_memory(self, limit_bytes: int, alarm: MemoryAlarm) -> None:
+        """Let member 3 report its memory, and then fall silent."""
+        self.silent.add(3)
+        self.hear(
+            Introduce(
+                7,
+                1,
+                3,
+                1,
+                "n3",
+                "",
+                level=FEATURE_LEVEL,
+                memory_limit_bytes=limit_bytes,
+                memory_alarm=alarm,
+            )
+        )
+        self.pass_ms(200)
+
+
+@pytest.mark.parametrize("level", [PACKED_LEVEL, FEATURE_LEVEL])
+def test_growth_is_refused_and_returns_after_a_delete(level: int) -> None:
+    cluster = Cluster(feature_level=level)
+    assert cluster.fill() == 11
+    assert cluster.fill(use_reserve=True) == 10
+    assert cluster.node.parts.vitals.describe(0).memory_alarm == 2
+    assert cluster.writes(DeleteRange(b"big/", b"big0"))
+    cluster.pass_ms(300)
+    assert cluster.writes(Put(b"again", VALUE))
+    assert cluster.node.parts.applying.has_budgets is (level == FEATURE_LEVEL)
+
+
+@pytest.mark.parametrize(
+    ("op", "when_full", "without_reserve", "for_workers_then"),
+    [
+        (Put(b"new"), False, False, False),
+        (Put(b"cached", lease=KEPT), False, False, False),
+        (Put(b"large", VALUE, SESSION), False, False, False),
+        (Txn((), (DeleteRange(b"missing"), Put(b"new"))), False, False, False),
+        (Txn((), (DeleteRange(b"ready/2"),), (Put(b"new"),)), False, False, False),
+        (Txn(HOLDS, (Put(b"record", VALUE),)), True, False, False),
+        (Txn((), (DeleteRange(b"ready/2"), Put(b"cancelled", bytes(2000)))), True, False, False),
+        (LeaseGrant(5000), True, False, True),
+        (Put(b"worker", b"alive", SESSION), True, False, True),
+        (Put(b"ready/2", b"smaller"), True, False, True),
+        (Claim(b"ready/", b"held/", SESSION), True, False, True),
+        (Txn(HOLDS, (DeleteRange(b"held/1"), Put(b"done/1", b"result", KEPT))), True, True, True),
+        (LeaseKeepAlive(SESSION), True, True, True),
+    ],
+)
+def test_what_passes_an_alarm(
+    op: WriteOp, when_full: bool, without_reserve: bool, for_workers_then: bool
+) -> None:
+    def passes(alarm: MemoryAlarm, use_reserve: bool) -> bool:
+        cluster = Cluster()
+        cluster.hear_memory(0, alarm)
+        return cluster.writes(op, use_reserve)
+
+    assert passes(MemoryAlarm.FULL, False) is when_full
+    assert passes(MemoryAlarm.EXHAUSTED, False) is without_reserve
+    assert passes(MemoryAlarm.EXHAUSTED, True) is for_workers_then
+
+
+def test_the_limit_of_a_silent_member_counts_but_its_alarm_ends() -> None:
+    cluster = Cluster()
+    cluster.hear_memory(150 * MIB, MemoryAlarm.FULL)
+    cluster.pass_ms(6000)
+    assert cluster.writes(Put(b"new"))
+    assert cluster.memory.budget == MemoryPlan.of(150 * MIB).budget
+
+
+def test_processes_that_run_out_raise_the_alarm_unless_they_are_a_minority() -> None:
+    cluster = Cluster()
+    assert cluster.writes(Put(b"half", 5 * VALUE))
+    for member, passes in ((2, True), (3, False)):
+        cluster.troubles[member] = Degradation.LOW_MEMORY
+        cluster.pass_ms(1200)
+        assert cluster.writes(Put(b"%d" % member)) is passes
+
+
+def test_entries_have_no_budget_while_a_member_is_older() -> None:
+    cluster = Cluster()
+    cluster.level = PACKED_LEVEL
+    cluster.pass_ms(1200)
+    assert cluster.writes(Put(b"new"))
+    assert not cluster.node.parts.applying.has_budgets
+
+
+def test_an_idle_leader_ends_more_leases_than_fit_into_one_entry() -> None:
+    cluster = Cluster()
+    cluster.send(WriteFrame(5, 1, 50, (LeaseGrant(500),) * 9))
+    cluster.pass_ms(100)
+    assert cluster.node.store.lease_count == 11
+    cluster.pass_ms(800)
+    assert cluster.node.store.lease_count == 2
+
+
+def test_nobody_reads_the_empty_store_of_a_member_that_makes_room_for_a_snapshot() -> None:
+    cluster = Cluster()
+    applier, chunks = cluster.node.parts.applying, list(cluster.node.store.snapshot())
+    applier.vacate()
+    cluster.send(ReadFrame(1, True, (Range(b"ready/2"),)))
+    assert cluster.clients.take(ROUTE) == []
+    applier.start_loading(
+        SnapshotMeta(applier.index, applier.term, applier.membership), iter(chunks)
+    )
+    cluster.pass_ms(40)
+    ((reply,),) = [each.replies for each in cluster.clients.take(ROUTE) if type(each) is ReadReply]
+    assert isinstance(reply, RangeReply)
+    assert reply.count == 1
