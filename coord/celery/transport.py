@@ -1,10 +1,10 @@
 """Kombu's transport `coord`: one connection of a program to the cluster."""
 
+import sys
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from celery import current_task
 from kombu.exceptions import ChannelError, OperationalError
 from kombu.exceptions import ConnectionError as KombuConnectionError
 from kombu.transport import virtual
@@ -93,8 +93,9 @@ class Transport(virtual.Transport):  # type: ignore[misc]
         self.address = address = connection_address(self.client, self.scheme)
         check_options(options, address.space)
         # A task that sends its retry or its successor is a part of draining the backlog.
+        is_task = "celery" in sys.modules and bool(sys.modules["celery"].current_task)
         self.cluster = ClusterConnection(
-            address, timeout_s * 1000 if timeout_s else None, use_reserve=bool(current_task)
+            address, timeout_s * 1000 if timeout_s else None, use_reserve=is_task
         )
         lease_ms = int(float(options.get("lease_seconds") or LEASE_S) * 1000)
         self._inbox.clear()

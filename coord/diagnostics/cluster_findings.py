@@ -15,7 +15,7 @@ from coord.diagnostics.members import Member, leader_text, statuses_of
 from coord.diagnostics.network_findings import is_cut_off, misses_leader, network_findings
 from coord.durations import span_text
 from coord.protocol.limits import SLOW_SYNC_MS as SLOW_SYNC_MS
-from coord.protocol.member_warnings import is_held_up, lacks_cpu, member_warnings
+from coord.protocol.member_warnings import MEMORY_ALARM, is_held_up, lacks_cpu, member_warnings
 from coord.protocol.requests import Caller, MemberState, MemberStatus, StatusReply
 from coord.version import VERSION
 
@@ -365,7 +365,7 @@ def _disks(ours: Sequence[StatusReply]) -> Iterator[Finding]:
             free, left = _mib(status.disk_free_bytes), span_text(int(1000 * left_s))
             yield warning(about, f"has {free} of disk space left: enough for {left} at this pace")
         for text in member_warnings(status):
-            yield warning(about, text)
+            yield (error if text.startswith(MEMORY_ALARM) else warning)(about, text)
 
 
 def _mib(size_bytes: int) -> str:

@@ -11,6 +11,7 @@ LOSS_SHARE = 0.05  # packets sent again; a healthy network stays far below
 CPU_WAIT_SHARE = 0.5
 MORE_CPU = "raise its CPU limit, or move other work off its machine"
 _FORESIGHT_S = 86_400
+MEMORY_ALARM = "refuses writes that need more memory"
 MORE_FILES = "raise its limit of open files (LimitNOFILE of systemd, ulimit -n)"
 
 
@@ -68,10 +69,10 @@ def _lack_of_memory(machine: MachineStatus) -> str:
     used_bytes, left_bytes = machine.memory_bytes, machine.memory_left_bytes
     data_bytes, most_bytes = machine.data_bytes, machine.data_limit_bytes
     holds = f"holds {_mib(data_bytes)} of data, and the members' memory allows {_mib(most_bytes)}"
-    helps = "start workers, delete keys, keep results for a shorter time, or give them more"
+    helps = "start workers, delete keys, keep results for a shorter time, or give the members more"
     if machine.memory_alarm:
         whose = ", also those of workers" if machine.memory_alarm > 1 else ""
-        return f"refuses writes that need more memory{whose}. It {holds}: {helps}"
+        return f"{MEMORY_ALARM}{whose}. It {holds}: {helps}"
     if 0 <= left_bytes < MEMORY_SHARE * used_bytes:
         text = f"uses {_mib(used_bytes)} of memory, and only {_mib(left_bytes)} are left"
         return f"{text}: give it more, or the system ends it"

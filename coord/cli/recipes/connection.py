@@ -24,12 +24,15 @@ from coord.recipes.parts.interfaces import SessionStore
 
 Command = Callable[..., Coroutine[Any, Any, None]]
 _SIGNAL_POLL_S = 0.2 if sys.platform == "win32" else None  # there, no signal wakes the loop
+# All other commands may use the reserve of memory: an operator needs them to drain a backlog.
+_ADDS_WORK = frozenset({"put", "start", "submit"})
 _ENDED_BY = {signal.SIGINT: ExitCode.INTERRUPTED, signal.SIGTERM: ExitCode.TERMINATED}
 
 
 def _connect(endpoints: str | None, timeout_ms: int) -> AbstractAsyncContextManager[SessionStore]:
     warn_own_store(endpoints)
-    return aio.connect(endpoints, timeout_ms=timeout_ms, **access())
+    use_reserve = click.get_current_context().command.name not in _ADDS_WORK
+    return aio.connect(endpoints, timeout_ms=timeout_ms, use_reserve=use_reserve, **access())
 
 
 @attrs.frozen

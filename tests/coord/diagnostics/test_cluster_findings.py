@@ -207,6 +207,10 @@ def test_what_was_too_much_to_compare_is_a_note() -> None:
          "warning member n3: has 100 MiB of disk space left; below 64 MiB it stores nothing more"),
         ({"disk_free_bytes": 7 * GIB, "disk_shrinks_bytes_s": GIB / 1000},
          "warning member n3: has 7,168 MiB of disk space left: enough for 1 h 56 min at this pace"),
+        ({"machine": MachineStatus(data_bytes=GIB, data_limit_bytes=GIB, memory_alarm=1)},
+         "error member n3: refuses writes that need more memory. It holds 1,024 MiB of data, and"
+         " the members' memory allows 1,024 MiB: start workers, delete keys, keep results for a"
+         " shorter time, or give the members more"),
         ({"sync_ms": 256.0},
          "warning member n3: has a slow disk: half of the writes to its log take 128 ms or more;"
          " iostat -x 1 shows its load"),
