@@ -1,7 +1,6 @@
 """`coord embedded`: show or stop the embedded store."""
 
 import contextlib
-import fcntl
 import os
 import signal
 
@@ -78,6 +77,8 @@ def running_pid(place: EmbeddedPlace) -> int | None:
     path = place.home / "lock"
     if not path.exists():
         return None
+    import fcntl  # not on Windows, which has no embedded store
+
     with path.open("r+") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -38,6 +38,15 @@ def test_the_commands_of_jobs(windows, cluster):
     assert "send" in windows.run("-m", "coord.cli", "job", "list", "default")
 
 
+def test_every_command_can_be_loaded(windows):
+    script = """
+from coord.cli.main import main
+for name in main.list_commands(None):
+    main.get_command(None, name)
+"""
+    windows.run("-c", script)
+
+
 def test_ctrl_c_cancels_a_command(windows):
     script = """
 import asyncio, signal, sys

@@ -8,8 +8,6 @@ import asyncio
 import contextlib
 import os
 import sys
-import termios
-import tty
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -159,9 +157,12 @@ async def _live(store: JobStore, interval_ms: int) -> None:
 def _keys() -> Iterator[asyncio.Event]:
     """Provide an event that is set by the key q; Ctrl-C remains a signal."""
     left = asyncio.Event()
-    if not sys.stdin.isatty():
+    if sys.platform == "win32" or not sys.stdin.isatty():
         yield left
         return
+    import termios  # Windows has neither
+    import tty
+
     keyboard = sys.stdin.fileno()
     before = termios.tcgetattr(keyboard)
     loop = asyncio.get_running_loop()
