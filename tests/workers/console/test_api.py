@@ -77,6 +77,17 @@ def test_the_demand_counts_running_jobs_and_those_that_could_start(browser: Brow
     assert browser.get("/api/demand?queue=mail") == {"jobs": 1, "ready": 0, "running": 1}
 
 
+def test_parked_jobs_are_a_demand_for_one_worker(browser: Browser) -> None:
+    limit = browser.jobs.places.queue("mail").limit
+
+    async def park() -> None:
+        await browser.jobs.client.put(limit, "queue.mail")
+
+    browser.call(park)
+    enqueue(browser, Job("a"), Job("b"))
+    assert browser.get("/api/demand?queue=mail")["jobs"] == 1
+
+
 def test_jobs_that_match_are_cancelled_and_deleted(browser: Browser) -> None:
     enqueue(browser, *(Job("send") for _ in range(3)), Job("keep"))
     done = browser.post("/api/jobs/cancel", match={"queue": ["mail"], "name": "send"})
