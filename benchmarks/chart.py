@@ -1,10 +1,11 @@
 """Installs the chart on Kubernetes' real control plane, and does what operators fear there.
 
     OFFLINE=1 ROOT=/tmp/image .ci/image
-    python -m benchmarks.chart /tmp/image
+    python -m benchmarks.chart /tmp/image [DRILL]...
 
 The pods are real processes from that image, with TLS and users (kubelet.py). A program writes keys
-and enqueues jobs all the while. Everything runs in a network namespace of its own.
+and enqueues jobs all the while. Everything runs in a network namespace of its own. Without
+names, all drills run.
 """
 
 import base64
@@ -28,7 +29,7 @@ import click
 import coord
 from benchmarks.control_plane import PROGRAMS, ControlPlane
 from benchmarks.coord_cluster import pause
-from benchmarks.kubelet import BROKEN, Kubelet, Pod, can_run
+from benchmarks.kubelet import BROKEN, PREVIOUS, Kubelet, Pod, can_run
 from coord.workers import App, Job, JobId, State
 
 CHART = Path(__file__).resolve().parents[1] / "deploy/kubernetes/chart"
@@ -36,6 +37,8 @@ NEEDED = (*PROGRAMS, "kube-scheduler", "helm", "kubectl")
 NODES = ("a", "b", "c", "d")
 PATIENCE_S = 240.0
 LONG_JOB_S = 20
+DNS_CACHE_S = 30
+REPAIR_S = 20
 JOBS = """
 import time
 from coord.workers import App, Context
@@ -48,8 +51,14 @@ def nap(ctx: Context, seconds: int) -> int:
     return ctx.attempt
 """
 _USER = random.randrange(10_000, 60_000)
+_BUCKET = {"image": "copy", "volumeMounts": [{"name": "bucket", "mountPath": "/bucket"}]}
+BACKUP = {
+    "schedule": "0 0 29 2 *",
+    "upload": _BUCKET | {"command": ["sh", "-ec", "cp /backups/*.snap /bucket/last.snap"]},
+    "volumes": [{"name": "bucket", "persistentVolumeClaim": {"claimName": "bucket"}}],
+}
+DOWNLOAD = _BUCKET | {"command": ["cp", "/bucket/$(FILE)", "/backups"]}
 VALUES = {
-    "tls": {"enabled": True},
     "users": {"enabled": True},
     "gateway": {"enabled": True},
     "podSecurityContext": {"runAsUser": _USER, "runAsGroup": _USER, "fsGroup": _USER},
@@ -94,11 +103,14 @@ class Load(threading.Thread):
         self.keys: list[bytes] = []
         self.jobs: list[JobId] = []
         self.longest_s, self.errors, self.is_over = 0.0, 0, False
+        self.writing = threading.Lock()
+        """Hold it to suspend the load."""
 
     def run(self) -> None:
         """See Thread."""
         last_s = time.monotonic()
         while not self.is_over:
+            self.writing.acquire()
             try:
                 self.client.put(key := b"load/%d" % len(self.keys))
                 self.keys.append(key)
@@ -108,6 +120,8 @@ class Load(threading.Thread):
                     self.jobs.append(self.app.jobs.enqueue("default", Job("nap", {"seconds": 0})))
             except coord.CoordError:
                 self.errors += 1
+            finally:
+                self.writing.release()
             pause(0.05)
 
     @contextlib.contextmanager
@@ -126,7 +140,14 @@ class Load(threading.Thread):
             now - then
             for now, then in zip((len(keys), len(jobs), self.errors), before, strict=True)
         ]
-        cells = (what, f"{took_s:.0f} s", *counts, lost, f"{self.longest_s:.1f} s")
+        cells = (
+            what,
+            f"{took_s:.0f} s",
+            *counts,
+            lost,
+            f"{self.longest_s:.2f} s",
+            f"{os.getloadavg()[0]:.1f}",
+        )
         click.echo("| " + " | ".join(map(str, cells)) + " |")
         assert not lost
 
@@ -134,31 +155,47 @@ class Load(threading.Thread):
 class Drills:
     """One release of the chart."""
 
-    def __init__(self, plane: ControlPlane, kubelet: Kubelet) -> None:
+    load: Load
+
+    def __init__(self, plane: ControlPlane, kubelet: Kubelet, *, has_tls: bool) -> None:
         self.plane, self.kubelet = plane, kubelet
         self.access: dict[str, Any] = {}
-        self.values = dict[str, Any](VALUES)
+        self.values = dict[str, Any](VALUES, tls={"enabled": has_tls})
+        self.chart = CHART
+        if kubelet.previous:
+            self.chart = next(kubelet.previous.glob("[!.]*/**/Chart.yaml")).parent
+            self.values["image"] = {"tag": PREVIOUS}
 
     def helm(self, words: str, **changes: Any) -> str:
-        """Install or upgrade, with these values from now on."""
+        """Install or upgrade; if that succeeds, these values stay."""
+        text = json.dumps(self.values | changes)
+        output = run(f"helm {words} coord", str(self.chart), "--values=-", text=text)
         self.values |= changes
-        return run(f"helm {words} coord", str(CHART), "--values=-", text=json.dumps(self.values))
+        return output
+
+    def refusal(self, **changes: Any) -> str:
+        """Return why an upgrade would be refused; empty if it would not."""
+        text = json.dumps(self.values | changes)
+        try:
+            run("helm upgrade --dry-run=server coord", str(self.chart), "--values=-", text=text)
+        except RuntimeError as error:
+            return str(error)
+        return ""
 
     def members(self) -> list[Pod]:
         """Return the living pods of members, by name."""
         found = [pod for pod in self.kubelet.living() if pod.host]
         return sorted(found, key=lambda pod: pod.pod_name)
 
-    def settle(self, count: int = 3, tag: str = "") -> None:
-        """Wait until so many members with this image are ready, also in the eyes of the budget."""
+    def settle(self, count: int = 3) -> None:
+        """Wait until so many members are ready, also in the eyes of the budget."""
 
         def is_settled() -> bool:
             pods = [each for each in self.members() if each.is_ready and not each.deleted.is_set()]
             budget = self.plane.ask(
                 "GET", "/apis/policy/v1/namespaces/jobs/poddisruptionbudgets/coord"
             )
-            alike = [each for each in pods if each.container["image"].endswith(tag)]
-            return len(alike) == count and bool(budget["status"]["disruptionsAllowed"])
+            return len(pods) == count and bool(budget["status"]["disruptionsAllowed"])
 
         until(f"{count} members", is_settled)
 
@@ -168,13 +205,29 @@ class Drills:
         command = self.members()[0].command([*login, *words.split(), "--timeout=60"])
         return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
 
+    def read_secret(self, name: str) -> None:
+        """Store its keys as files."""
+        for key, value in json.loads(run(f"kubectl get secret {name} -o json"))["data"].items():
+            Path(key).write_bytes(base64.b64decode(value))
+            Path(key).chmod(0o600)
+
+    @contextlib.contextmanager
+    def rolling(self) -> Iterator[None]:
+        """Wait until the block has replaced all members, and check that it went one by one."""
+        before = self.members()
+        yield
+        until("new members", lambda: not any(pod.is_alive() for pod in before))
+        self.settle()
+        after = self.members()
+        assert all(new.ready_s < old.ended_s for old, new in zip(before, after[1:], strict=False))
+
     def prepare(self) -> None:
         """Create a restricted namespace with the application, and volumes to be claimed."""
         run("kubectl create namespace jobs")
         for mode in ("enforce", "warn"):
             run(f"kubectl label namespace jobs pod-security.kubernetes.io/{mode}=restricted")
         run("kubectl create configmap app", f"--from-literal=jobs.py={JOBS}")
-        for number in range(6):
+        for number in range(16):
             spec = {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"]}
             volume = {
                 "metadata": {"name": f"v{number}"},
@@ -182,21 +235,22 @@ class Drills:
             }
             self.plane.ask("POST", "/api/v1/persistentvolumes", volume)
         until("an account", lambda: "default" in run("kubectl get serviceaccounts"))
-        run("kubectl apply --dry-run=server -f -", text=self.helm("template"))
-        run("kubectl apply --dry-run=server -f", str(CHART.with_name("manifests.yaml")))
+        run("kubectl apply --dry-run=server -f -", text=self.helm("template --dry-run=server"))
+        plain = CHART.with_name("manifests.yaml").read_text()
+        run("kubectl apply --dry-run=server -f -", text=plain.replace('namespace: "coord"', ""))
 
-    def install(self) -> Load:
-        """Install, and return a load for the cluster once its first job has a result."""
+    def install(self) -> None:
+        """Install, and prepare a load for the cluster once its first job has a result."""
         began_s = time.monotonic()
         self.helm("install")
-        secrets = json.loads(run("kubectl get secret coord-client coord-users -o json"))["items"]
-        for name, value in (secrets[0]["data"] | secrets[1]["data"]).items():
-            Path(name).write_bytes(base64.b64decode(value))
-            Path(name).chmod(0o600)
-        self.access = {"cacert": "ca.crt", "cert": "tls.crt", "key": "tls.key", "user": "root"}
-        self.access["password"] = Path("root").read_text()
+        has_tls = self.values["tls"]["enabled"]
+        self.read_secret("coord-users")
+        self.access = {"user": "root", "password": Path("root").read_text()}
+        if has_tls:
+            self.read_secret("coord-client")
+            self.access |= {"cacert": "ca.crt", "cert": "tls.crt", "key": "tls.key"}
         until("a worker", lambda: any(pod.is_ready for pod in self.kubelet.living("coord-worker")))
-        endpoints = [f"tls://{pod.host}:7412" for pod in self.members()]
+        endpoints = [f"{'tls' if has_tls else 'tcp'}://{pod.host}:7412" for pod in self.members()]
         app = App(endpoints, **self.access)
         app.handle(app.jobs.enqueue("default", Job("nap", {"seconds": 0}))).result(PATIENCE_S)
         click.echo(f"from `helm install` to the first result: {time.monotonic() - began_s:.0f} s")
@@ -207,26 +261,102 @@ class Drills:
             "the console", lambda: any(pod.is_ready for pod in self.kubelet.living("coord-console"))
         )
         run("helm test coord")
-        return Load(coord.connect(endpoints, timeout_ms=60_000, **self.access), app)
+        self.load = Load(coord.connect(endpoints, timeout_ms=60_000, **self.access), app)
 
     def upgrade(self) -> None:
         """A new image replaces the members one by one."""
-        before = self.members()
-        self.helm("upgrade", image={"tag": "next"})
-        self.settle(tag="next")
-        after = self.members()
-        assert all(new.ready_s < old.ended_s for old, new in zip(before, after[1:], strict=False))
+        with self.rolling():
+            self.helm("upgrade", image={"tag": "next"})
+
+    def from_previous(self) -> None:
+        """This chart takes over a release of an earlier one, with its values."""
+        self.chart, self.values["image"] = CHART, {"tag": "current"}
+        with self.rolling():
+            run("helm upgrade coord --reuse-values --set=image.tag=current", str(CHART))
+        if not self.values["tls"]["enabled"]:
+            assert "tls.peers=optional first" in self.refusal(tls={"peers": "required"})
+            for mode in ("optional", "required"):
+                with self.rolling():
+                    self.helm("upgrade", tls={"peers": mode})
+                run("kubectl rollout status statefulset coord")
+
+    def stale_names(self) -> None:
+        """Only the leader knows the address of the first new pod, and it is the next to stop."""
+        self.as_root("coord transfer-leader coord-1")
+        pause(DNS_CACHE_S)  # the lag must not bring back the addresses of earlier drills
+        self.kubelet.up_to_date, self.kubelet.stale_s = {"coord-1"}, DNS_CACHE_S
+        with self.rolling():
+            self.helm("upgrade", image={"tag": "stale"})
+        self.kubelet.stale_s = 0
+
+    def member_down(self) -> None:
+        """Helm refuses the upgrade. Applied anyway, as by Argo CD, it waits for the repair."""
+        self.as_root("coord transfer-leader coord-2")
+        down, _, last = self.members()
+        self.kubelet.failing.add(down.pod_name)
+        down.send(signal.SIGKILL)
+        until("a refusal", lambda: "not ready: coord-0" in self.refusal(image={"tag": "down"}))
+        assert not self.refusal(console={"hostNames": ["restarts.no.member"]})
+        with self.rolling():
+            self.helm("upgrade", image={"tag": "down"}, members={"upgradeWhileDown": True})
+            until("the deletion", last.deleted.is_set)
+            pause(REPAIR_S)
+            assert last.exit_code is None
+            self.kubelet.failing.clear()
+
+    def lose_majority(self) -> None:
+        """Two members die with their volumes, the leader among them; the third is restored."""
+        self.as_root("coord transfer-leader coord-0")
+        self.kubelet.failing |= {"coord-0", "coord-2"}
+        for pod in self.members()[::2]:
+            pod.send(signal.SIGKILL)
+        self.helm("upgrade", restore={"from": "survivor", "member": 1})
+        self.await_job("restore")
+        assert "delete the claim data-coord-0" in self.refusal(restore={})
+        run("kubectl delete pvc data-coord-0 data-coord-2")
+        self.kubelet.failing.clear()
+        self.helm("upgrade", restore={})
+        self.settle()
+
+    def from_backup(self) -> None:
+        """A new release starts from the backup of a destroyed one; the load waits meanwhile."""
+        spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        claim = {"metadata": {"name": "bucket"}, "spec": spec}
+        self.plane.ask("POST", "/api/v1/namespaces/jobs/persistentvolumeclaims", claim)
+        self.helm("upgrade", backup=BACKUP)
+        with self.load.writing:
+            run("kubectl create job now --from=cronjob/coord-backup")
+            self.await_job("backup")
+            run("helm uninstall coord")
+            run("kubectl delete pvc -l app.kubernetes.io/instance=coord")
+            self.helm("install", restore={"from": "last.snap", "download": DOWNLOAD})
+            self.await_job("restore")
+            self.helm("upgrade", restore={})
+            self.settle()
+
+    def await_job(self, component: str) -> None:
+        """Wait for the success of a job of the chart."""
+        wait = f"kubectl wait job --for=condition=complete --timeout={PATIENCE_S:.0f}s"
+        run(wait, f"--selector=app.kubernetes.io/component={component}")
+
+    def refusals(self) -> None:
+        """Values that would cost the quorum or the data."""
+        assert "coord-1 is still a member" in self.refusal(members={"replicas": 1})
+        assert "cannot change" in self.refusal(members={"replicas": 5, "initial": 5})
+        assert "new, empty cluster" in self.refusal(fullnameOverride="other")
+        assert "tls.peers=optional first" in self.refusal(tls={"peers": "disabled"})
 
     def broken_release(self) -> None:
         """It stops at the first member; going back heals that, and meanwhile no other may leave."""
+        image = self.values.get("image", {})
         self.helm("upgrade", image={"tag": BROKEN})
         until("the broken member", lambda: any(pod.exit_code == 1 for pod in self.members()))
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "coord-0"}}
         path = "/api/v1/namespaces/jobs/pods/coord-0/eviction"
         with self.plane.request("POST", path, eviction) as answer:
             assert answer.status == 429, answer.read()
-        self.helm("upgrade", image={"tag": "next"})
-        self.settle(tag="next")
+        self.helm("upgrade", image=image)
+        self.settle()
 
     def drain(self) -> None:
         """Each node in turn."""
@@ -254,6 +384,7 @@ class Drills:
         self.settle(4)
         assert self.as_root("coord member list").count("coord-3") > 0
         self.as_root("coord member remove coord-3")
+        until("its exit", lambda: not self.refusal(members={"replicas": 3}))
         self.helm("upgrade", members={"replicas": 3})
         until("its end", lambda: len(self.members()) == 3)
         self.settle()
@@ -267,16 +398,18 @@ class Drills:
         self.settle()
         assert {pod.address for pod in before}.isdisjoint(pod.address for pod in self.members())
 
-    def stop_worker(self, app: App) -> None:
+    def stop_worker(self) -> None:
         """A job of 20 s ends in its first attempt, although its pod is deleted."""
+        app = self.load.app
         handle = app.handle(app.jobs.enqueue("default", Job("nap", {"seconds": LONG_JOB_S})))
         until("the job", lambda: handle.progress() and handle.status().state is State.HELD)
         (pod,) = self.kubelet.living("coord-worker")
         run("kubectl delete pod", pod.pod_name)
         assert (handle.result(PATIENCE_S), handle.wait().history, pod.exit_code) == (1, (), 0)
 
-    def no_worker(self, app: App) -> None:
+    def no_worker(self) -> None:
         """Without any worker, a delayed job still becomes ready, for an autoscaler to see."""
+        app = self.load.app
         run("kubectl scale deployment coord-worker-shop --replicas=0")
         until("no worker", lambda: not self.kubelet.living("coord-worker"))
         job = Job("nap", {"seconds": 0}, due_unix_ms=app.timer.now_unix_ms() + 2_000)
@@ -286,31 +419,45 @@ class Drills:
         handle.result(PATIENCE_S)
 
 
-def _inside(image: Path) -> None:
+DRILLS = {
+    "refusals": Drills.refusals,
+    "upgrade": Drills.upgrade,
+    "stale-names": Drills.stale_names,
+    "member-down": Drills.member_down,
+    "broken-release": Drills.broken_release,
+    "drain": Drills.drain,
+    "lost-volume": Drills.lose_volume,
+    "lost-majority": Drills.lose_majority,
+    "grow-and-shrink": Drills.grow_and_shrink,
+    "new-addresses": Drills.new_addresses,
+    "busy-worker": Drills.stop_worker,
+    "no-worker": Drills.no_worker,
+    "from-backup": Drills.from_backup,
+}
+
+
+def _inside(image: Path, names: tuple[str, ...], previous: Path | None, has_tls: bool) -> None:
     with contextlib.closing(ControlPlane()) as plane:
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         plane.start_store()
         plane.start_kubernetes(300, with_scheduler=True)
         kubelet = Kubelet(plane, image, NODES)
+        kubelet.previous = previous
         kubelet.start()
-        drills = Drills(plane, kubelet)
+        drills = Drills(plane, kubelet, has_tls=has_tls)
         drills.prepare()
-        load = drills.install()
+        drills.install()
+        drills.settle()
+        load = drills.load
         load.start()
-        click.echo("| drill | took | writes | jobs | errors | lost | longest pause |")
-        click.echo("|---|---|---|---|---|---|---|")
-        for what, drill in {
-            "rolling upgrade": drills.upgrade,
-            "broken release, and back": drills.broken_release,
-            "four nodes drained in turn": drills.drain,
-            "a lost volume": drills.lose_volume,
-            "a fourth member joins and leaves": drills.grow_and_shrink,
-            "all members killed, with new addresses": drills.new_addresses,
-            "a busy worker is stopped": lambda: drills.stop_worker(load.app),
-            "no worker for a while": lambda: drills.no_worker(load.app),
-        }.items():
-            with load.during(what):
-                drill()
+        click.echo("| drill | took | writes | jobs | errors | lost | longest pause | load |")
+        click.echo("|---|---|---|---|---|---|---|---|")
+        if previous:
+            with load.during("previous release"):
+                drills.from_previous()
+        for name in names or DRILLS:
+            with load.during(name):
+                DRILLS[name](drills)
         load.is_over = kubelet.is_over = True
         load.join()
         kubelet.join()
@@ -318,12 +465,21 @@ def _inside(image: Path) -> None:
 
 @click.command(help=__doc__)
 @click.argument("image", type=click.Path(exists=True, resolve_path=True, path_type=Path))
+@click.argument("drills", nargs=-1, type=click.Choice(list(DRILLS)))
+@click.option(
+    "--previous",
+    type=click.Path(exists=True, resolve_path=True, path_type=Path),
+    help="A checkout of an earlier release: install that, and upgrade it first.",
+)
+@click.option("--tls/--no-tls", default=True, help="The chart's value tls.enabled.")
 @click.option("--inside", type=click.Path(path_type=Path), hidden=True)
-def main(image: Path, inside: Path | None) -> None:
+def main(
+    image: Path, drills: tuple[str, ...], previous: Path | None, tls: bool, inside: Path | None
+) -> None:
     """Run the drills."""
     if inside is not None:
         os.chdir(inside)
-        _inside(image)
+        _inside(image, drills, previous, tls)
         return
     if not can_run() or not all(map(shutil.which, NEEDED)):
         packages = "kubernetes-server kubernetes-client kubernetes-helm"
@@ -332,7 +488,7 @@ def main(image: Path, inside: Path | None) -> None:
     click.echo(f"logs, kept if the run fails: {folder}")
     # When this one ends, so does every process in its namespace.
     isolated = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
-    own = [sys.executable, "-m", __spec__.name, str(image), "--inside", folder]
+    own = [sys.executable, "-m", __spec__.name, *sys.argv[1:], "--inside", folder]
     environment = {**os.environ, "HOME": folder, "PYTHONPATH": str(CHART.parents[2])}
     if code := subprocess.run([*isolated, *own], env=environment, check=False).returncode:
         sys.exit(code)

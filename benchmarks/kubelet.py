@@ -1,8 +1,9 @@
 """Plays the kubelets of all nodes: runs the containers of pods as processes, and reports on them.
 
 Each pod gets a network namespace with a new address. Each container is process 1 of a namespace of
-its own, under the pod's user, in the unpacked image as its read-only root. Names are resolved by a
-shared /etc/hosts. The calling process must have network and mount namespaces of its own.
+its own, under the pod's user, in the unpacked image as its read-only root. Names are resolved by
+/etc/hosts, which can lag as a DNS cache does. The calling process must have network and mount
+namespaces of its own.
 """
 
 import base64
@@ -16,6 +17,7 @@ import subprocess
 import threading
 import time
 import urllib.request
+from collections import deque
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -27,6 +29,7 @@ from benchmarks.control_plane import ControlPlane
 from benchmarks.coord_cluster import pause
 
 BROKEN = "broken"  # the tag of an image whose programs fail at once
+PREVIOUS = "previous"  # the tag of an image that runs the code of an earlier release
 LOOK_S = 0.5
 RESTART_S = 2.0
 _PLAIN_HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -42,6 +45,10 @@ def _now() -> str:
     return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
+def _expanded(text: str, variables: dict[str, str]) -> str:
+    return re.sub(r"\$\((\w+)\)", lambda name: variables.get(name[1], name[0]), text)
+
+
 class Kubelet(threading.Thread):
     """All nodes; its files are in the working directory."""
 
@@ -52,11 +59,21 @@ class Kubelet(threading.Thread):
         """By uid, also those that have ended."""
         self.hosts = Path("hosts").absolute()
         self.hosts.write_text("127.0.0.1 localhost\n")
+        self.previous: Path | None = None
+        """The checkout for the tag PREVIOUS."""
+        self.stale_s = 0.0
+        """How late everybody learns new addresses, except the pods in `up_to_date`."""
+        self.up_to_date: set[str] = set()
+        self.failing: set[str] = set()
+        """The pods whose programs fail at their next start."""
+        self._addresses: deque[tuple[float, dict[str, str]]] = deque(maxlen=1_000)
         self.numbers = itertools.count(2)
         self.is_over = False
         sh(
             f"mount -t tmpfs none /run; mount --bind {self.hosts} /etc/hosts; ip link set lo up;"
-            "ip link add pods type bridge; ip addr add 10.77.0.1/24 dev pods; ip link set pods up"
+            # Without an address of its own, the bridge would change it with its pods.
+            "ip link add pods address 02:00:00:00:00:01 type bridge;"
+            "ip addr add 10.77.0.1/24 dev pods; ip link set pods up"
         )
         for name in nodes:
             meta = {"name": name, "labels": {"kubernetes.io/hostname": name}}
@@ -75,11 +92,21 @@ class Kubelet(threading.Thread):
                     self.pods[uid].start()
                 if found["metadata"].get("deletionTimestamp"):
                     self.pods[uid].deleted.set()
-            lines = [f"{pod.address} {pod.host}\n" for pod in self.living() if pod.host]
-            text = "".join(["127.0.0.1 localhost\n", *lines]).ljust(4096)
-            with self.hosts.open("r+") as file:  # in place, so that it is never empty
-                file.write(text)
+            self._publish_names()
             pause(LOOK_S)
+
+    def _publish_names(self) -> None:
+        now_s, pods = time.monotonic(), self.living()
+        self._addresses.append((now_s, {pod.host: pod.address for pod in pods if pod.host}))
+        views = {self.hosts: now_s - self.stale_s}
+        for pod in pods:
+            is_current = pod.pod_name in self.up_to_date
+            views[pod.hosts] = now_s if is_current else max(pod.began_s, now_s - self.stale_s)
+        for path, since_s in views.items():
+            known = next(found for at_s, found in self._addresses if at_s >= since_s)
+            lines = [f"{address} {host}\n" for host, address in known.items()]
+            with path.open("r+") as file:  # in place, so that it is never empty
+                file.write("".join(["127.0.0.1 localhost\n", *lines]).ljust(4096))
 
     def living(self, start: str = "") -> list["Pod"]:
         """Return the pods that have not ended, and whose names begin like this."""
@@ -110,6 +137,8 @@ class Pod(threading.Thread):
         self.folder = Path(f"pods/{self.pod_name}.{number}").absolute()
         self.folder.mkdir(parents=True)
         self.log = self.folder / "log"
+        self.hosts = self.folder / "hosts"
+        self.hosts.touch()
         self.deleted = threading.Event()
         self.is_ready = False
         self.began_s, self.ready_s, self.ended_s = time.monotonic(), 0.0, 0.0
@@ -146,10 +175,13 @@ class Pod(threading.Thread):
         binds = {
             each["mountPath"]: self._volumes[each["name"]] for each in container["volumeMounts"]
         }
+        if container["image"].endswith(PREVIOUS) and self._kubelet.previous:
+            binds["/previous"] = self._kubelet.previous
+            words = ["PYTHONPATH=/previous:/app", *words]
         script = [f"mkdir -p {root}{path}" for path in binds]
         script += [f"touch {root}/etc/hosts", f"mount --bind {root} {root}"]
         script += [f"mount --rbind {at} {root}{path}" for path, at in binds.items()]
-        script += [f"mount --bind {self._kubelet.hosts} {root}/etc/hosts"]
+        script += [f"mount --bind {self.hosts} {root}/etc/hosts"]
         script += [f"mount --rbind /dev {root}/dev", f"mount -t proc proc {root}/proc"]
         script += [f"mount -o remount,bind,ro {root}"]
         variables = [f"{name}={value}" for name, value in self._variables(container).items()]
@@ -174,15 +206,21 @@ class Pod(threading.Thread):
 
     def _until_end(self, container: Json) -> int:
         words = [*container["command"], *container.get("args", ())]
-        command = self.command(
-            ["false"] if container["image"].endswith(BROKEN) else words, container
-        )
+        fails = container["image"].endswith(BROKEN) or self.pod_name in self._kubelet.failing
+        variables = self._variables(container)
+        words = ["false"] if fails else [_expanded(word, variables) for word in words]
+        command = self.command(words, container)
         with self.log.open("ab") as log:
             process = self._process = subprocess.Popen(command, stdout=log, stderr=log)
         while process.poll() is None and not self.deleted.wait(LOOK_S):
             if "readinessProbe" in container:
                 self._set_ready(self._probe(container))
         self._set_ready(False)
+        if process.poll() is None and "lifecycle" in container:
+            hook = container["lifecycle"]["preStop"]["httpGet"]
+            url = f"http://{self.address}:{hook['port']}{hook['path']}"
+            with suppress(OSError):  # a container is stopped also if its hook fails
+                _PLAIN_HTTP.open(url, timeout=self.spec["terminationGracePeriodSeconds"]).close()
         for number in (signal.SIGTERM, signal.SIGKILL):
             if process.poll() is None:
                 self.send(number)
@@ -215,13 +253,13 @@ class Pod(threading.Thread):
 
     def _variables(self, container: Json) -> dict[str, str]:
         found = {"PATH": "/usr/local/bin:/usr/bin:/bin", "HOME": "/"}
-        for each in container["env"]:
+        for each in container.get("env", ()):
             source = each.get("valueFrom", {})
             if key := source.get("secretKeyRef"):
                 found[each["name"]] = self._secret(key["name"])[key["key"]].decode()
             else:
                 text = self.pod_name if "fieldRef" in source else each["value"]
-                found[each["name"]] = re.sub(r"\$\((\w+)\)", lambda name: found[name[1]], text)
+                found[each["name"]] = _expanded(text, found)
         return found
 
     def _secret(self, name: str) -> dict[str, bytes]:
@@ -235,6 +273,8 @@ class Pod(threading.Thread):
             folder = Path("volumes", found["spec"]["volumeName"]).absolute()
         elif secret := volume.get("secret"):
             files = self._secret(secret["secretName"])
+            if "items" in secret:
+                files = {item["path"]: files[item["key"]] for item in secret["items"]}
         elif settings := volume.get("configMap"):
             data = self._ask("GET", f"{self._space}/configmaps/{settings['name']}")["data"]
             files = {name: text.encode() for name, text in data.items()}
