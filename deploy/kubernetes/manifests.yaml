@@ -1,15 +1,47 @@
 ---
+# Source: coord/templates/network-policy.yaml
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: coord
+  namespace: "coord"
+  labels:
+    app.kubernetes.io/component: member
+    app.kubernetes.io/instance: coord
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: coord
+    app.kubernetes.io/version: 0.4.0
+    helm.sh/chart: coord-0.4.0
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: coord
+      app.kubernetes.io/instance: coord
+      app.kubernetes.io/component: member
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 7411}]
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: coord
+              app.kubernetes.io/instance: coord
+              app.kubernetes.io/component: member
+    - ports: [{port: 7412}, {port: 7414}]
+
+---
 # Source: coord/templates/members.yaml
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: coord
+  namespace: "coord"
   labels:
-    app.kubernetes.io/name: coord
-    app.kubernetes.io/instance: coord
     app.kubernetes.io/component: member
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: coord
+    app.kubernetes.io/version: 0.4.0
     helm.sh/chart: coord-0.4.0
 spec:
   maxUnavailable: 1
@@ -26,12 +58,13 @@ apiVersion: v1
 kind: Service
 metadata:
   name: coord-console
+  namespace: "coord"
   labels:
-    app.kubernetes.io/name: coord
-    app.kubernetes.io/instance: coord
     app.kubernetes.io/component: console
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: coord
+    app.kubernetes.io/version: 0.4.0
     helm.sh/chart: coord-0.4.0
 spec:
   selector:
@@ -48,12 +81,13 @@ apiVersion: v1
 kind: Service
 metadata:
   name: coord-members
+  namespace: "coord"
   labels:
-    app.kubernetes.io/name: coord
-    app.kubernetes.io/instance: coord
     app.kubernetes.io/component: members
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: coord
+    app.kubernetes.io/version: 0.4.0
     helm.sh/chart: coord-0.4.0
 spec:
   clusterIP: None
@@ -72,12 +106,13 @@ apiVersion: v1
 kind: Service
 metadata:
   name: coord
+  namespace: "coord"
   labels:
-    app.kubernetes.io/name: coord
-    app.kubernetes.io/instance: coord
     app.kubernetes.io/component: member
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: coord
+    app.kubernetes.io/version: 0.4.0
     helm.sh/chart: coord-0.4.0
 spec:
   selector:
@@ -92,12 +127,13 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: coord-console
+  namespace: "coord"
   labels:
-    app.kubernetes.io/name: coord
-    app.kubernetes.io/instance: coord
     app.kubernetes.io/component: console
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: coord
+    app.kubernetes.io/version: 0.4.0
     helm.sh/chart: coord-0.4.0
 spec:
   replicas: 1  # it keeps the sessions of people in memory
@@ -109,9 +145,9 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: coord
-        app.kubernetes.io/instance: coord
         app.kubernetes.io/component: console
+        app.kubernetes.io/instance: coord
+        app.kubernetes.io/name: coord
     spec:
       enableServiceLinks: false
       securityContext:
@@ -140,11 +176,12 @@ spec:
               memory: 128Mi
           command: [coord, console]
           args:
-            - --listen=0.0.0.0:7480
+            - --listen=*:7480
             - --allow-remote
             - "--space=coord/"
             - "--name=coord-console"
             - "--name=coord-console.coord.svc"
+            - "--name=coord-console.coord.svc.cluster.local"
           env:
             - {name: COORD_ENDPOINTS, value: "tcp://coord-0.coord-members.coord.svc:7412,tcp://coord-1.coord-members.coord.svc:7412,tcp://coord-2.coord-members.coord.svc:7412"}
           ports:
@@ -162,12 +199,13 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: coord-steward
+  namespace: "coord"
   labels:
-    app.kubernetes.io/name: coord
-    app.kubernetes.io/instance: coord
     app.kubernetes.io/component: steward
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: coord
+    app.kubernetes.io/version: 0.4.0
     helm.sh/chart: coord-0.4.0
 spec:
   selector:
@@ -178,9 +216,9 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: coord
-        app.kubernetes.io/instance: coord
         app.kubernetes.io/component: steward
+        app.kubernetes.io/instance: coord
+        app.kubernetes.io/name: coord
     spec:
       enableServiceLinks: false
       securityContext:
@@ -240,16 +278,20 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: coord
+  namespace: "coord"
   labels:
-    app.kubernetes.io/name: coord
-    app.kubernetes.io/instance: coord
     app.kubernetes.io/component: member
-    app.kubernetes.io/version: "0.4.0"
+    app.kubernetes.io/instance: coord
     app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: coord
+    app.kubernetes.io/version: 0.4.0
     helm.sh/chart: coord-0.4.0
+  annotations:
+    coord/pod-checksum: "22dc0bfebd99342dc3c13ffe7456efe66a141ee9a47a7b9bc676860755df8709"
 spec:
   serviceName: coord-members
   replicas: 3
+  minReadySeconds: 15
   # No member is ready before the others run. Updates still go one by one.
   podManagementPolicy: Parallel
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
@@ -261,9 +303,9 @@ spec:
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: coord
-        app.kubernetes.io/instance: coord
         app.kubernetes.io/component: member
+        app.kubernetes.io/instance: coord
+        app.kubernetes.io/name: coord
     spec:
       enableServiceLinks: false
       securityContext:
@@ -275,6 +317,7 @@ spec:
         seccompProfile:
           type: RuntimeDefault
       automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 86400
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -320,8 +363,7 @@ spec:
             - {name: COORD_SERVE_LISTEN_HTTP, value: "http://*:7414"}
             - {name: COORD_SERVE_ADVERTISE_PEER, value: "tcp://$(COORD_SERVE_NAME).coord-members.coord.svc:7411"}
             - {name: COORD_SERVE_ADVERTISE_CLIENT, value: "tcp://$(COORD_SERVE_NAME).coord-members.coord.svc:7412"}
-            - name: COORD_SERVE_INITIAL_CLUSTER
-              value: "coord-0=tcp://coord-0.coord-members.coord.svc:7411,coord-1=tcp://coord-1.coord-members.coord.svc:7411,coord-2=tcp://coord-2.coord-members.coord.svc:7411"
+            - {name: COORD_SERVE_INITIAL_CLUSTER, value: "coord-0=tcp://coord-0.coord-members.coord.svc:7411,coord-1=tcp://coord-1.coord-members.coord.svc:7411,coord-2=tcp://coord-2.coord-members.coord.svc:7411"}
             # The address of a pod can pass to a member of another release.
             - {name: COORD_SERVE_CLUSTER_TOKEN, value: coord.coord}
             - {name: COORD_SERVE_LOG_FORMAT, value: json}
@@ -337,14 +379,20 @@ spec:
             periodSeconds: 1
             timeoutSeconds: 5
             failureThreshold: 900
+            terminationGracePeriodSeconds: 30
           livenessProbe:
             httpGet: {path: /livez, port: http}
             timeoutSeconds: 5
             failureThreshold: 6
+            terminationGracePeriodSeconds: 30
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             timeoutSeconds: 8
+          # A deleted pod serves on until the quorum can spare it.
+          lifecycle:
+            preStop:
+              httpGet: {path: /prestop, port: 7414}
           volumeMounts:
             - {name: data, mountPath: /var/lib/coord}
             - {name: tmp, mountPath: /tmp}

@@ -9,6 +9,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
 
+      - alert: CoordDown
+        expr: max by (cluster) (up{job="coord"}) == 0 or absent(up{job="coord"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No member answers: nothing can be read or written"
+
       - alert: CoordNoLeader
         expr: max by (cluster) (coord_has_leader) == 0
         for: 1m
@@ -29,6 +36,41 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} leader changes in 15 minutes: look at the disks and the network"
+
+      - alert: CoordMemoryNearlyFull
+        expr: >-
+          coord_memory_data_bytes / (coord_memory_data_limit_bytes > 0) > 0.8
+          or coord_memory_used_bytes / (coord_memory_limit_bytes > 0) > 0.9
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The memory of {{ $labels.instance }} is {{ $value | humanizePercentage }} full"
+
+      - alert: CoordMemoryFull
+        expr: max by (cluster) (max_over_time(coord_memory_alarm[5m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The memory is full: new keys and jobs are refused"
+
+      - alert: CoordCertificateExpires
+        expr: coord_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.port }} {{ $labels.kind }} of {{ $labels.instance }} expires within 14 days"
+
+      - alert: CoordCertificateExpiresNow
+        expr: coord_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.port }} {{ $labels.kind }} of {{ $labels.instance }} expires within 2 days"
+
+      # The metric comes from coord-backup.service, through the node exporter.
+      - alert: CoordBackupTooOld
+        expr: time() - max by (cluster) (coord_backup_timestamp_seconds) > 3 * 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "No recent backup is known to have succeeded"
 
       - alert: CoordDiskSpaceShort
         expr: coord_space_alarms > 0
@@ -105,7 +147,9 @@ groups:
   - name: coord-jobs
     rules:
       - alert: CoordJobsUncounted
-        expr: count by (cluster) (coord_worker_slots) > 0 unless count by (cluster) (coord_workers)
+        expr: >-
+          count by (cluster) (coord_worker_slots or up{job="coord-workers"})
+          unless count by (cluster) (coord_workers)
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -1,6 +1,8 @@
 """The Helm chart: what it renders, and what it refuses. `make test-chart` installs it."""
 
+import base64
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -11,6 +13,7 @@ from typing import Any
 import click
 import pytest
 import yaml  # type: ignore[import-untyped]
+from cryptography import x509
 
 from coord.cli.main import main
 
@@ -21,27 +24,56 @@ MAIL = {"app": "shop:app", "queues": ["mail", "mail.bulk"]}
 SCALED = {"workers": {"mail": MAIL | {"autoscaling": ON}}}
 PROMETHEUS = {"monitoring": ON | {"prometheusUrl": "http://prometheus:9090"}}
 SECRETS = {"peerSecret": "a", "serverSecret": "b", "clientSecret": "c"}
+USERS = ON | {"generateOffline": True}
+FOREIGN = {"name": "foreign", "image": "foreign"}
+ADDED = {
+    "podLabels": {"tier": "1"},
+    "sidecars": [FOREIGN],
+    "initContainers": [FOREIGN | {"name": "first"}],
+    "volumes": [{"name": "added", "emptyDir": {}}],
+    "volumeMounts": [{"name": "added", "mountPath": "/added"}],
+    "extraEnv": [{"name": "ADDED", "value": "1"}],
+}
 VALUES = {
+    "platform": {
+        "openshift": True,
+        "commonLabels": {"team": "shop"},
+        "tls": ON | {"certManager": True, "peers": "optional", "allowPlain": True},
+        "users": USERS,
+        "networkPolicy": {"clients": [{"podSelector": {}}]},
+        "members": ADDED,
+        "steward": ADDED,
+        "console": ADDED | {"tlsSecret": "e", "ingress": {"host": "jobs.test", "tlsSecret": "f"}},
+        "workers": {"mail": MAIL | ADDED | {"disruptionBudget": {"maxUnavailable": 1}}},
+        "monitoring": {"dashboard": True},
+        "backup": {"schedule": "@daily", "upload": FOREIGN},
+        "restore": {"from": "a.snap", "download": FOREIGN},
+    },
     "default": {},
     "alone": {"members": {"replicas": 1, "initial": 1}, "console": {"enabled": False}},
-    "secured": {"tls": ON, "users": ON, "gateway": ON, **SCALED, **PROMETHEUS},
+    "secured": {"tls": ON, "users": USERS, "gateway": ON, **SCALED, **PROMETHEUS},
     "own secrets": {"tls": ON | SECRETS, "users": ON | {"secret": "d"}, "workers": {"mail": MAIL}},
     "grown": {"members": {"replicas": 5, "tolerations": [{"operator": "Exists"}]}, **SCALED},
 }
 needs_helm = pytest.mark.skipif(not shutil.which("helm"), reason="needs helm")
 
 
-def helm(words, values):
-    command = ["helm", *words.split(), str(CHART), "--namespace=coord", "--values=-"]
+def helm(words, values, chart=CHART):
+    command = ["helm", *words.split(), str(chart), "--namespace=coord", "--values=-"]
     return subprocess.run(
         command, input=json.dumps(values), capture_output=True, text=True, check=False
     )
 
 
-def rendered(values):
-    ran = helm("template coord", values)
+def rendered(values, release="coord", chart=CHART):
+    ran = helm(f"template {release}", values, chart)
     assert ran.returncode == 0, ran.stderr
     return [each for each in yaml.safe_load_all(ran.stdout) if each]
+
+
+def only(kind, objects):
+    (found,) = (each for each in objects if each["kind"] == kind)
+    return found
 
 
 def containers(objects):
@@ -106,8 +138,11 @@ def test_growing_restarts_no_pod():
 def test_containers_use_commands_and_options_that_exist(name):
     assert helm("lint --strict", VALUES[name]).returncode == 0
     for container in containers(rendered(VALUES[name])):
+        if container["image"] == FOREIGN["image"]:
+            continue
         command: Any = main
-        words = [*container["command"][1:], *container.get("args", ())]
+        (line,) = re.findall(r"\bcoord (.*)", " ".join(container["command"]))
+        words = [*line.split(), *container.get("args", ())]
         while isinstance(command, click.Group):
             command = command.get_command(click.Context(command), words.pop(0))
         used = {word.partition("=")[0] for word in words if word.startswith("--")}
@@ -124,7 +159,13 @@ def test_the_objects_fit_the_schemas_of_kubernetes(version):
     schemas = pytest.importorskip("kubernetes_validate")
     objects = {json.dumps(each): each for values in VALUES.values() for each in rendered(values)}
     for each in objects.values():
-        if each["kind"] not in ("ScaledObject", "PodMonitor", "PrometheusRule"):
+        if each["kind"] not in (
+            "ScaledObject",
+            "PodMonitor",
+            "PrometheusRule",
+            "Issuer",
+            "Certificate",
+        ):
             schemas.validate(each, version, strict=True)
 
 
@@ -136,12 +177,100 @@ def test_the_objects_fit_the_schemas_of_kubernetes(version):
         ({"members": {"replicas": 2}}, "would never start"),
         ({"members": {"initial": 1}}, "cannot grow"),
         ({"workers": {"mail": {"queues": ["mail"]}}}, "app"),
-        ({"users": ON, **SCALED}, "needs monitoring.prometheusUrl"),
+        ({"users": USERS, **SCALED}, "needs monitoring.prometheusUrl"),
         ({"steward": {"enabled": False}, **SCALED}, "nothing would move delayed jobs"),
         ({"tls": ON | {"serverSecret": "a"}}, "they share an authority"),
+        ({"users": ON}, "name your own users.secret"),
+        ({"backup": {"schedule": "@daily"}}, "a place for the files"),
+        ({"restore": {"from": "a.snap"}}, "needs backup.claim or restore.download"),
+        ({"console": {"ingress": {"host": "jobs.test"}}}, "every visitor"),
     ],
 )
 def test_values_that_cannot_work_are_refused(values, cause):
     ran = helm("template coord", values)
     assert ran.returncode == 1
     assert cause in ran.stderr
+
+
+@needs_helm
+def test_the_values_of_platforms_reach_every_workload():
+    objects = rendered(VALUES["platform"])
+    assert {each["metadata"]["namespace"] for each in objects} == {"coord"}
+    assert {each["metadata"]["labels"]["team"] for each in objects} == {"shop"}
+    assert not re.search(r"runAsUser|runAsGroup|fsGroup\b|0\.0\.0\.0", str(objects))
+    pods = [o["spec"]["template"] for o in objects if o["kind"] in ("StatefulSet", "Deployment")]
+    assert len(pods) == 4
+    for pod in pods:
+        spec, (own, sidecar) = pod["spec"], pod["spec"]["containers"]
+        assert pod["metadata"]["labels"].items() >= {("tier", "1"), ("team", "shop")}
+        assert (sidecar, spec["initContainers"][0]["name"]) == (FOREIGN, "first")
+        assert (own["env"][-1]["name"], own["volumeMounts"][-1]["name"]) == ("ADDED", "added")
+        volumes = {"data", *(each["name"] for each in spec["volumes"])}
+        assert {each["name"] for each in own["volumeMounts"]} <= volumes
+    issued = {o["spec"]["secretName"]: o["spec"] for o in objects if o["kind"] == "Certificate"}
+    assert "server auth" not in issued["coord-client"]["usages"]  # it could be a member
+    assert only("Secret", objects)["metadata"]["name"] == "coord-users"
+
+
+@needs_helm
+def test_as_a_subchart_with_extra_objects(tmp_path):
+    shutil.copytree(CHART, tmp_path / "charts/coord")
+    needed = {"name": "coord", "version": "*", "condition": "coord.enabled"}
+    shop = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [needed]}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(shop))
+    extra = {"kind": "ServiceAccount", "metadata": {"name": "{{ .Release.Name }}"}}
+    objects = rendered({"coord": ON | {"extraObjects": [extra]}}, "shop", tmp_path)
+    assert only("ServiceAccount", objects)["metadata"]["name"] == "shop"
+
+
+@needs_helm
+def test_only_members_reach_the_peer_port():
+    objects = rendered({})
+    members = only("StatefulSet", objects)["spec"]["selector"]
+    policy = only("NetworkPolicy", objects)["spec"]
+    sources = [rule["from"] for rule in policy["ingress"] if {"port": 7411} in rule["ports"]]
+    assert (policy["podSelector"], sources) == (members, [[{"podSelector": members}]])
+
+
+@needs_helm
+def test_generated_certificates_have_the_full_names_and_no_sync_replaces_them():
+    objects = rendered({"tls": ON | {"peerSecret": "a"}, "clusterDomain": "k.test"})
+    (secret,) = (each for each in objects if each["metadata"]["name"] == "coord-server")
+    certificate = x509.load_pem_x509_certificate(base64.b64decode(secret["data"]["tls.crt"]))
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    wanted = {"coord.coord", "coord.coord.svc.k.test", "*.coord-members.coord.svc.k.test"}
+    assert wanted <= {name.value for name in names}
+    assert secret["immutable"]
+
+
+@needs_helm
+@pytest.mark.parametrize("length", [28, 53])
+def test_the_name_of_an_autoscaler_fits(length):
+    workers = {"notifications": MAIL | {"autoscaling": ON}}
+    scaled = only("ScaledObject", rendered({"workers": workers}, "r" * length))
+    assert len(scaled["spec"]["advanced"]["horizontalPodAutoscalerConfig"]["name"]) <= 63
+
+
+def run_script(name, coord, **variables):
+    """Run a script of the chart, with the body of a shell function in place of the command."""
+    script = f"coord() {{ {coord}; }}\n" + (CHART / "files" / name).read_text()
+    return subprocess.run(["sh", "-ec", script], env=os.environ | variables, check=False).returncode
+
+
+def test_old_backups_are_deleted_only_after_a_new_one(tmp_path):
+    files = [tmp_path / f"{name}.snap" for name in ("0", "20200101T000000Z", "20200102T000000Z")]
+    for file in files:
+        file.touch()
+    assert run_script("backup.sh", "false", BACKUP_DIR=str(tmp_path), KEEP="1") == 1
+    assert all(file.exists() for file in files)
+    assert run_script("backup.sh", 'touch "$3"', BACKUP_DIR=str(tmp_path), KEEP="2") == 0
+    assert [file.exists() for file in files] == [True, False, True]
+
+
+def test_a_restore_never_deletes_the_old_data(tmp_path):
+    (tmp_path / "data/old").mkdir(parents=True)
+    assert run_script("restore.sh", "mkdir restored; false", VOLUME=str(tmp_path)) == 1
+    assert (tmp_path / "data/old").exists()
+    assert run_script("restore.sh", "mkdir restored restored/new", VOLUME=str(tmp_path)) == 0
+    assert (tmp_path / "data/new").exists()
+    assert list(tmp_path.glob("before-*/old"))

@@ -30,7 +30,8 @@ def _row(metric: Metric[Any]) -> str:
 
 def _names() -> set[str]:
     """Return the names a query may use."""
-    found = {"up"}
+    unit = (ROOT / "deploy/systemd/coord-backup.service").read_text()
+    found = {"up", *re.findall(r"coord_\w+", unit)}
     for metric in METRICS:
         of_histogram = metric.kind is Kind.HISTOGRAM
         parts = ("_bucket", "_count", "_sum") if of_histogram else ("",)
@@ -59,6 +60,11 @@ def test_every_alert_asks_for_metrics_there_are(rule: dict[str, Any]) -> None:
     assert asked - _names() == set()
     assert rule["labels"]["severity"] in {"warning", "critical"}
     assert rule["annotations"]["summary"]
+
+
+def test_the_dashboard_asks_for_metrics_there_are() -> None:
+    dashboard = (ROOT / "deploy/kubernetes/chart/files/dashboard.json").read_text()
+    assert set(re.findall(r"\bcoord_\w+", dashboard)) - _names() == set()
 
 
 def test_the_scrape_configuration_names_the_alerts() -> None:

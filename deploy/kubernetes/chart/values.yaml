@@ -1,5 +1,12 @@
 nameOverride: ""
 fullnameOverride: ""
+commonLabels: {}  # of all objects and pods
+clusterDomain: cluster.local  # for the names in certificates
+openshift: false  # leaves the ids of user and group to the cluster
+extraObjects: []  # objects or texts, rendered as templates
+
+# `members`, `steward`, `console` and each worker also take podLabels, podAnnotations, sidecars,
+# initContainers, volumes, volumeMounts, extraEnv, serviceAccountName and priorityClassName.
 
 # Build it with `make image`, and push it to your registry.
 image:
@@ -12,10 +19,19 @@ imagePullSecrets: []
 space: coord/
 
 members:
-  # To grow, raise it. To shrink, first run `coord member remove` for the last pod.
+  # To grow, raise it. To shrink, first run `coord member remove` for the last pod. 0 stops all.
   replicas: 3
   # The first so many create the cluster, and the others join. Never change it.
   initial: 3
+  # Allows fewer replicas than `initial` where the chart cannot see that the cluster exists.
+  shrunk: false
+  # The pause between two members of an upgrade: half of the time for which DNS is cached, so that
+  # clients always know the address of one.
+  minReadySeconds: 15
+  # How long a deleted pod serves on while the quorum needs it.
+  stopWaitSeconds: 86400
+  # An upgrade that would cost the quorum waits, instead of being refused.
+  upgradeWhileDown: false
   # "required": no node gets a second member while another node has none. "preferred": it may.
   spread: required
   storage:  # Kubernetes cannot change these later
@@ -51,6 +67,8 @@ workerDefaults:
     enabled: false
     minReplicas: 0
     maxReplicas: 10
+    options: {}  # more fields of the ScaledObject, such as cooldownPeriod
+  disruptionBudget: {}  # such as {maxUnavailable: 1}
   resources:
     requests: {cpu: 100m, memory: 256Mi}
   extraArgs: []
@@ -75,7 +93,14 @@ steward:
 
 console:
   enabled: true
-  hostNames: []  # those of an ingress in front of it
+  hostNames: []  # those of a proxy of your own in front of it
+  tlsSecret: ""  # with tls.crt and tls.key: the pod itself serves HTTPS
+  ingress:
+    host: ""  # creates it
+    className: ""
+    tlsSecret: ""  # default: the certificate of the controller
+    annotations: {}
+    authenticates: false  # it has a log-in of its own, so users.enabled is not required
   resources:
     requests: {cpu: 50m, memory: 128Mi}
   nodeSelector: {}
@@ -86,8 +111,20 @@ console:
 gateway:
   enabled: false
 
+# Only members reach the peer port.
+networkPolicy:
+  enabled: true
+  # Who reaches the other ports, beside the pods of this release, as in a policy's `from`.
+  # Include Prometheus. Default: everybody.
+  clients: []
+
 tls:
-  enabled: false
+  enabled: false  # for clients
+  allowPlain: false  # also accept clients without TLS, during a switch
+  # TLS between members: required, optional (during a switch) or disabled. Default: required with
+  # `enabled` and for a new `helm install`; unchanged by `helm upgrade`; disabled in `helm template`.
+  peers: ""
+  certManager: false  # cert-manager issues and renews the certificates that are not named below
   # Secrets with ca.crt, tls.crt and tls.key. Those that are not named are generated, once.
   peerSecret: ""
   serverSecret: ""
@@ -98,11 +135,29 @@ users:
   enabled: false
   # A secret with the passwords root, worker, enqueuer, operator and viewer. Default: generated, once.
   secret: ""
+  generateOffline: false  # also under `helm template`, where each run gives other passwords
+
+# Also takes serviceAccountName, podLabels, podAnnotations, volumes, nodeSelector, tolerations and affinity.
+backup:
+  schedule: ""  # a cron line in UTC, such as "0 * * * *"
+  claim: ""  # an existing claim for the files
+  keep: 48  # files in that claim
+  upload: {}  # a container that copies /backups to an object store
+  maxAgeHours: 25  # for the alert
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+
+# While `from` is set, all members are stopped, and a job restores the volume of one.
+restore:
+  from: ""  # a file in /backups, or "survivor" for what that volume has
+  member: 0
+  download: {}  # a container that fetches $(FILE) into /backups; default: the file is in backup.claim
 
 monitoring:
   # A PodMonitor and a PrometheusRule; needs the Prometheus Operator.
   enabled: false
   labels: {}
+  dashboard: false  # a ConfigMap for Grafana's sidecar; one serves all releases
   # If set, KEDA asks this Prometheus instead of the console. It must, if there are users.
   prometheusUrl: ""
 

@@ -1,3 +1,8 @@
+{{/* `helm upgrade --reuse-values` leaves out values that are newer than the release, so templates also have their defaults. */}}
+{{- define "coord.clusterDomain" -}}
+{{ default "cluster.local" .Values.clusterDomain }}
+{{- end }}
+
 {{- define "coord.name" -}}
 {{ default .Chart.Name .Values.nameOverride }}
 {{- end }}
@@ -17,16 +22,27 @@ app.kubernetes.io/component: {{ last . }}
 {{- end }}
 
 {{- define "coord.labels" -}}
-{{ include "coord.selector" . }}
-app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
-helm.sh/chart: {{ (first .).Chart.Name }}-{{ (first .).Chart.Version }}
+{{- $ := first . }}
+{{- $chart := printf "%s-%s" $.Chart.Name $.Chart.Version | replace "+" "_" }}
+{{- $own := dict "app.kubernetes.io/version" $.Chart.AppVersion "app.kubernetes.io/managed-by" $.Release.Service "helm.sh/chart" $chart }}
+{{- merge (include "coord.selector" . | fromYaml) $own (default dict $.Values.commonLabels) | toYaml }}
 {{- end }}
 
 {{- define "coord.metadata" -}}
 name: {{ include "coord.fullname" (first .) }}{{ if ne (last .) "member" }}-{{ last . }}{{ end }}
+namespace: {{ quote (first .).Release.Namespace }}
 labels:
   {{- include "coord.labels" . | nindent 2 }}
+{{- end }}
+
+{{/* Takes (list $ COMPONENT SETTINGS). */}}
+{{- define "coord.podMetadata" -}}
+labels:
+  {{- merge (include "coord.selector" (initial .) | fromYaml) (default dict (last .).podLabels) (default dict (first .).Values.commonLabels) | toYaml | nindent 2 }}
+{{- with (last .).podAnnotations }}
+annotations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
 {{- end }}
 
 {{/* A member's host is its pod's name and this. Addresses of pods change, so only names are stored. */}}
@@ -37,7 +53,7 @@ labels:
 {{/* Those of the initial members, so that growing restarts nothing; clients learn the others. */}}
 {{- define "coord.endpoints" -}}
 {{- range $number := until (int .Values.members.initial) }}
-{{- if $number }},{{ end }}{{ ternary "tls" "tcp" $.Values.tls.enabled }}://{{ include "coord.fullname" $ }}-{{ $number }}.{{ include "coord.domain" $ }}:7412
+{{- if $number }},{{ end }}{{ ternary "tls" "tcp" (and $.Values.tls.enabled (not $.Values.tls.allowPlain)) }}://{{ include "coord.fullname" $ }}-{{ $number }}.{{ include "coord.domain" $ }}:7412
 {{- end }}
 {{- end }}
 
@@ -48,12 +64,28 @@ labels:
 {{- default (printf "%s-%s" (include "coord.fullname" (first .)) (last .)) $given }}
 {{- end }}
 
+{{/* The next two take (list $ KIND), and give "true" if that certificate is used, or must be issued too. */}}
+{{- define "coord.uses" -}}
+{{- if eq (last .) "peer" }}
+{{- if ne (include "coord.peerTls" (first .)) "disabled" }}true{{ end }}
+{{- else if (first .).Values.tls.enabled }}true
+{{- end }}
+{{- end }}
+
+{{- define "coord.issues" -}}
+{{ if not (get (first .).Values.tls (printf "%sSecret" (last .))) }}{{ include "coord.uses" . }}{{ end }}
+{{- end }}
+
 {{/* Takes (list $ SETTINGS): what all pods have. */}}
 {{- define "coord.pod" -}}
 {{- $ := first . -}}
 enableServiceLinks: false
 securityContext:
+  {{- if $.Values.openshift }}
+  {{- omit $.Values.podSecurityContext "runAsUser" "runAsGroup" "fsGroup" | toYaml | nindent 2 }}
+  {{- else }}
   {{- toYaml $.Values.podSecurityContext | nindent 2 }}
+  {{- end }}
 {{- with $.Values.imagePullSecrets }}
 imagePullSecrets:
   {{- toYaml . | nindent 2 }}
@@ -61,7 +93,7 @@ imagePullSecrets:
 {{- if not (last .).serviceAccountName }}
 automountServiceAccountToken: false
 {{- end }}
-{{- range $key, $value := pick (last .) "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" "affinity" }}
+{{- range $key, $value := pick (last .) "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" "affinity" "initContainers" }}
 {{- if $value }}
 {{ dict $key $value | toYaml }}
 {{- end }}
@@ -78,7 +110,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
   {{- toYaml $.Values.securityContext | nindent 2 }}
 resources:
-  {{- toYaml (last .).resources | nindent 2 }}
+  {{- default dict (last .).resources | toYaml | nindent 2 }}
 {{- end }}
 
 {{/* Takes (list $ USER): the variables of a client; without a log-in if USER is empty. */}}
@@ -92,44 +124,81 @@ resources:
 {{- end }}
 {{- if and $.Values.users.enabled (last .) }}
 - {name: COORD_USER, value: {{ last . }}}
-- name: COORD_PASSWORD
-  valueFrom:
-    secretKeyRef: {name: {{ include "coord.secret" (list $ "users") }}, key: {{ last . }}}
+- {name: COORD_PASSWORD_FILE, value: /etc/coord/password/{{ last . }}}
 {{- end }}
 {{- end }}
 
-{{/* The next two take (list $ KIND ...), and give /tmp and those certificates. */}}
+{{/* The next two take (list $ SETTINGS NAME ...), and give /tmp and the volumes of the settings. A name is a kind of certificate, or the user whose password is needed. */}}
 {{- define "coord.mounts" -}}
+{{- $ := first . -}}
 - {name: tmp, mountPath: /tmp}
-{{- if (first .).Values.tls.enabled }}
-{{- range rest . }}
+{{- range slice . 2 }}
+{{- if has . (list "peer" "server" "client") }}
+{{- if include "coord.uses" (list $ .) }}
 - {name: {{ . }}-tls, mountPath: /etc/coord/{{ . }}, readOnly: true}
 {{- end }}
+{{- else if $.Values.users.enabled }}
+- {name: coord-password, mountPath: /etc/coord/password, readOnly: true}
+{{- end }}
+{{- end }}
+{{- with (index . 1).volumeMounts }}
+{{ toYaml . }}
 {{- end }}
 {{- end }}
 
 {{- define "coord.volumes" -}}
 {{- $ := first . -}}
 - {name: tmp, emptyDir: {}}
-{{- if $.Values.tls.enabled }}
-{{- range rest . }}
+{{- range slice . 2 }}
+{{- if has . (list "peer" "server" "client") }}
+{{- if include "coord.uses" (list $ .) }}
 - name: {{ . }}-tls
   secret: {secretName: {{ include "coord.secret" (list $ .) }}, defaultMode: 288}
 {{- end }}
+{{- else if $.Values.users.enabled }}
+- name: coord-password
+  secret: {secretName: {{ include "coord.secret" (list $ "users") }}, defaultMode: 288, items: [{key: {{ . }}, path: {{ . }}}]}
+{{- end }}
+{{- end }}
+{{- with (index . 1).volumes }}
+{{ toYaml . }}
 {{- end }}
 {{- end }}
 
-{{/* Being alive does not depend on the quorum, or an outage would restart everything. */}}
+{{/* Takes the name of a claim, or nothing. */}}
+{{- define "coord.backupVolume" -}}
+{name: backups, {{ if . }}persistentVolumeClaim: {claimName: {{ quote . }}}{{ else }}emptyDir: {}{{ end }}}
+{{- end }}
+
+{{/* Takes (list $ NAME CONTAINER): the user's container that moves files between /backups and an object store. */}}
+{{- define "coord.transfer" -}}
+{{- $given := last . }}
+{{- $mounts := concat (list (dict "name" "backups" "mountPath" "/backups") (dict "name" "tmp" "mountPath" "/tmp")) (default list $given.volumeMounts) }}
+{{- $context := default (first .).Values.securityContext $given.securityContext }}
+{{- $env := default list $given.env }}
+{{- if eq (index . 1) "download" }}
+{{- $env = prepend $env (dict "name" "FILE" "value" (first .).Values.restore.from) }}
+{{- end }}
+{{- merge (dict "name" (index . 1) "volumeMounts" $mounts "securityContext" $context "env" $env) $given | toJson }}
+{{- end }}
+
+{{/* Takes the grace time after a failed probe; 0: that of the pod. Being alive does not depend on the quorum, or an outage would restart everything. */}}
 {{- define "coord.probes" -}}
 startupProbe:
   httpGet: {path: /livez, port: http}
   periodSeconds: 1
   timeoutSeconds: 5
   failureThreshold: 900
+  {{- with . }}
+  terminationGracePeriodSeconds: {{ . }}
+  {{- end }}
 livenessProbe:
   httpGet: {path: /livez, port: http}
   timeoutSeconds: 5
   failureThreshold: 6
+  {{- with . }}
+  terminationGracePeriodSeconds: {{ . }}
+  {{- end }}
 readinessProbe:
   httpGet: {path: /readyz, port: http}
   periodSeconds: 2

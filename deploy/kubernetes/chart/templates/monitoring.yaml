@@ -29,5 +29,34 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- .Files.Get "files/coord-alerts.yml" | nindent 2 }}
+  {{- /* Here it is known what should exist, so these also fire when it is missing. */}}
+  {{- $better := dict }}
+  {{- if .Values.steward.enabled }}
+  {{- $_ := set $better "CoordJobsUncounted" "absent(coord_workers)" }}
+  {{- end }}
+  {{- if (.Values.backup).schedule }}
+  {{- $job := printf "{namespace=%q,cronjob=\"%s-backup\"}" .Release.Namespace (include "coord.fullname" .) }}
+  {{- $last := printf "max(kube_cronjob_status_last_successful_time%s) or max(kube_cronjob_created%s)" $job $job }}
+  {{- $_ := set $better "CoordBackupTooOld" (printf "time() - (%s) > %d * 3600 or absent(%s)" $last (default 25 .Values.backup.maxAgeHours | int) $last) }}
+  {{- end }}
+  {{- /* Each release has rules for its own series. */}}
+  {{- $scoped := printf "${1}${2}{namespace=%q,release=%q,${4}}" .Release.Namespace .Release.Name }}
+  {{- $alerts := .Files.Get "files/coord-alerts.yml" | fromYaml }}
+  {{- range $alerts.groups }}
+  {{- range .rules }}
+  {{- $_ := set . "expr" (regexReplaceAll `(^|[ (])(coord_\w+|up)\b(\{([^}]*)\})?` (default .expr (get $better .alert)) $scoped) }}
+  {{- $_ := merge .labels (dict "namespace" $.Release.Namespace "release" $.Release.Name) }}
+  {{- end }}
+  {{- end }}
+  {{- toYaml $alerts | nindent 2 }}
+{{- end }}
+{{- if .Values.monitoring.dashboard }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "coord.metadata" (list $ "dashboard") | nindent 2 }}
+    grafana_dashboard: "1"
+data:
+  coord.json: {{ .Files.Get "files/dashboard.json" | quote }}
 {{- end }}

@@ -13,12 +13,16 @@ spec:
       {{- include "coord.selector" $own | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "coord.selector" $own | nindent 8 }}
+      {{- include "coord.podMetadata" (list $ "steward" .Values.steward) | nindent 6 }}
     spec:
-      {{- include "coord.pod" (list $ .Values.steward) | nindent 6 }}
-      {{- if .Values.users.enabled }}
+      {{- include "coord.pod" (list $ (omit .Values.steward "initContainers")) | nindent 6 }}
+      {{- if or .Values.users.enabled .Values.steward.initContainers }}
       initContainers:
+        {{- with .Values.steward.initContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- end }}
+      {{- if .Values.users.enabled }}
         - name: users
           {{- include "coord.container" (list $ .Values.steward) | nindent 10 }}
           command: [coord, auth, set-up, /etc/coord/users, --timeout=300, {{ printf "--space=%s" .Values.space | quote }}]
@@ -26,7 +30,7 @@ spec:
             {{- include "coord.clientEnv" (list $ "") | nindent 12 }}
           volumeMounts:
             - {name: users, mountPath: /etc/coord/users, readOnly: true}
-            {{- include "coord.mounts" (list $ "client") | nindent 12 }}
+            {{- include "coord.mounts" (list $ .Values.steward "client") | nindent 12 }}
       {{- end }}
       containers:
         - name: steward
@@ -38,13 +42,19 @@ spec:
             - --log-format=json
           env:
             {{- include "coord.clientEnv" (list $ "worker") | nindent 12 }}
+            {{- with .Values.steward.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - {name: http, containerPort: 7414}
-          {{- include "coord.probes" . | nindent 10 }}
+          {{- include "coord.probes" 0 | nindent 10 }}
           volumeMounts:
-            {{- include "coord.mounts" (list $ "client") | nindent 12 }}
+            {{- include "coord.mounts" (list $ .Values.steward "client" "worker") | nindent 12 }}
+        {{- with .Values.steward.sidecars }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
-        {{- include "coord.volumes" (list $ "client") | nindent 8 }}
+        {{- include "coord.volumes" (list $ .Values.steward "client" "worker") | nindent 8 }}
         {{- if .Values.users.enabled }}
         - name: users
           secret: {secretName: {{ include "coord.secret" (list $ "users") }}, defaultMode: 288}

@@ -16,12 +16,7 @@ spec:
       {{- include "coord.selector" $own | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "coord.selector" $own | nindent 8 }}
-      {{- with $worker.podAnnotations }}
-      annotations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "coord.podMetadata" (list $ (last $own) $worker) | nindent 6 }}
     spec:
       {{- include "coord.pod" (list $ $worker) | nindent 6 }}
       # After the grace time, jobs and hooks clean up, and unfinished jobs are handed back.
@@ -51,17 +46,26 @@ spec:
           {{- end }}
           ports:
             - {name: http, containerPort: 7414}
-          {{- include "coord.probes" $ | nindent 10 }}
+          {{- include "coord.probes" 0 | nindent 10 }}
           volumeMounts:
-            {{- include "coord.mounts" (list $ "client") | nindent 12 }}
-            {{- with $worker.volumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
-      volumes:
-        {{- include "coord.volumes" (list $ "client") | nindent 8 }}
-        {{- with $worker.volumes }}
+            {{- include "coord.mounts" (list $ $worker "client" "worker") | nindent 12 }}
+        {{- with $worker.sidecars }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+      volumes:
+        {{- include "coord.volumes" (list $ $worker "client" "worker") | nindent 8 }}
+{{- with $worker.disruptionBudget }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "coord.metadata" $own | nindent 2 }}
+spec:
+  {{- toYaml . | nindent 2 }}
+  selector:
+    matchLabels:
+      {{- include "coord.selector" $own | nindent 6 }}
+{{- end }}
 {{- if $scaling.enabled }}
 {{- if and (eq (int $scaling.minReplicas) 0) (not $.Values.steward.enabled) }}
 {{- fail "minReplicas=0 needs steward.enabled: without any worker, nothing would move delayed jobs" }}
@@ -72,22 +76,30 @@ kind: ScaledObject
 metadata:
   {{- include "coord.metadata" $own | nindent 2 }}
 spec:
-  scaleTargetRef: {name: {{ include "coord.fullname" $ }}-{{ last $own }}}
+  {{- $target := printf "%s-%s" (include "coord.fullname" $) (last $own) }}
+  scaleTargetRef: {name: {{ $target }}}
   minReplicaCount: {{ $scaling.minReplicas }}
   maxReplicaCount: {{ $scaling.maxReplicas }}
-  pollingInterval: 5
+  {{- $options := dict "pollingInterval" 5 }}
+  {{- if gt (len (printf "keda-hpa-%s" $target)) 63 }}
+  {{- $_ := set $options "advanced" (dict "horizontalPodAutoscalerConfig" (dict "name" $target)) }}
+  {{- end }}
+  {{- mergeOverwrite $options (default dict $scaling.options) | toYaml | nindent 2 }}
   # Running jobs count too, or pods would be removed while they are busy.
   triggers:
     {{- if $.Values.monitoring.prometheusUrl }}
     - type: prometheus
       metadata:
         serverAddress: {{ $.Values.monitoring.prometheusUrl | quote }}
-        {{- $jobs := printf "coord_jobs{namespace=%q,release=%q,queue=~%q" $.Release.Namespace $.Release.Name (join "|" $worker.queues | replace "." "[.]" | replace "*" ".*") }}
+        {{- $release := printf "namespace=%q,release=%q" $.Release.Namespace $.Release.Name }}
+        {{- $jobs := printf "coord_jobs{%s,queue=~%q" $release (join "|" $worker.queues | replace "." "[.]" | replace "*" ".*") }}
         # Parked jobs count as one: they may be waiting for the first worker of their queue.
-        query: {{ printf "sum(max by (queue, state) (%s,state=~\"ready|held\"}) or clamp_max(max by (queue, state) (%s,state=\"parked\"}), 1))" $jobs $jobs | quote }}
+        query: {{ printf "sum(max by (queue, state) (%s,state=~\"ready|held\"}) or clamp_max(max by (queue, state) (%s,state=\"parked\"}), 1)) or 0 * max(coord_workers{%s})" $jobs $jobs $release | quote }}
+        # No answer means that the steward is not scraped, not that there are no jobs.
+        ignoreNullValues: "false"
         threshold: {{ quote $worker.slots }}
-    {{- else if or $.Values.users.enabled (not $.Values.console.enabled) }}
-    {{- fail "autoscaling needs monitoring.prometheusUrl if there are users, or if there is no console" }}
+    {{- else if or $.Values.users.enabled $.Values.console.tlsSecret (not $.Values.console.enabled) }}
+    {{- fail "autoscaling needs monitoring.prometheusUrl if there are users, or if there is no console with plain HTTP" }}
     {{- else }}
     - type: metrics-api
       metadata:

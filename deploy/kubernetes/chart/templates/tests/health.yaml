@@ -1,3 +1,4 @@
+{{- $settings := pick .Values.console "resources" "nodeSelector" "tolerations" "affinity" }}
 apiVersion: v1
 kind: Pod
 metadata:
@@ -6,15 +7,15 @@ metadata:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  {{- include "coord.pod" (list $ .Values.console) | nindent 2 }}
+  {{- include "coord.pod" (list $ $settings) | nindent 2 }}
   restartPolicy: Never
   containers:
     - name: health
-      {{- include "coord.container" (list $ .Values.console) | nindent 6 }}
+      {{- include "coord.container" (list $ $settings) | nindent 6 }}
       command: [coord, health, --timeout=60]
       env:
         {{- include "coord.clientEnv" (list $ "viewer") | nindent 8 }}
       volumeMounts:
-        {{- include "coord.mounts" (list $ "client") | nindent 8 }}
+        {{- include "coord.mounts" (list $ $settings "client" "viewer") | nindent 8 }}
   volumes:
-    {{- include "coord.volumes" (list $ "client") | nindent 4 }}
+    {{- include "coord.volumes" (list $ $settings "client" "viewer") | nindent 4 }}

@@ -1,0 +1,36 @@
+{{- $policy := default dict .Values.networkPolicy }}
+{{- if dig "enabled" true $policy }}
+{{- $own := list $ "member" }}
+{{- /* Policies add up, so this one would open what another has closed. */}}
+{{- if not (or $policy.clients (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace (include "coord.fullname" .))) }}
+{{- range (lookup "networking.k8s.io/v1" "NetworkPolicy" .Release.Namespace "").items }}
+{{- if and (has "Ingress" .spec.policyTypes) (not (hasPrefix (printf "%s-" $.Chart.Name) (dig "labels" "helm.sh/chart" "" .metadata))) }}
+{{- fail (printf "this namespace has the network policy %s, and the chart's would open the client port to all: set networkPolicy.clients, or networkPolicy.enabled=false" .metadata.name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "coord.metadata" $own | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "coord.selector" $own | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 7411}]
+      from:
+        - podSelector:
+            matchLabels:
+              {{- include "coord.selector" $own | nindent 14 }}
+    - ports: [{port: 7412}, {port: 7414}{{ if .Values.gateway.enabled }}, {port: 2379}{{ end }}]
+      {{- with $policy.clients }}
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: {{ include "coord.name" $ }}
+              app.kubernetes.io/instance: {{ $.Release.Name }}
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+{{- end }}

@@ -1,0 +1,175 @@
+"""Each outage raises its alerts and no others, as promtool evaluates the rules."""
+
+import json
+import re
+import shutil
+import subprocess
+
+import pytest
+import yaml  # type: ignore[import-untyped]
+
+from tests.house.test_chart import CHART, ON, ROOT, needs_helm, only, rendered
+
+pytestmark = pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool")
+DAY_S = 86_400
+MEMBER = {
+    "up": 1,
+    "coord_has_leader": 1,
+    "coord_memory_alarm": 0,
+    "coord_memory_data_bytes": 70,
+    "coord_memory_data_limit_bytes": 100,
+    "coord_memory_used_bytes": 200,
+    "coord_memory_limit_bytes": 300,
+    "coord_certificate_expiry_timestamp_seconds": 15 * DAY_S,
+}
+STEWARD = {
+    "up": 1,
+    "coord_workers": 1,
+    "coord_schedules_late": 0,
+    "coord_schedule_skipped_in_a_row": 0,
+    "coord_schedule_overdue": 0,
+    "coord_schedule_deadlines_missed_total": 3,
+    "coord_pipelines_failed": 0,
+    "coord_pipelines_stalled": 0,
+    "coord_queue_oldest_ready_seconds": 500,
+}
+BACKUP = {
+    "coord_backup_timestamp_seconds": 0,
+    "kube_cronjob_status_last_successful_time": 0,
+    "kube_cronjob_created": -9 * DAY_S,
+}
+CRITICAL = {
+    "Down",
+    "NoLeader",
+    "JobsUncounted",
+    "MemoryFull",
+    "CertificateExpiresNow",
+    "DeadlineMissed",
+}
+
+
+def member(**changes):
+    return {"member": MEMBER | changes}
+
+
+def steward(**changes):
+    return {"steward": STEWARD | changes}
+
+
+OUTAGES = {
+    "none": ({}, ""),
+    "all members down": ({"member": {"up": 0}}, "Down MemberDown"),
+    "no leader": (member(coord_has_leader=0), "NoLeader MemberCutOff"),
+    "an election": (member(coord_has_leader="1x19 0"), ""),
+    "no steward": ({"steward": {"up": 1, "coord_worker_slots": 4}}, "JobsUncounted"),
+    "steward down, no worker": ({"steward": {"up": 0}}, "JobsUncounted"),
+    "data near their limit": (member(coord_memory_data_bytes=85), "MemoryNearlyFull"),
+    "process near its limit": (member(coord_memory_used_bytes=280), "MemoryNearlyFull"),
+    "memory alarm that flaps": (member(coord_memory_alarm="0x18 1 0"), "MemoryFull"),
+    "certificate expires": (
+        member(coord_certificate_expiry_timestamp_seconds=9 * DAY_S),
+        "CertificateExpires",
+    ),
+    "certificate has expired": (
+        member(coord_certificate_expiry_timestamp_seconds=0),
+        "CertificateExpires CertificateExpiresNow",
+    ),
+    "backup too old": ({"backup": dict.fromkeys(BACKUP, -2 * DAY_S)}, "BackupTooOld"),
+    "jobs wait": (steward(coord_queue_oldest_ready_seconds=700), "JobsWaitLong"),
+    "schedule late": (steward(coord_schedules_late=1), "SchedulesLate"),
+    "schedule skips": (steward(coord_schedule_skipped_in_a_row=2), "ScheduleSkips"),
+    "one skip": (steward(coord_schedule_skipped_in_a_row="0x15 1x5"), ""),
+    "run overdue": (steward(coord_schedule_overdue=1), "DeadlineMissed"),
+    "run was late": (steward(coord_schedule_deadlines_missed_total="3x15 4x5"), "DeadlineMissed"),
+    "pipeline failed": (steward(coord_pipelines_failed=1), "PipelineFailed"),
+    "pipeline stalled": (steward(coord_pipelines_stalled=1), "PipelineStalled"),
+}
+# Only the chart's rules know what should exist.
+ABSENCES = {
+    "no pods": ({"member": {}, "steward": {}}, "Down JobsUncounted"),
+    "never a backup": ({"backup": {"kube_cronjob_created": -2 * DAY_S}}, "BackupTooOld"),
+    "first backup not yet due": ({"backup": {"kube_cronjob_created": 0}}, ""),
+    "backups not scraped": ({"backup": {}}, "BackupTooOld"),
+}
+
+
+def series(label, name, member=MEMBER, steward=STEWARD, backup=BACKUP):
+    targets = {f'job="coord",instance="{name}-{number}"': member for number in range(3)}
+    targets |= {'job="coord-workers"': steward, f'cronjob="{name}-coord-backup"': backup}
+    return [
+        {
+            "series": f'{metric}{{namespace="coord",{label}="{name}",{target}}}',
+            "values": value if isinstance(value, str) else f"{value}x20",
+        }
+        for target, metrics in targets.items()
+        for metric, value in metrics.items()
+    ]
+
+
+def query_test(name, inputs, query, samples):
+    expected = [{"labels": labels, "value": value} for labels, value in samples.items()]
+    check = {"expr": query, "eval_time": "20m", "exp_samples": expected}
+    return {"name": name, "interval": "1m", "input_series": inputs, "promql_expr_test": [check]}
+
+
+def outage_tests(label, outages):
+    """The cluster shop has the outage, beside a healthy one."""
+    query = f'group by (alertname, severity, {label}) (ALERTS{{alertstate="firing"}})'
+    for name, (changes, alerts) in outages.items():
+        firing = {}
+        for alert in alerts.split():
+            severity = "critical" if alert in CRITICAL else "warning"
+            firing[f'{{alertname="Coord{alert}",severity="{severity}",{label}="shop"}}'] = 1
+        inputs = series(label, "shop", **changes) + series(label, "staging")
+        yield query_test(name, inputs, query, firing)
+
+
+def promtool(folder, groups, tests):
+    (folder / "rules").write_text(json.dumps({"groups": groups}))
+    (folder / "tests").write_text(json.dumps({"rule_files": ["rules"], "tests": list(tests)}))
+    command = ["promtool", "test", "rules", str(folder / "tests")]
+    ran = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+
+
+def test_outages_of_one_of_two_clusters(tmp_path):
+    rules = yaml.safe_load((ROOT / "deploy/prometheus/coord-alerts.yml").read_text())
+    promtool(tmp_path, rules["groups"], outage_tests("cluster", OUTAGES))
+
+
+@needs_helm
+def test_outages_of_one_of_two_releases(tmp_path):
+    values = {"monitoring": ON, "backup": {"schedule": "@daily", "claim": "a"}}
+    groups = [
+        group | {"name": release + group["name"]}
+        for release in ("shop", "staging")
+        for group in only("PrometheusRule", rendered(values, release))["spec"]["groups"]
+    ]
+    promtool(tmp_path, groups, outage_tests("release", OUTAGES | ABSENCES))
+
+
+@needs_helm
+def test_the_autoscaler_counts_parked_jobs_and_tells_none_from_unknown(tmp_path):
+    workers = {"all": {"app": "shop:app", "autoscaling": ON}}
+    objects = rendered({"workers": workers, "monitoring": {"prometheusUrl": "http://p"}})
+    query = only("ScaledObject", objects)["spec"]["triggers"][0]["metadata"]["query"]
+    labels = 'namespace="coord",release="coord",queue="default",state="parked"'
+    idle, parked = (
+        series("release", "coord"),
+        {"series": f"coord_jobs{{{labels}}}", "values": "7x20"},
+    )
+    tests = [
+        query_test("parked", [*idle, parked], query, {"{}": 1}),
+        query_test("idle", idle, query, {"{}": 0}),
+        query_test("not scraped", [], query, {}),
+    ]
+    promtool(tmp_path, [], tests)
+
+
+def test_the_queries_of_the_dashboard_are_valid(tmp_path):
+    text = (CHART / "files/dashboard.json").read_text().replace("$__rate_interval", "5m")
+    panels = json.loads(re.sub(r"\$\w+", ".*", text))["panels"]
+    queries = [target["expr"] for panel in panels for target in panel.get("targets", ())]
+    rules = [{"record": f"panel{number}", "expr": each} for number, each in enumerate(queries)]
+    members = query_test("members", series("cluster", "shop"), "panel0", {"panel0": 3})
+    promtool(tmp_path, [{"name": "panels", "rules": rules}], [members])

@@ -1,0 +1,131 @@
+"""What the chart renders or refuses, depending on what the cluster already has."""
+
+import functools
+import json
+import re
+import shutil
+
+import pytest
+
+from tests.house.test_chart import CHART, ON, ROOT, helm, needs_helm, only, rendered
+
+pytestmark = needs_helm
+NEXT = {"image": {"tag": "next"}}
+SURVIVOR = {"restore": {"from": "survivor", "member": 1}}
+KINDS = ("StatefulSet", "Pod", "Secret", "Job", "PersistentVolumeClaim", "NetworkPolicy")
+NAMES = (
+    *("a", "coord", "other", "other-0"),
+    *(
+        f"{name}-{kind}"
+        for name in ("coord", "other")
+        for kind in ("peer", "server", "client", "users")
+    ),
+    *(f"{start}coord-{number}" for start in ("", "data-") for number in range(5)),
+)
+
+
+@pytest.fixture
+def chart_seeing(tmp_path):
+    """Makes a copy of the chart in which `lookup` finds the given objects."""
+
+    def make(*objects):
+        found = {}
+        for kind in KINDS:
+            named = {each["metadata"]["name"]: each for each in objects if each["kind"] == kind}
+            listed = {"": {"items": list(named.values())}}
+            found[kind] = {"coord": {name: {} for name in NAMES} | named | listed}
+        table = f"index (fromJson {json.dumps(json.dumps(found))})"
+        shutil.copytree(CHART, tmp_path, dirs_exist_ok=True)
+        for file in tmp_path.glob("templates/*.*"):
+            file.write_text(re.sub(r'lookup "\S+"', lambda _: table, file.read_text()))
+        return tmp_path
+
+    return make
+
+
+def an(kind, name, **fields):
+    return {"kind": kind, "metadata": {"name": name}, **fields}
+
+
+@functools.cache
+def members(replicas):
+    return only("StatefulSet", rendered({"members": {"replicas": replicas}}))
+
+
+def release(pods):
+    """Return members without TLS; each pod is + if it is ready, else -."""
+    ready = {"conditions": [{"type": "Ready", "status": "True"}]}
+    running = [an("Pod", f"coord-{n}", status=ready) for n, pod in enumerate(pods) if pod == "+"]
+    return members(len(pods)), *running
+
+
+@pytest.mark.parametrize(
+    ("pods", "values", "cause"),
+    [
+        ("-++", NEXT, "not ready: coord-0"),
+        ("+--++", NEXT | {"members": {"replicas": 5}}, "not ready: coord-1, coord-2"),
+        ("-++++", NEXT | {"members": {"replicas": 5}}, ""),
+        ("++-", NEXT, ""),
+        ("---", NEXT, ""),
+        ("-++", {"workers": {"mail": {"app": "shop:app"}}}, ""),
+        ("-++", NEXT | {"members": {"upgradeWhileDown": True}}, ""),
+        ("+++", {"members": {"replicas": 1}}, "coord-1 is still a member"),
+        ("+++-", {}, ""),
+        ("+++", {"members": {"replicas": 0}}, ""),
+        ("+++", {"members": {"replicas": 5, "initial": 5}}, "cannot change"),
+        ("+++", {"fullnameOverride": "other"}, "new, empty cluster"),
+        ("+++", {"tls": ON}, "tls.peers=optional first"),
+        ("+++", SURVIVOR, "no claim data-coord-1"),
+    ],
+)
+def test_only_harmful_upgrades_are_refused(chart_seeing, pods, values, cause):
+    ran = helm("template coord", values, chart_seeing(*release(pods)))
+    assert ran.returncode == bool(cause), ran.stderr
+    assert cause in ran.stderr
+
+
+def test_a_new_release_has_tls_between_members_and_keeps_it(chart_seeing):
+    first = rendered({"users": ON}, chart=chart_seeing())
+    assert "PEER_TRUSTED_CA_FILE" in str(only("StatefulSet", first))
+    assert rendered({"users": ON}, chart=chart_seeing(*first)) == first
+
+
+def test_reused_values_of_the_last_release_give_the_defaults_and_no_tls(chart_seeing):
+    chart = chart_seeing(*release("+++"))
+    shutil.copy(ROOT / "tests/golden/chart-values-0.3.0.yaml", chart / "values.yaml")
+    assert rendered({}, chart=chart) == rendered({})
+
+
+def test_pods_without_their_statefulset_keep_their_tls_setting(chart_seeing):
+    orphan = an("Pod", "coord-0", spec=members(3)["spec"]["template"]["spec"])
+    assert only("StatefulSet", rendered({}, chart=chart_seeing(orphan))) == members(3)
+
+
+def test_tls_is_required_only_after_all_members_accept_it(chart_seeing):
+    halfway = only("StatefulSet", rendered({"tls": {"peers": "optional", "peerSecret": "a"}}))
+    chart = chart_seeing(halfway | {"status": {"currentRevision": "a", "updateRevision": "b"}})
+    required = {"tls": {"peers": "required", "peerSecret": "a"}}
+    assert "rollout status" in helm("template coord", required, chart).stderr
+
+
+def test_members_start_after_a_restore_only_if_it_is_complete(chart_seeing):
+    restoring = rendered(SURVIVOR)
+    stopped, job = only("StatefulSet", restoring), only("Job", restoring)
+    done = job | {"status": {"succeeded": 1}}
+    kept, old = (an("PersistentVolumeClaim", f"data-coord-{number}") for number in (1, 2))
+    assert stopped["spec"]["replicas"] == 0
+    assert "has not succeeded" in helm("template coord", {}, chart_seeing(stopped, job)).stderr
+    assert (
+        "claim data-coord-2" in helm("template coord", {}, chart_seeing(stopped, done, old)).stderr
+    )
+    assert only("StatefulSet", rendered({}, chart=chart_seeing(stopped, done, kept))) == members(3)
+
+
+def test_one_certificate_of_an_authority_is_not_renewed_alone(chart_seeing):
+    chart = chart_seeing(an("Secret", "coord-server", data={"ca.crt": "YQ=="}))
+    assert "delete both" in helm("template coord", {"tls": ON}, chart).stderr
+
+
+def test_a_closed_namespace_is_not_opened_unasked(chart_seeing):
+    chart = chart_seeing(an("NetworkPolicy", "deny", spec={"policyTypes": ["Ingress"]}))
+    assert "set networkPolicy.clients" in helm("template coord", {}, chart).stderr
