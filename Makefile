@@ -128,11 +128,11 @@ test-etcd: $(VENV)/.stamp ## check that etcd's clients lose nothing in bursts an
 test-kubernetes: $(VENV)/.stamp ## run Kubernetes' control plane on coord while members are killed
 	$(BIN)/python -m benchmarks.kubernetes
 
-test-chart: $(VENV)/.stamp ## install the chart on a real control plane, and run its drills; needs root
+test-chart: $(VENV)/.stamp ## install the chart on a real control plane, and run its drills, or DRILLS; needs root
 	$(INSTALL) kubernetes-validate
-	$(PYTEST) tests/house/test_chart.py
+	$(PYTEST) tests/house/test_chart*.py tests/house/test_alerts.py
 	root=$$(mktemp -d) && chmod 755 $$root && OFFLINE=1 ROOT=$$root .ci/image && \
-	    $(BIN)/python -m benchmarks.chart $$root; code=$$?; rm -rf $$root; exit $$code
+	    $(BIN)/python -m benchmarks.chart $$root $(DRILLS); code=$$?; rm -rf $$root; exit $$code
 
 ##@ More checks
 
