@@ -38,7 +38,7 @@ plugins:
       handlers:
         python:
           options:
-            extensions: [griffe_sphinx, docs/site/reference.py:AsAtRunTime]
+            extensions: [griffe_sphinx, docs/site/reference.py]
             docstring_options:
               returns_multiple_items: false
               returns_named_value: false

@@ -62,7 +62,8 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:
-    """Load the site's own copy of Mermaid where it is needed; the theme would fetch one."""
+    """Unescape bars in tables as GitHub does, and load our Mermaid before the theme fetches one."""
+    html = re.sub(r"<td>.*", lambda cell: cell[0].replace("\\|", "|"), html)
     if 'class="mermaid"' not in html:
         return html
     return f'{html}<script src="{get_relative_url("mermaid.js", page.url)}"></script>'

@@ -50,6 +50,19 @@ class AsAtRunTime(griffe.Extension):
                     cls.members.pop(name, None)
 
 
+class FollowReferences(griffe.Extension):
+    """Replaces the summary "See Class.method." by the docstring of that method."""
+
+    def on_function(self, *, func: griffe.Function, **_: object) -> None:
+        """Follow a reference to a method that the function's module can name."""
+        summary, _newline, rest = (func.docstring.value if func.docstring else "").partition("\n")
+        found = re.fullmatch(r"See `?(\w+)\.(\w+)`?\.", summary)
+        if found and found[1] in func.module.members:
+            target = func.module[found[1]].all_members.get(found[2])
+            if target is not None and target.docstring:
+                func.docstring.value = f"{target.docstring.value}\n{rest}"
+
+
 def reference_pages(config: MkDocsConfig) -> Iterator[tuple[str, str, str]]:
     """Yield the title, the file name and the Markdown of each page."""
     handler = config.plugins["mkdocstrings"].get_handler("python")
@@ -62,7 +75,8 @@ def reference_pages(config: MkDocsConfig) -> Iterator[tuple[str, str, str]]:
             continue
         found = handler.collect(name, options)
         title = name if found.is_module else _title(module, found.canonical_path)
-        intro = [_BLOCKING.format(module.removesuffix(".blocking"))] * module.endswith(".blocking")
+        package, _, last = module.rpartition(".")
+        intro = [_BLOCKING.format(package)] if last == "blocking" else []
         pages.setdefault(title, intro).append(f"::: {name}\n")
     for title, entries in sorted(pages.items()):
         yield title, re.sub(r"\W+", "-", title) + ".md", "\n".join([f"# {title}\n", *entries])

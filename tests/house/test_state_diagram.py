@@ -3,17 +3,17 @@
 import re
 from pathlib import Path
 
-from coord.workers.jobs.states import TRANSITIONS, State
+from coord.workers.jobs.states import TRANSITIONS, Transition
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "jobs" / "README.md"
-LEFT_OUT = {State.CANCELLED, State.EXPIRED}  # their twelve arrows would hide the others
+LEFT_OUT = {Transition.CANCEL, Transition.EXPIRE, Transition.REPLAY}  # too many arrows to read
 
 
 def _page_with_diagram() -> str:
     arrows: dict[str, list[str]] = {}
     for (state, transition), targets in TRANSITIONS.items():
         for target in targets:
-            if not {state, target} & LEFT_OUT:
+            if transition not in LEFT_OUT:
                 arrows.setdefault(f"{state.label} --> {target.label}", []).append(transition.value)
     lines = "".join(f"    {arrow}: {', '.join(names)}\n" for arrow, names in arrows.items())
     before, after = re.split(r"```mermaid\n[^`]*```", PAGE.read_text())
