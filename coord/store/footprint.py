@@ -61,7 +61,7 @@ class Footprint:
     @property
     def live_bytes(self) -> int:
         """Size of the current keys and values."""
-        self.follow()
+        self._refresh()
         return self._live_bytes
 
     @property
@@ -114,7 +114,7 @@ class Footprint:
     @property
     def past_bytes(self) -> int:
         """Size of the history from the compacted revision on."""
-        self.follow()
+        self._refresh()
         return self._replaced_bytes + self._own_bytes
 
     def compactable_to(self, past_bytes_max: int) -> int:
@@ -122,7 +122,7 @@ class Footprint:
 
         This is the newest revision if that alone is larger.
         """
-        self.follow()
+        self._refresh()
         left_bytes = self._replaced_bytes + self._own_bytes
         target = self._space.history.compact_revision
         for step in self._steps:
@@ -131,6 +131,11 @@ class Footprint:
             left_bytes -= step.replaced_bytes + step.own_bytes
             target = step.last + 1
         return min(target, self._space.revision)
+
+    def _refresh(self) -> None:
+        """Count new changes, but leave the portions of a large revision to the store's tidying."""
+        if not self._counted[0]:
+            self.follow()
 
     def follow(self) -> bool:
         """Count the changes since the last call; return whether all are counted.
