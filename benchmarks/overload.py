@@ -45,9 +45,6 @@ from coord.workers.pipelines.run import RunState
 
 COORD = (sys.executable, "-m", "coord.cli")
 RECORD = bytes(8000)
-RECORDS = 40_000  # 320 MB when they are unpacked
-SMALL_KEYS = 60_000
-SESSION_MS = 10_000
 TIMEOUT_MS = 60_000
 DAY_MS = 86_400_000
 
@@ -103,8 +100,8 @@ class Member:
 class Drill:
     """The programs that use the cluster."""
 
-    def __init__(self, members: list[Member], seed: int) -> None:
-        self.members, self.seed = members, seed
+    def __init__(self, members: list[Member], seed: int, records: int) -> None:
+        self.members, self.seed, self.records = members, seed, records
         self.endpoints = ",".join(member.address for member in members)
         self.outcomes: Counter[tuple[str, str]] = Counter()
         self.jobs: list[tuple[Any, int]] = []  # handles and right results
@@ -133,8 +130,8 @@ class Drill:
         """Write more than fits unless it is packed."""
         lease = (await client.grant(DAY_MS)).lease
         for prefix, keys, value, step in (
-            ("old", RECORDS, RECORD, 125),
-            ("small", SMALL_KEYS, b"", 1000),
+            ("old", self.records, RECORD, 125),
+            ("small", self.records, b"", 1000),
         ):
             for start in range(0, keys, step):
                 puts = [
@@ -187,7 +184,7 @@ class Drill:
         # None of these needs memory, so that they reach all members also during an alarm.
         write, fail = ops.delete("nothing"), Range(b"x", revision=2**62)
         pieces = [ops.delete(f"{prefix}{at:03}", prefix=True) for at in range(400)]
-        some = [f"{prefix}{at:05}" for at in random.sample(range(RECORDS), 1000)]
+        some = [f"{prefix}{at:05}" for at in random.sample(range(self.records), 1000)]
 
         async def alone() -> None:
             async with self.connect() as other:
@@ -274,7 +271,7 @@ class Drill:
         stack.callback(worker.wait)
         stack.callback(worker.terminate)
 
-    async def run(self, seconds: float) -> None:
+    async def run(self, seconds: float, ttl_s: float) -> None:
         """Run all phases; an assertion fails if a promise is broken."""
         app.configure(endpoints=self.endpoints)
         async with contextlib.AsyncExitStack() as stack, asyncio.TaskGroup() as group:
@@ -284,8 +281,7 @@ class Drill:
             await self.fill(client)
             check_features = await asyncio.to_thread(self.start_features)
             sessions = [
-                await stack.enter_async_context(client.session(ttl_ms=SESSION_MS))
-                for _ in range(20)
+                await stack.enter_async_context(client.session(ttl=ttl_s)) for _ in range(20)
             ]
             self._began_s = time.monotonic()
             self.report("filled")
@@ -310,7 +306,7 @@ class Drill:
             self.report(f"the backlog of {len(backlog)} jobs has drained")
             await asyncio.sleep(max(self._began_s + seconds - time.monotonic(), 5))
             assert len(self.jobs) > len(backlog), "writes did not return"
-            assert (await client.delete("old/", prefix=True)).deleted == RECORDS
+            assert (await client.delete("old/", prefix=True)).deleted == self.records
             await self.restart(self.members[0], 0)
             assert not any(session.lost.is_set() for session in sessions), "a lease was lost"
             self.report(f"no member died, no lease was lost; {len(self.jobs)} jobs in all")
@@ -326,6 +322,8 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=600, help="least duration of the load")
     parser.add_argument("--limit-mib", type=int, default=300, help="memory of each member")
     parser.add_argument("--seed", type=int, default=1, help="of the jobs and the requests")
+    parser.add_argument("--records", type=int, default=40, help="thousands of packed keys of 8 kB")
+    parser.add_argument("--ttl", type=float, default=10, help="of the sessions, in seconds")
     parser.add_argument("--folder", type=Path, help="keep data and logs in this new folder")
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
@@ -336,9 +334,9 @@ def main() -> None:
         for name in peers:
             members.append(Member(name, peers, folder, options.limit_mib * MIB))
             stack.callback(members[-1].kill)
-        drill = Drill(members, options.seed)
+        drill = Drill(members, options.seed, 1000 * options.records)
         try:
-            asyncio.run(drill.run(options.seconds))
+            asyncio.run(drill.run(options.seconds, options.ttl))
         finally:
             for (kind, outcome), count in sorted(drill.outcomes.items()):
                 click.echo(f"{count:8}  {kind}: {outcome}")
