@@ -224,7 +224,7 @@ def join(plain: Any, shape: Any, likely: tuple[type, ...] = ()) -> Any:
 def _model(cls: Any, fields: dict[str, object], given: set[str] | None) -> object:
     private = {name: fields.pop(name) for name in cls.__private_attributes__ if name in fields}
     is_complete = fields.keys() >= cls.model_fields.keys()
-    made = cls.model_construct(given, **fields) if is_complete else cls(**fields)
+    made = cls.model_construct(_fields_set=given, **fields) if is_complete else cls(**fields)
     for name, value in private.items():
         setattr(made, name, value)
     return made

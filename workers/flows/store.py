@@ -8,7 +8,7 @@ import msgspec
 from attrs import Factory, field, frozen
 
 from coord.client import ops
-from coord.errors import ErrorCode, Misuse
+from coord.errors import CoordError, ErrorCode, Misuse
 from coord.protocol.model import KeyValue
 from coord.protocol.requests import TxnOp
 from coord.recipes.errors import Contended
@@ -383,7 +383,12 @@ class FlowStore:
 async def suspended_lines(site: Site, jobs: Sequence[JobStatus]) -> dict[JobId, str]:
     """Return the line at which each suspended function among some jobs waits for a fix."""
     ids = [each.id for each in jobs if each.ending is None and each.job and each.job.is_durable]
-    kvs = await read_keys(site.client, [FlowKeys(site.places, each).suspension for each in ids])
+    try:
+        kvs = await read_keys(site.client, [FlowKeys(site.places, each).suspension for each in ids])
+    except CoordError as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise
+        return {}  # a user who may read only the queues can still list them
     records = (kv and decode_record(kv.value) for kv in kvs)
     return {job: record.line for job, record in zip(ids, records, strict=True) if record}
 

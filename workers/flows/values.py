@@ -264,16 +264,32 @@ def type_by_fields(plain: object, kind: Any) -> Any:
         BadValue: its fields do not tell.
     """
     classes = [each for each in classes_in(kind) if field_names(each) is not None]
-    if not (classes and isinstance(plain, dict | list)):
+    if not classes or plain is None:
         return checkable(kind)
     if typing.get_origin(kind) in UNIONS and (classes[1:] or _is_vague(kind)):
         kind = _fitting_type(pack_value(plain), typing.get_args(kind), kind)
     if checkable(kind) is Any:
         raise BadValue(f"it does not tell its classes within {kind}")
-    if kind in classes and (subclasses := _subclasses(kind)):
-        with suppress(BadValue):  # no subclass has exactly these fields, unless the base has
-            return _fitting_type(pack_value(plain), {kind, *subclasses}, kind)
-    return kind
+    return _subclass_with(plain, kind) if kind in classes and isinstance(plain, dict) else kind
+
+
+def _subclass_with(fields: dict[str, object], base: type) -> type:
+    """Return the subclass that has exactly some fields, or else the base."""
+
+    def has_them(cls: type) -> bool:
+        try:
+            return set(_unpack(pack_value(decode_value(pack_value(fields), cls)))) == set(fields)
+        except BadValue:
+            return False
+
+    # By name, because a decorator that adds slots leaves the first form of a class behind.
+    subclasses = {qualified_name(each): each for each in _subclasses(base)}
+    if not subclasses or has_them(base):
+        return base
+    fitting = [each for each in subclasses.values() if checkable(each) is each and has_them(each)]
+    if fitting[1:]:
+        raise BadValue(f"it fits both {fitting[0].__name__} and {fitting[1].__name__}")
+    return fitting[0] if fitting else base
 
 
 def _subclasses(cls: type) -> list[type]:

@@ -62,6 +62,10 @@ class Session(pydantic.BaseModel):
         return self
 
 
+class Prices(pydantic.RootModel[list[Any]]):
+    pass
+
+
 class Row(TypedDict):
     price: Any
 
@@ -91,6 +95,7 @@ LATE = PaidLate("x", date(2026, 3, 1))
         (dict[str, Any], {"price": Decimal("1.10"), "days": [(LATE.day,)]}),
         (Row, {"price": Decimal(1)}),
         (list, [LATE]),
+        (Prices, Prices([Decimal(1)])),
     ],
 )
 def test_a_result_keeps_its_classes(kind: Any, value: object) -> None:
@@ -152,12 +157,13 @@ def test_the_result_of_a_child_keeps_its_class(
     assert releases.handle.result() == value
 
 
-def test_a_result_of_a_child_that_fits_two_classes_suspends(releases: Releases) -> None:
+@pytest.mark.parametrize("kind", ["Paid | Twin", "Paid"])
+def test_a_result_of_a_child_that_fits_two_classes_suspends(releases: Releases, kind: str) -> None:
     body = "return charge.enqueue().result()"
-    releases.deploy(body, CHILD.format("Paid | Twin", "Twin(1)"))
+    releases.deploy(body, CHILD.format(kind, "Late(1, 2)") + "class Later(Late): pass")
     assert "the class of the result of charge is unknown at shop1.py:15" in releases.suspension
-    releases.deploy(body, CHILD.format("Any", "Twin(1)"))
-    assert releases.handle.result() == {"id": 1}
+    releases.deploy(body, CHILD.format("Any", "None"))
+    assert releases.handle.result() == {"id": 1, "days": 2}
 
 
 def test_a_result_that_cannot_be_kept_is_refused_before_the_step(releases: Releases) -> None:

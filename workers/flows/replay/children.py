@@ -276,9 +276,10 @@ class Children:
         # After an ending that an earlier version has recorded, the function must go the same way.
         if (record and not record.occurrence) or app.find(name) is None:
             return returns
-        declared = app.job_type(name).signature.declared_result if returns is Any else returns
+        signature = app.job_type(name).signature
+        is_unchecked = returns is Any and signature.returns is Any
         try:
-            return type_by_fields(plain, declared)
+            return type_by_fields(plain, signature.declared_result if is_unchecked else returns)
         except BadValue as error:
             line = calling_line()
             note = (
