@@ -1,11 +1,12 @@
 """The backend for Django's tasks. Each task is a job function with the task's path as its name."""
 
 import importlib
+import logging
 import threading
 import uuid
 from collections.abc import Iterator, Mapping
 from datetime import timedelta
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, ClassVar
 
 from asgiref.sync import sync_to_async
@@ -69,6 +70,8 @@ _OF_APP = (
 _OPTIONS = (*_OF_APP, "defaults", "console_url", "enqueue", "databases", "schedules")
 _MODES = ("outbox", "on_commit", "immediate")
 _BaseTaskBackend: Any = MAIN.BaseTaskBackend
+
+log = logging.getLogger("coord.django")
 
 
 class _Shared:
@@ -281,8 +284,8 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             if module_has_submodule(each.module, "tasks")
         ]
         modules = [importlib.import_module(name) for name in (*names, *self.app.include)]
-        for module in modules:
-            import_all(module)
+        for module in modules:  # other people's apps may have modules for packages that are absent
+            import_all(module, partial(log.warning, "its tasks will not run: %s"))
         if urls := getattr(settings, "ROOT_URLCONF", ""):
             modules.append(importlib.import_module(urls))
         found = [each for module in modules for each in vars(module).values() if is_task(each)]

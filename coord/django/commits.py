@@ -21,13 +21,14 @@ from coord.workers.outbox.rows import Row
 
 SHORTCUT_S = 0.25  # the longest that a request waits for the cluster
 PAUSE_S = 10.0  # after a failure, all rows are left to the relay for so long
+_LATEST_US = 1 << 62  # what has just been committed gives way to no row of an outbox
 
 log = logging.getLogger("coord.django")
 
 
 def open_transaction(aliases: Sequence[str], *, skip_tests: bool = False) -> str | None:
     """Return the first of some databases that is within `atomic`, perhaps not that of a test."""
-    for alias in filter(connections.settings.__contains__, aliases):
+    for alias in aliases:
         blocks = connections[alias].atomic_blocks
         if any(not (skip_tests and each._from_testcase) for each in blocks):
             return alias
@@ -42,7 +43,7 @@ def enqueue_at_commit(app: App, call: Call[Any], row_id: str, using: str) -> Non
     new = replace(new, ignores_quotas=True)  # after the commit, a refusal would lose the job
 
     async def enqueue() -> None:
-        row, kept_ms = Row(row_id, time.time_ns() // 1000, new), DAY_MS + lookup_ms(new)
+        row, kept_ms = Row(row_id, _LATEST_US, new), DAY_MS + lookup_ms(new)
         found = (await enqueue_rows(await app.store(), [row], kept_ms=kept_ms))[row_id]
         if not isinstance(found, JobId):
             raise Refused(found)

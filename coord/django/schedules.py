@@ -95,12 +95,11 @@ def declared_schedules(backend: Any) -> dict[str, tuple[Any, Mapping[str, Any]]]
 def apply_schedules(backend: Any) -> list[Change]:
     """Store the schedules of a backend, and remove its former ones; see `App.applying`."""
     declared = declared_schedules(backend)
-    changes: list[Change]
     with backend.app.applying(f"django.{backend.alias}") as changes:
         for name, (task, entry) in declared.items():
             call = backend.call_of(task, entry.get("args", ()), entry.get("kwargs", {}))
             backend.app.schedule(name, entry["when"], call, zone=_zone(entry), **_others(entry))
-    return changes
+    return list(changes)
 
 
 def _check(name: str, entry: Mapping[str, Any]) -> None:

@@ -9,7 +9,7 @@ from coord.workers.app.hooks import Hooks
 from coord.workers.facade.app import App
 
 __all__ = ["init_app"]
-_SETTINGS = ("endpoints", "space", "user", "password", "cacert", "cert", "key")
+_SETTINGS = ("endpoints", "space", "user", "password", "password_file", "cacert", "cert", "key")
 
 
 class _InAppContext(Hooks):
@@ -24,8 +24,9 @@ class _InAppContext(Hooks):
 def init_app(jobs: App, web: flask.Flask) -> None:
     """Run each job in an application context of `web`, and take the cluster from its settings.
 
-    These are COORD_ENDPOINTS, COORD_SPACE, COORD_USER, COORD_PASSWORD, COORD_CACERT, COORD_CERT and
-    COORD_KEY. A later call replaces an earlier one, as when tests create many applications.
+    These are COORD_ENDPOINTS, COORD_SPACE, COORD_USER, COORD_PASSWORD, COORD_PASSWORD_FILE,
+    COORD_CACERT, COORD_CERT and COORD_KEY. A later call replaces an earlier one, as when tests
+    create many applications.
 
     Raises:
         Misuse: see `App.configure`.

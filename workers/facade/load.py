@@ -3,7 +3,7 @@
 import importlib
 import importlib.util
 import pkgutil
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from types import ModuleType
 
 from coord.errors import ErrorCode
@@ -71,13 +71,22 @@ def _apps(module: ModuleType) -> dict[App, str]:
     return {found: name for name, found in vars(module).items() if isinstance(found, App)}
 
 
-def import_all(module: ModuleType) -> None:
-    """Import all modules of a package, except tests and `__main__`, which runs when imported."""
+def import_all(module: ModuleType, on_error: Callable[[AppNotFound], None] | None = None) -> None:
+    """Import all modules of a package, except tests and `__main__`, which runs when imported.
+
+    Raises:
+        AppNotFound: one cannot be imported, and there is no `on_error` to take that.
+    """
     for _, name, _ in pkgutil.iter_modules(getattr(module, "__path__", ())):
         is_test = name in ("tests", "conftest") or name.startswith("test_")
         if name.isidentifier() and name != "__main__" and not is_test:
             below = f"{module.__name__}.{name}"
-            import_all(_imported(below, below))
+            try:
+                import_all(_imported(below, below), on_error)
+            except AppNotFound as error:
+                if on_error is None:
+                    raise
+                on_error(error)
 
 
 def _spec(name: str) -> object:

@@ -72,7 +72,7 @@ async def enqueue_rows(
         if len(missing) == 1:
             if isinstance(error, QuotaExceeded) and not error.is_too_large:
                 full[missing[0].new.queue] = str(error)
-            return done | await _after_error(store, missing[0], lease, error)
+            return done | dict(await _after_error(store, missing[0], lease, error))
     blocked: set[str] = set()
     for half in (missing[: len(missing) // 2], missing[len(missing) // 2 :]):
         free = []

@@ -401,8 +401,8 @@ async def _work(
                 beside = [end_when_empty(client, places, settings.queues, shutdown, relays)]
             else:
                 beside = [each.run() for each in relays]
-            for work in beside:
-                stack.push_async_callback(_cancel, asyncio.create_task(work))
+            for each in beside:
+                stack.push_async_callback(_cancel, asyncio.create_task(each))
             await worker.run()
     return worker.tally
 

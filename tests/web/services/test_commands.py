@@ -50,6 +50,21 @@ def test_call_command_returns_also_with_django_configurations(start, tmp_path):
     assert (tmp_path / "published").read_text().endswith("3 ")
 
 
+def test_tasks_are_found_in_the_modules_of_a_package(manage, tmp_path):
+    package = tmp_path / "blog/tasks"
+    package.mkdir(parents=True)
+    (package / "__init__.py").touch()
+    (package / "absent.py").write_text("import what_is_not_installed")
+    (package / "mail.py").write_text(
+        "from shop.tasks import *\n@periodic('0 3 * * *')\n@task\ndef send(): ..."
+    )
+    (tmp_path / "own.py").write_text("from shop.settings import *\nINSTALLED_APPS += ['blog']")
+    manage("coord_schedules", f"--pythonpath={tmp_path}", "--settings=own")
+    log = (tmp_path / "log").read_text()
+    assert "blog.tasks.mail.send: add" in log
+    assert "its tasks will not run: blog.tasks.absent" in log
+
+
 def test_a_job_that_is_killed_with_its_neighbour_does_not_begin_again(start, endpoints, tmp_path):
     start(*WORKER, "-c2", "--ttl=30")
     with App(endpoints, space=f"{tmp_path.name}/") as app:

@@ -92,7 +92,7 @@ def test_further_drivers_add_and_relay(shop, driver):
     assert (relay.waiting()[0].rows, relay.run_once(), shop.orders()) == (1, 1, ["😀"])
 
 
-class Item(sqlmodel.SQLModel, table=True):  # type: ignore[misc,call-arg]
+class Item(sqlmodel.SQLModel, table=True):
     id: uuid.UUID = sqlmodel.Field(default_factory=uuid.uuid4, primary_key=True)
     due: datetime.date
 
