@@ -32,6 +32,7 @@ from coord.protocol.ids import LogIndex, NodeId
 from coord.protocol.limits import APPEND_INFLIGHT_BYTES_MAX
 from coord.raft.core import RaftCore
 from coord.raft.messages import (
+    Append,
     Membership,
     RaftMessage,
     Received,
@@ -274,6 +275,8 @@ class Node:
             except ProtocolError as error:
                 self._report("peer message refused", {"reason": str(error)})
                 continue
+            if self._replica.is_overrun and type(frame) is Append and frame.entries:
+                continue  # as if it were lost: the leader sends it again
             if isinstance(frame, RaftMessage):
                 self._consensus.step(Received(frame))
             elif not isinstance(frame, Forward | ForwardRejected):

@@ -1,5 +1,7 @@
 """The state part of a node: its copy of the store, with snapshots and cluster time."""
 
+from sys import maxsize
+
 from coord.node.log.cluster_time import ClusterTime
 from coord.node.log.consensus import Consensus
 from coord.node.report import Report
@@ -16,6 +18,7 @@ from coord.wal.interfaces import SnapshotSaved, Storage
 _TIMED_TICKS = 5  # a longer iteration does not advance cluster time further
 _TIDY_ITEMS = 500
 _CHECK_REVISIONS = 50  # fewer can wait for a slow tick
+_UNAPPLIED_PARTS = 6  # entries that wait to be applied may take one such part of the memory
 _BEHIND_ENTRIES = 8
 _SECOND_STORE_SHARE = 0.25  # of the limit for data: a larger store is freed before another loads
 _TIGHT_SHARE = 0.75  # of the limit for data, from which keys are packed without being idle
@@ -38,6 +41,8 @@ class Replica:
         self.chores = Maintenance(settings)
         self.time = ClusterTime(_TIMED_TICKS * settings.tick_ms)
         self.time.restart(applying.store.time_ms, clock.now_ms())
+        self.is_overrun = False
+        """Whether entries arrive so much faster than they are applied that memory runs short."""
         self._settings = settings
         self._storage = storage
         self._consensus = consensus
@@ -112,6 +117,9 @@ class Replica:
         before, self._operations = self._operations, served + applying.operations
         self.saving.replay.tick(now_ms, self._operations)
         plan, footprint = self._settings.memory, applying.store.footprint
+        if is_slow:
+            unapplied_bytes = sum([len(entry.payload) for entry in self._consensus.committed])
+            self.is_overrun = unapplied_bytes > plan.share(_UNAPPLIED_PARTS, maxsize)
         held_bytes = footprint.held_bytes
         self._packing.tick(applying.store, now_ms, held_bytes > _TIGHT_SHARE * plan.full_bytes)
         # Versions that share a value here would each have their own after loading.

@@ -8,6 +8,8 @@ from coord import ops
 from coord.errors import ErrorCode
 from coord.node.memory_plan import MemoryAlarm, MemoryPlan
 from coord.node.peers import FEATURE_LEVEL, PACKED_LEVEL, Degradation, Introduce
+from coord.node.state.maintenance import internal_frame
+from coord.protocol.codec import client_frames, encode_batch
 from coord.protocol.frames import Budget, ReadFrame, ReadReply, WriteFrame, WriteReply
 from coord.protocol.limits import MIB
 from coord.protocol.requests import (
@@ -23,8 +25,8 @@ from coord.protocol.requests import (
     Txn,
     WriteOp,
 )
-from coord.raft.messages import SnapshotMeta
-from tests.coord.node.one_of_three import ROUTE, Leader
+from coord.raft.messages import Append, Entry, EntryKind, SnapshotMeta
+from tests.coord.node.one_of_three import ROUTE, Leader, OneOfThree
 
 PLAN = MemoryPlan(
     limit_bytes=200 * MIB,
@@ -170,3 +172,21 @@ def test_nobody_reads_the_empty_store_of_a_member_that_makes_room_for_a_snapshot
     ((reply,),) = [each.replies for each in cluster.clients.take(ROUTE) if type(each) is ReadReply]
     assert isinstance(reply, RangeReply)
     assert reply.count == 1
+
+
+def test_a_follower_takes_no_more_entries_while_too_many_wait_to_be_applied() -> None:
+    follower = OneOfThree(memory=MemoryPlan.of(96 * MIB), apply_slice_entries=1)
+    payload = encode_batch(0, (client_frames.encode(internal_frame(Put(b"k", bytes(MIB)))),))
+    entries = [
+        Entry(index=at, term=1, kind=EntryKind.NORMAL, payload=payload) for at in range(1, 11)
+    ]
+    follower.hear(Append(7, 1, 2, 1, prev_index=0, prev_term=0, entries=(*entries[:9],), commit=9))
+    last_indexes = []
+    for _ in range(4):
+        follower.clock.advance(100)
+        follower.node.turn()
+        follower.hear(
+            Append(7, 1, 2, 1, prev_index=9, prev_term=1, entries=(entries[9],), commit=9)
+        )
+        last_indexes.append(follower.node.core.last_index)
+    assert (last_indexes[0], last_indexes[-1]) == (9, 10)
