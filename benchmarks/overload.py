@@ -147,20 +147,23 @@ class Drill:
         random = Random(self.seed)
 
         def enqueue() -> None:
-            text = random.randbytes(random.choice([50, 2000, 30_000, 200_000])).hex()
+            text = random.randbytes(random.choice([50, 2000, 100_000, 400_000])).hex()
             self.jobs.append((measure.enqueue(text), len(text)))
 
         while True:
-            if not await self.count("enqueue", asyncio.to_thread(enqueue)):
-                await asyncio.sleep(0.05)
+            calls = [self.count("enqueue", asyncio.to_thread(enqueue)) for _ in range(4)]
+            if not all(await asyncio.gather(*calls)):
+                await asyncio.sleep(0.5)
 
     async def strain(self, random: Random) -> None:
-        """Send expensive requests, one kind after the other."""
+        """Send expensive requests, one kind after the other, for half of the time."""
         async with self.connect() as client:
             while True:
                 revision = (await client.get("x")).revision
                 kind, requests = random.choice([*self.kinds(client, random, revision).items()])
+                began_s = time.monotonic()
                 await asyncio.gather(*[self.count(kind, each) for each in requests()])
+                await asyncio.sleep(time.monotonic() - began_s)
 
     def kinds(
         self, client: Client, random: Random, revision: int
@@ -257,6 +260,7 @@ class Drill:
             [
                 *COORD,
                 "worker",
+                "start",
                 "--app=overload_app:app",
                 "--queues",
                 queue,
@@ -338,6 +342,7 @@ def main() -> None:
         try:
             asyncio.run(drill.run(options.seconds, options.ttl))
         finally:
+            drill.report("ended")
             for (kind, outcome), count in sorted(drill.outcomes.items()):
                 click.echo(f"{count:8}  {kind}: {outcome}")
 
