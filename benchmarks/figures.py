@@ -38,8 +38,9 @@ Runs = list[dict[str, float]]
 def measure(module: str, *options: str) -> Any:
     """Return the report of a comparison; its exit code only tells whether it met its targets."""
     command = [sys.executable, "-m", f"benchmarks.{module}", "-w", "json", *options]
-    report = subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout
-    if not report:
+    output = subprocess.run(command, stdout=subprocess.PIPE, check=False).stdout
+    report = output.rstrip().rpartition(b"\n")[2]  # the workers of other systems print before it
+    if not report.startswith(b"{"):
         raise click.ClickException(f"{module} has failed; no page was changed")
     return json.loads(report)
 

@@ -9,7 +9,8 @@ from benchmarks.job_systems import small_jobs
 from benchmarks.job_systems.redis_broker import URL
 
 broker = RedisBroker(url=URL)
-broker.add_middleware(Results(backend=RedisBackend(url=URL)))
+# The first result waits for the workers to start, which can exceed the default timeout of redis-py.
+broker.add_middleware(Results(backend=RedisBackend(url=f"{URL}?socket_timeout=60")))
 dramatiq.set_broker(broker)
 
 noop = dramatiq.actor(store_results=True, actor_name="noop")(small_jobs.noop)
