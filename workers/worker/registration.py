@@ -73,6 +73,17 @@ class Registration:
         Raises:
             SessionLost: the session ended first.
         """
+        try:
+            return await self._enter()
+        except Unavailable as error:
+            if error.code is not ErrorCode.NO_SPACE or not self._application:
+                raise
+        # A cluster that is out of memory needs workers most, and still takes the keys of sessions.
+        log.warning("no space to keep its job functions beyond its end", worker=self._name)
+        self._application = ""
+        return await self._enter()
+
+    async def _enter(self) -> bool:
         while True:
             ours = msgspec.json.encode(self._current_entry())
             put = ops.put(self._key, ours, lease=self._session.lease)

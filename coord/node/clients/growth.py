@@ -33,6 +33,7 @@ _SESSION_KEYS = 1024
 _SESSION_VALUE_BYTES = 4 * KIB
 _WORKER_VALUE_BYTES = 64 * KIB  # the same for a client that may use the reserve
 _DELETE_CREDIT_BYTES = 2 * KIB  # for the records of a deletion, as when a job is cancelled
+_CLAIM_CREDIT_BYTES = 256  # by which the ending of a small job exceeds it, until it is packed
 
 
 @attrs.frozen
@@ -101,7 +102,7 @@ class GrowthFilter:
     def _freed(self, op: DeleteRange) -> int:
         if op.range_end:
             return OBJECT_BYTES * self.store.count(op.key, op.range_end)
-        return self._size_of(op.key)
+        return self._size_of(op.key) + _CLAIM_CREDIT_BYTES * self.store.is_claimed(op.key)
 
     def _size_of(self, key: bytes) -> int:
         kv = self.store.current(key)

@@ -108,7 +108,7 @@ def test_growth_is_refused_and_returns_after_a_delete(level: int) -> None:
         (Put(b"worker", b"alive", SESSION), True, False, True),
         (Put(b"ready/2", b"smaller"), True, False, True),
         (Claim(b"ready/", b"held/", SESSION), True, False, True),
-        (Txn(HOLDS, (DeleteRange(b"held/1"), Put(b"done/1", b"result", KEPT))), True, True, True),
+        (Txn(HOLDS, (DeleteRange(b"held/1"), Put(b"done/1", bytes(1100), KEPT))), True, True, True),
         (LeaseKeepAlive(SESSION), True, True, True),
     ],
 )
