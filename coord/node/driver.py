@@ -159,6 +159,7 @@ class Node:
         self._applier.pause = self._poll_peers_while_busy
         self._last_tick_ms = clock.now_ms()
         self._ticks = 0
+        self._busy_ticks = 0  # passed during long operations; only the core knows of them yet
         self._spared_by = 0
         self.expects_more = False
         """Whether the last iteration made progress, so that more work will follow soon."""
@@ -285,10 +286,11 @@ class Node:
                 self._frontend.on_peer_frame(frame)
 
     def _pass_time(self, now_ms: float) -> None:
-        if now_ms - self._last_tick_ms < self._settings.tick_ms:
+        if now_ms - self._last_tick_ms < self._settings.tick_ms and not self._busy_ticks:
             return
         before = self._ticks
-        self._ticks += self._tick(now_ms)
+        self._ticks += self._busy_ticks + self._tick(now_ms)
+        self._busy_ticks = 0
         self._consensus.send_commits(to_all=True)
         is_slow_tick = before == 0 or before // _SLOW_TICKS != self._ticks // _SLOW_TICKS
         if is_slow_tick:
@@ -303,7 +305,7 @@ class Node:
     def _tick(self, now_ms: float) -> int:
         """Tell the core how much time has passed; return the number of due ticks."""
         tick_ms = self._settings.tick_ms
-        due = int((now_ms - self._last_tick_ms) // tick_ms)
+        due = max(0, int((now_ms - self._last_tick_ms) // tick_ms))  # a pause may be ahead
         if due > 0:
             self._last_tick_ms += due * tick_ms
             for _ in range(min(due, _TICKS_PER_TURN_MAX)):
@@ -315,7 +317,7 @@ class Node:
         if self._clock.now_ms() - self._last_tick_ms >= self._settings.tick_ms:
             self.listen()
             self._poll_peers()
-            self._tick(self._clock.now_ms())
+            self._busy_ticks += self._tick(self._clock.now_ms())
 
     def _do_chores(self, now_ms: float) -> None:
         """Make the node's own writes: compactions and ends of leases."""

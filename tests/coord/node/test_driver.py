@@ -1,6 +1,7 @@
 """A node alone: what it answers, what it refuses, and what it does unasked."""
 
 from collections.abc import Iterator
+from typing import Any
 
 import msgspec
 import pytest
@@ -48,6 +49,7 @@ from coord.protocol.requests import (
 )
 from coord.simulation.cluster.harness.lone_node import CLUSTER, WRITER, LoneNode
 from coord.store import ranges
+from coord.store.machine import Store
 from coord.store.restore import SnapshotLoader
 
 
@@ -402,3 +404,20 @@ def test_the_full_disk_of_a_dead_member_holds_up_the_others_for_a_minute_only() 
     assert _code(lone.write(Put(b"k"))[0]) == ErrorCode.NO_SPACE
     lone.pass_ms(limits.ALARM_SILENCE_MS + 3_000)
     assert isinstance(lone.write(Put(b"k"))[0], PutReply)
+
+
+def test_periodic_work_goes_on_while_every_tick_falls_into_a_long_entry(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    lone = LoneNode(history_revisions=4)
+    apply = Store.apply
+
+    def slow(store: Store, *args: Any) -> Any:
+        lone.clock.advance(limits.TICK_MS)
+        lone.node.parts.applying.pause()
+        return apply(store, *args)
+
+    monkeypatch.setattr(Store, "apply", slow)
+    for _ in range(20):
+        lone.write(Put(b"k", b"v"))
+    assert lone.node.store.compact_revision > 10
