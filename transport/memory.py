@@ -88,6 +88,10 @@ class MemoryNetwork:
         """Change the fault rates for messages sent from now on."""
         self._space.weather = weather
 
+    def throttle(self, host: str, bytes_per_ms: float) -> None:
+        """Limit the bandwidth from all peers to a host, for new messages; 0: no limit."""
+        self._mesh.bytes_per_ms[host] = bytes_per_ms
+
     def cut(self, source: str, target: str) -> None:
         """Block the direction from one host to another: peers' messages are lost, clients' wait."""
         self._space.cut(source, target)

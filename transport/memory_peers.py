@@ -16,6 +16,9 @@ class PeerMesh:
     def __init__(self, space: Space, settings: LinkSettings) -> None:
         self.space = space
         self.settings = settings
+        self.bytes_per_ms: dict[str, float] = {}
+        """The bandwidth towards a host; missing or 0: no limit."""
+        self._busy_until_ms: dict[str, float] = {}
         self._bound: dict[str, MemoryPeers] = {}
 
     def bind(self, address: str, peers: "MemoryPeers") -> None:
@@ -46,10 +49,17 @@ class PeerMesh:
         space = self.space
         if space.is_cut(sender.host, receiver.host) or space.happens(space.weather.loss):
             return True  # lost in transit: the sender does not notice
+        queued_ms = 0.0
+        if rate := self.bytes_per_ms.get(receiver.host):
+            ahead_ms = max(0.0, self._busy_until_ms.get(receiver.host, 0.0) - space.now_ms)
+            queued_ms = ahead_ms + len(payload) / rate
+            self._busy_until_ms[receiver.host] = space.now_ms + queued_ms
         copies = 2 if space.happens(space.weather.duplicate) else 1
         for _ in range(copies):
             sender.count_sent(address)
-            space.after(space.delay_ms(), lambda: self._arrive(sender, address, payload))
+            space.after(
+                queued_ms + space.delay_ms(), lambda: self._arrive(sender, address, payload)
+            )
         return True
 
     def _arrive(self, sender: "MemoryPeers", address: str, payload: bytes) -> None:

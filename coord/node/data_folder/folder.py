@@ -19,6 +19,7 @@ from coord.protocol.ids import ClusterId, NodeId
 from coord.raft.messages import Membership
 from coord.wal.disk import Disk
 from coord.wal.identity import Identity
+from coord.wal.log import LogSettings
 from coord.wal.origin import Origin, write_origin
 
 S = TypeVar("S")
@@ -49,11 +50,12 @@ class Folder:
         """Store the cluster of the member, from coord.node.membership.bootstrap."""
         self._save_origin(origin)
 
-    def open(self, open_storage: Callable[[Identity], S]) -> S:
+    def open(self, open_storage: Callable[[Identity], S], settings: LogSettings | None = None) -> S:
         """Open the log; create it at the first start.
 
         Args:
             open_storage: opens the log on this folder's disk under the given identity.
+            settings: the file sizes that it uses, if not the defaults.
 
         Raises:
             Corruption: the folder is damaged; also what `open_storage` raises.
@@ -62,7 +64,7 @@ class Folder:
         assert self.belongs
         is_new = not self.origin.is_ready
         if is_new:
-            begin_log(self._disk, self.origin)
+            begin_log(self._disk, self.origin, settings)
         storage = open_storage(identity_of(self.origin))
         if is_new:
             self._save_origin(replace_fields(self.origin, is_ready=True))

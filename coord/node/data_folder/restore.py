@@ -17,6 +17,7 @@ from coord.wal.disk import LOCK_NAME, Disk, RealDisk
 from coord.wal.interfaces import SnapshotSaved
 from coord.wal.items import SnapshotMark
 from coord.wal.jobs import PutMark, put_mark
+from coord.wal.log import LogSettings
 from coord.wal.origin import ORIGIN_NAME, SEED_NAME, Origin, write_origin
 from coord.wal.snapshot import SnapshotWriter, read_chunks, read_head
 from coord.wal.wal import Wal, is_log_file
@@ -96,7 +97,7 @@ def write_seed(
     write_origin(disk, origin)
 
 
-def begin_log(disk: Disk, origin: Origin) -> None:
+def begin_log(disk: Disk, origin: Origin, settings: LogSettings | None = None) -> None:
     """Create the log of a new member that starts with a restored snapshot.
 
     Remains of an earlier attempt are removed, because no other member knows of them.
@@ -104,6 +105,7 @@ def begin_log(disk: Disk, origin: Origin) -> None:
     Args:
         disk: already locked; stays locked.
         origin: that of a member that belongs to a cluster.
+        settings: file sizes; None: the defaults.
 
     Raises:
         Corruption: the snapshot is damaged.
@@ -115,7 +117,7 @@ def begin_log(disk: Disk, origin: Origin) -> None:
         if is_log_file(name):
             disk.remove(name)
     voters = tuple(sorted(member.node for member in origin.members if member.node))
-    wal = Wal.open(disk, identity_of(origin))
+    wal = Wal.open(disk, identity_of(origin), settings)
     seed = disk.open(SEED_NAME)
     try:
         index, chunks = read_head(seed).meta.index, read_chunks(seed)
