@@ -4,46 +4,99 @@
 violation, or if a required event never occurred.
 """
 
+import os
 import sys
-from functools import partial
+from collections import Counter
+from collections.abc import Iterator
+from itertools import chain
+from pathlib import Path
 
 import attrs
 import click
 
-from coord.simulation.cluster.campaign import draw_run, never_happened, run_campaign, run_seed
-from coord.simulation.cluster.report import tell_campaign, tell_run
+from coord.errors import Misuse
+from coord.simulation.cluster.campaign import (
+    KINDS,
+    MIXED,
+    Outcome,
+    draw_run,
+    never_happened,
+    run_campaign,
+    run_seed,
+)
+from coord.simulation.cluster.checkpoint import Checkpoint
+from coord.simulation.cluster.report import MAX_FAILURES, tell_campaign, tell_run
 
 
-@click.command()
+@click.command(context_settings={"show_default": True})
 @click.option("--seed", type=int, help="Run this one seed.")
-@click.option("--seeds", default=100, show_default=True, help="How many seeds to run.")
-@click.option("--first", default=0, show_default=True, help="The first of them.")
-@click.option("--jobs", default=4, show_default=True, help="How many at a time.")
+@click.option("--seeds", default=100, help="How many seeds to run.")
+@click.option("--first", default=0, help="The first of them.")
+@click.option("--jobs", default=4, type=click.IntRange(1), help="How many processes run them.")
 @click.option("--trace", is_flag=True, help="With --seed: print every line of the trace.")
 @click.option("--plan", is_flag=True, help="With --seed: print the fault plan first.")
-@click.option("--sick", is_flag=True, help="Short runs with many sick disks and one-way links.")
+@click.option("--kind", default=MIXED, type=click.Choice([MIXED, *KINDS]), help="Kind of runs.")
+@click.option("--sick", is_flag=True, help="The same as --kind sick.")
+@click.option("--nice", default=0, type=click.IntRange(0, 19), help="Lower the priority by this.")
+@click.option(
+    "--checkpoint",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Record outcomes in this file, and skip the seeds that it has.",
+)
+@click.option(
+    "--max-failures",
+    default=MAX_FAILURES,
+    type=click.IntRange(0),
+    help="Stop after so many failed seeds; 0: never.",
+)
 def main(
-    seed: int | None, seeds: int, first: int, jobs: int, trace: bool, plan: bool, sick: bool = False
+    seed: int | None,
+    seeds: int,
+    first: int,
+    jobs: int,
+    trace: bool,
+    plan: bool,
+    sick: bool = False,
+    kind: str = MIXED,
+    nice: int = 0,
+    checkpoint: Path | None = None,
+    max_failures: int = MAX_FAILURES,
 ) -> None:
     """Run whole clusters with seeded faults and check all their behaviour."""
+    kind = "sick" if sick else kind
+    if nice:
+        os.nice(nice)
     if seed is not None:
-        sys.exit(_run_one(seed, trace, plan, sick))
-    sys.exit(_run_many(range(first, first + seeds), jobs, sick))
+        sys.exit(_run_one(seed, trace, plan, kind))
+
+    def missing(totals: Counter[str]) -> list[str]:
+        return never_happened(totals, sick=kind == "sick") if kind in (MIXED, "sick") else []
+
+    outcomes = _run_many(range(first, first + seeds), jobs, kind, checkpoint)
+    replay = "python -m coord.simulation.cluster --seed {seed} --trace"
+    replay += "" if kind == MIXED else f" --kind {kind}"
+    sys.exit(tell_campaign(outcomes, seeds, replay, missing, max_failures))
 
 
-def _run_one(seed: int, trace: bool, plan: bool, sick: bool) -> int:
+def _run_one(seed: int, trace: bool, plan: bool, kind: str) -> int:
     if plan:
-        swarm, faults = draw_run(seed, sick=sick)
+        swarm, faults = draw_run(seed, kind=kind)
         click.echo(f"{attrs.evolve(swarm, packs=True)}")
         for fault in faults:
             click.echo(f"{fault.at_ms:10.1f} {fault.blow}")
-    return tell_run(run_seed(seed, click.echo if trace else None, sick=sick))
+    return tell_run(run_seed(seed, click.echo if trace else None, kind=kind))
 
 
-def _run_many(seeds: range, jobs: int, sick: bool) -> int:
-    replay = "python -m coord.simulation.cluster --seed {seed} --trace" + " --sick" * sick
-    outcomes = run_campaign(seeds, jobs, sick=sick)
-    return tell_campaign(outcomes, len(seeds), replay, partial(never_happened, sick=sick))
+def _run_many(seeds: range, jobs: int, kind: str, path: Path | None) -> Iterator[Outcome]:
+    if path is None:
+        return run_campaign(seeds, jobs, kind=kind)
+    try:
+        checkpoint = Checkpoint(path, kind)
+    except (Misuse, OSError) as error:
+        raise click.BadParameter(str(error), param_hint="--checkpoint") from error
+    done = [checkpoint.outcomes[seed] for seed in seeds if seed in checkpoint.outcomes]
+    left = [seed for seed in seeds if seed not in checkpoint.outcomes]
+    return chain(done, checkpoint.record(run_campaign(left, jobs, kind=kind)))
 
 
 if __name__ == "__main__":

@@ -16,8 +16,7 @@ import attrs
 
 from coord.protocol.model import Cause
 from coord.simulation.cluster.faults import (
-    Fault,
-    Swarm,
+    Run,
     draw_damages,
     draw_plan,
     draw_swarm,
@@ -27,11 +26,42 @@ from coord.simulation.cluster.gray_failures import SICKNESSES, draw_sick_run
 from coord.simulation.cluster.linearizability import SearchResult
 from coord.simulation.cluster.member_checks import count_changes
 from coord.simulation.cluster.minority import draw_minority_run
+from coord.simulation.cluster.overload import (
+    OverloadWorld,
+    draw_backlog_run,
+    draw_ranges_run,
+    draw_transfer_run,
+)
+from coord.simulation.cluster.restores import RestoreWorld, draw_restore_run
 from coord.simulation.cluster.schedule import Schedule, Trace
+from coord.simulation.cluster.short_runs import draw_founders_run, draw_short_run
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.world import World
 
-_MINORITY_SHARE = 0.12
+KINDS = {
+    "short": 85,
+    "ranges": 5,
+    "restore": 3,
+    "backlog": 2,
+    "founders": 2,
+    "transfer": 1,
+    "long": 1,
+    "minority": 0.5,
+    "sick": 0.5,
+}
+"""The kinds of runs, with their percentage of the seeds."""
+MIXED = "mixed"
+_DRAWS = {
+    "short": draw_short_run,
+    "ranges": draw_ranges_run,
+    "backlog": draw_backlog_run,
+    "transfer": draw_transfer_run,
+    "restore": draw_restore_run,
+    "founders": draw_founders_run,
+    "sick": draw_sick_run,
+    "minority": draw_minority_run,
+}
+_MINORITY_SHARE = 0.12  # of the long runs
 
 SOMETIMES = (
     "elections",
@@ -77,6 +107,12 @@ SOMETIMES = (
     "keys packed",
     "keys unpacked",
     "stores loaded with packed keys",
+    "slow links",
+    "restores",
+    "computing time in ms",
+    "writes refused for memory",
+    "members upgraded",
+    "losses of all initial disks",
 )
 """Events that must occur at least once in a campaign."""
 
@@ -93,11 +129,17 @@ class Outcome:
     wall_s: float
 
 
-def draw_run(seed: int, *, sick: bool = False) -> tuple[Swarm, tuple[Fault, ...]]:
-    """Return the swarm settings and the fault plan of a seed; for `sick`, see `sickness`."""
+def draw_run(seed: int, *, sick: bool = False, kind: str = MIXED) -> Run:
+    """Return the settings and the fault plan of a seed; see `run_seed`."""
     schedule = Schedule(seed)
     if sick:
-        return draw_sick_run(schedule.stream("sick"))
+        kind = "sick"
+    elif kind == MIXED:
+        kind = schedule.stream("kind").choices(list(KINDS), list(KINDS.values()))[0]
+    return _draw_long_run(schedule) if kind == "long" else _DRAWS[kind](schedule.stream(kind))
+
+
+def _draw_long_run(schedule: Schedule) -> Run:
     if (luck := schedule.stream("minority")).random() < _MINORITY_SHARE:
         return draw_minority_run(luck)
     luck = schedule.stream("plan")
@@ -110,7 +152,12 @@ def draw_run(seed: int, *, sick: bool = False) -> tuple[Swarm, tuple[Fault, ...]
 
 
 def run_seed(
-    seed: int, show: Callable[[str], None] | None = None, *, packs: bool = True, sick: bool = False
+    seed: int,
+    show: Callable[[str], None] | None = None,
+    *,
+    packs: bool = True,
+    sick: bool = False,
+    kind: str = MIXED,
 ) -> Outcome:
     """Run one seed.
 
@@ -118,15 +165,17 @@ def run_seed(
         seed: determines the whole run.
         show: called with each line of the trace.
         packs: whether members pack keys at random.
-        sick: whether it is a short run with sick machines.
+        sick: the same as `kind="sick"`.
+        kind: one of KINDS; by default, the seed draws it.
 
     Returns:
         The result; a violation or any error of the system is a failure, not an exception.
     """
-    swarm, plan = draw_run(seed, sick=sick)
+    swarm, plan = draw_run(seed, sick=sick, kind=kind)
     swarm = attrs.evolve(swarm, packs=packs)
     started = time.monotonic()
-    world = World(seed, swarm, Trace(show))
+    make_world = RestoreWorld if swarm.restores_ms else OverloadWorld if swarm.load else World
+    world = make_world(seed, swarm, Trace(show))
     failure = ""
     try:
         world.run(plan)
@@ -150,7 +199,7 @@ def count(world: World) -> dict[str, int]:
     changes = count_changes(world.checks.first_list, world.checks.log)
     return {
         "calls": len(world.history.calls),
-        "commits": world.checks.committed,
+        "commits": len(world.checks.log),
         "elections": world.checks.leaders,
         "log truncations": world.checks.truncations,
         "snapshots installed": world.checks.installs,
@@ -203,13 +252,22 @@ def count(world: World) -> dict[str, int]:
         "keys packed": packing["keys packed"],
         "keys unpacked": packing["keys unpacked"],
         "stores loaded with packed keys": packing["stores loaded with packed keys"],
+        "slow links": struck["SlowLink"],
+        "restores": world.counts["restores"],
+        "losses of all initial disks": world.losses.last_founders,
+        "second clusters": world.operator.second_clusters,
+        "computing time in ms": world.counts["computing time in ms"],
+        "writes refused for memory": world.counts["writes refused for memory"],
+        "members upgraded": len(world.swarm.old_machines) - sum(h.is_old for h in world.hosts),
         "steps": world.schedule.steps,
     }
 
 
-def run_campaign(seeds: Iterable[int], jobs: int, *, sick: bool = False) -> Iterator[Outcome]:
+def run_campaign(
+    seeds: Iterable[int], jobs: int, *, sick: bool = False, kind: str = MIXED
+) -> Iterator[Outcome]:
     """Run many seeds, `jobs` at a time; yield outcomes as they complete."""
-    return run_seeds(partial(run_seed, sick=True) if sick else run_seed, seeds, jobs)
+    return run_seeds(partial(run_seed, sick=sick, kind=kind), seeds, jobs)
 
 
 def run_seeds(run: Callable[[int], Outcome], seeds: Iterable[int], jobs: int) -> Iterator[Outcome]:

@@ -24,7 +24,7 @@ from coord.simulation.cluster.faults import Swarm
 from coord.simulation.cluster.history import Call, History
 from coord.simulation.cluster.lease_checks import SessionRecord
 from coord.simulation.cluster.schedule import Alarm, Schedule
-from coord.simulation.cluster.users import hashed, password_of
+from coord.simulation.cluster.users import ITERATIONS, hashed, password_of
 from coord.simulation.cluster.violation import Violation
 from coord.simulation.cluster.watch_checks import WatchRecord, WatchWish
 from coord.simulation.cluster.workload import ReadWish, Wish, Workload, WriteWish
@@ -32,7 +32,8 @@ from coord.transport.base import LinkEvent
 from coord.transport.memory import MemoryChannel, MemoryDialer, MemoryNetwork
 
 _TIMEOUTS_MS = (300.0, 1_000.0, 2_500.0)
-_WATCHES = 2
+_BURST_MS = 40.0
+_BURST_THINK_MS = 4.0
 _HASH_MS = 200.0  # time to hash a password
 _KEPT = 0.3  # share of the granted leases that a client keeps alive
 _CERTIFIED = 0.5  # share of clients with a certificate, if there are users
@@ -110,7 +111,10 @@ class SimClient:
         addresses: Sequence[str],
         swarm: Swarm,
         history: History,
+        workload: Workload | None = None,
+        watches: int = 2,
     ) -> None:
+        self._watch_count = watches
         self.name = name
         self.idle_lanes = 0
         self.watches: list[WatchRecord] = []
@@ -123,19 +127,21 @@ class SimClient:
         self._swarm = swarm
         self._dialer: MemoryDialer = network.dialer(name, self._wake)
         self._channels: dict[str, MemoryChannel] = {}
-        self._timeout_ms = self._luck.choice(_TIMEOUTS_MS)
+        self._timeout_ms = self._luck.choice(_TIMEOUTS_MS) * swarm.time_scale
         self._settings = Settings(
             endpoints=tuple(self._luck.sample(list(addresses), len(addresses))),
             timeout_ms=self._timeout_ms,
             read_from="leader" if self._luck.random() < 0.25 else "any",
-            attempt_ms=300.0,
+            attempt_ms=300.0 * swarm.time_scale,
             heartbeat_ms=300.0,
             silence_ms=900.0,
             credentials=self._credentials(network),
             draw=self._luck.randint,
         )
         self._core = ClientCore(self._settings, self)
-        self._workload = Workload(name, swarm.keys, self._luck)
+        self._workload = workload or Workload(
+            name, swarm.keys, self._luck, swarm.requests, swarm.time_scale
+        )
         self._turn_due = False
         self._tick: Alarm | None = None
         self._stopping = False
@@ -159,8 +165,8 @@ class SimClient:
         self._core.start(self._schedule.now_ms)
         for _ in range(self.lanes):
             self._think()
-        for _ in range(_WATCHES):
-            self._schedule.after(self._luck.uniform(0, 1_000), self._watch)
+        for _ in range(self._watch_count):
+            self._schedule.after(self._luck.uniform(0, 1_000) * self._swarm.time_scale, self._watch)
         self._forge_later()
         if self._luck.random() < self._swarm.restarts:
             self._schedule.after(self._luck.uniform(500, self._swarm.fault_ms), self._restart)
@@ -180,7 +186,7 @@ class SimClient:
         for address in list(self._channels):
             self.close_channel(address)
         self._core.start(self._schedule.now_ms)
-        for _ in range(_WATCHES):
+        for _ in range(self._watch_count):
             self._watch()
 
     def _forge_later(self) -> None:
@@ -217,7 +223,13 @@ class SimClient:
         if self._stopping:
             self.idle_lanes += 1
             return
-        self._schedule.after(self._luck.expovariate(1 / self._think_ms), self._ask)
+        now_ms = self._schedule.now_ms
+        due_ms = now_ms + self._luck.expovariate(1 / self._think_ms)
+        for burst_ms in self._swarm.bursts_ms:
+            if now_ms - _BURST_MS < burst_ms < due_ms:
+                due_ms = max(now_ms, burst_ms) + self._luck.expovariate(1 / _BURST_THINK_MS)
+                break
+        self._schedule.at(due_ms, self._ask)
 
     def _ask(self) -> None:
         wish = self._workload.next()
@@ -307,7 +319,7 @@ class SimClient:
         self._wake()
 
     def _consume_later(self, receipt: Receipt) -> None:
-        delay_ms = self._luck.choice((0.0, 0.0, 5.0, 400.0))
+        delay_ms = self._luck.choice((0.0, 0.0, 5.0, 400.0)) * self._swarm.time_scale
         core = self._core
 
         def consume() -> None:
@@ -355,13 +367,14 @@ class SimClient:
 
     def hash_password(self, salt: bytes, iterations: int) -> None:
         """See Wire."""
-        salted = hashed(self._settings.credentials.password, salt, iterations)
+        # More iterations are asked only of unknown users, whom no hash lets in.
+        salted = hashed(self._settings.credentials.password, salt, min(iterations, ITERATIONS))
         core = self._core
 
         def tell() -> None:
             core.hashed(salt, iterations, salted, self._schedule.now_ms)
 
-        self._schedule.after(_HASH_MS, tell)
+        self._schedule.after(_HASH_MS * self._swarm.time_scale, tell)
 
     def _note_numbers(self, payload: bytes) -> None:
         frame = client_frames.decode(payload)

@@ -7,7 +7,7 @@ leader is determined when the fault occurs.
 """
 
 from collections.abc import Callable, Iterable
-from enum import Enum
+from enum import Enum, Flag, auto
 from random import Random
 
 import attrs
@@ -105,6 +105,15 @@ class SlowDisk:
 
 
 @attrs.frozen
+class SlowLink:
+    """Limit the bandwidth from all peers to a node for a while; messages wait in line."""
+
+    target: int
+    last_ms: float
+    bytes_per_ms: float
+
+
+@attrs.frozen
 class DiskFull:
     """Let a node report no free space for a while; with `suddenly`, writes fail too.
 
@@ -185,6 +194,7 @@ Blow = (
     | Freeze
     | ClientCut
     | SlowDisk
+    | SlowLink
     | DiskFull
     | Wipe
     | Damage
@@ -198,6 +208,28 @@ class Fault:
 
     at_ms: float
     blow: Blow
+
+
+class Requests(Flag):
+    """The groups of requests that clients may send."""
+
+    REGISTERS = auto()
+    LISTS = auto()
+    LEASES = auto()
+    JOBS = auto()
+    COMPACTIONS = auto()
+    TRANSFERS = auto()  #: of leadership
+
+
+ALL_REQUESTS = ~Requests(0)
+
+
+class Load(Enum):
+    """What an additional client strains the cluster with; see `overload`."""
+
+    RANGES = "ranges"  #: reads, compares and deletes of many packed keys
+    BACKLOG = "backlog"  #: new keys without end
+    TRANSFER = "transfer"  #: a large snapshot, and writes that make it old
 
 
 @attrs.frozen(kw_only=True)
@@ -240,11 +272,22 @@ class Swarm:
     users: float = 0.0  # rate of user changes; 0: no log-ins required
     stays_available: bool = False  # whether clients must be served while the faults last
     packs: bool = False  # whether members pack keys, each in its own way
+    tick_ms: int = 10  # heartbeats and election timeouts do not depend on it
+    time_scale: float = 1.0  # factor for the leases and delays of clients
+    bursts_ms: tuple[float, ...] = ()  # when clients begin to send without pause, ascending
+    requests: Requests = ALL_REQUESTS
+    restores_ms: tuple[float, ...] = ()  # see `restores`
+    load: Load | None = None
+    old_machines: tuple[int, ...] = ()  # begin as version 0.3.0; any restart may upgrade them
 
     @property
     def machines(self) -> int:
         """Number of machines, with and without a member."""
         return self.nodes + self.spares
+
+
+Run = tuple[Swarm, tuple[Fault, ...]]
+"""The settings of a run, and its plan."""
 
 
 def draw_swarm(luck: Random) -> Swarm:
@@ -306,19 +349,7 @@ def draw_user_changes(luck: Random) -> float:
 
 def draw_plan(luck: Random, swarm: Swarm) -> tuple[Fault, ...]:
     """Draw the faults of a run, earliest first; all occur within `swarm.fault_ms`."""
-    rates = (
-        (swarm.partitions, _partition),
-        (swarm.crashes, _crash),
-        (swarm.leaves, _leave),
-        (swarm.pauses, _pause),
-        (swarm.freezes, _freeze),
-        (swarm.client_cuts, _client_cut),
-        (swarm.slow_disks, _slow_disk),
-        (swarm.full_disks, _full_disk),
-        (swarm.power_losses, _power_loss),
-        (swarm.wipes, _wipe),
-        (swarm.changes, _change),
-    )
+    rates = [(getattr(swarm, kind, 0.0), draw) for kind, draw in FAULT_KINDS.items()]
     return _draw_faults(luck, swarm, rates)
 
 
@@ -386,6 +417,10 @@ def _slow_disk(luck: Random, swarm: Swarm) -> Blow:
     return SlowDisk(_target(luck, swarm), luck.uniform(200, 2_500), sync_ms)
 
 
+def _slow_link(luck: Random, swarm: Swarm) -> Blow:
+    return SlowLink(_target(luck, swarm), luck.uniform(500, 4_000), luck.choice((5.0, 20.0, 80.0)))
+
+
 def _full_disk(luck: Random, swarm: Swarm) -> Blow:
     more = luck.choice((0, 0, 1, swarm.machines))
     return DiskFull(_target(luck, swarm), luck.uniform(200, 2_000), luck.random() < 0.5, more)
@@ -404,6 +439,24 @@ def _change(luck: Random, swarm: Swarm) -> Blow:
     wish = luck.choices(tuple(MemberWish), (4, 3, 1, 2))[0]
     is_observer = luck.random() < 0.3
     return ChangeWish(wish, _target(luck, swarm), is_observer, luck.random() < 0.3)
+
+
+FAULT_KINDS: dict[str, Callable[[Random, Swarm], Blow]] = {
+    "partitions": _partition,
+    "crashes": _crash,
+    "leaves": _leave,
+    "pauses": _pause,
+    "freezes": _freeze,
+    "client_cuts": _client_cut,
+    "slow_disks": _slow_disk,
+    "full_disks": _full_disk,
+    "power_losses": _power_loss,
+    "wipes": _wipe,
+    "changes": _change,
+    "damages": _damage,
+    "slow_links": _slow_link,
+}
+"""Draws one fault of a kind. Most names are also those of rates in Swarm."""
 
 
 def cut_links(blow: Partition, target: int, nodes: int) -> list[frozenset[tuple[int, int]]]:

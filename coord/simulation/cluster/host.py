@@ -143,7 +143,8 @@ class Host(Generic[P, M]):
         self._network = network
         self._checks = checks
         self._luck: Random = schedule.stream(f"node {number}")
-        self.clock = DriftingClock(lambda: schedule.now_ms, pace, self._luck.uniform(0, 1e6))
+        self._busy_until_ms = 0.0
+        self.clock = DriftingClock(self._local_ms, pace, self._luck.uniform(0, 1e6))
         self._observe = observe
         self._dying = dying
         self._alarm: Alarm | None = None
@@ -259,6 +260,14 @@ class Host(Generic[P, M]):
         if self._storage is not None:
             self._storage.full = full
 
+    def compute(self, took_ms: float) -> None:
+        """Let time pass for the running iteration; the next one waits for its end."""
+        self._busy_until_ms = self._local_ms() + took_ms
+
+    def _local_ms(self) -> float:
+        now_ms = self._schedule.now_ms
+        return now_ms if now_ms > self._busy_until_ms else self._busy_until_ms
+
     def wake(self) -> None:
         """Run the node soon, because a message has arrived."""
         self._turn_at(self._schedule.now_ms)
@@ -274,6 +283,9 @@ class Host(Generic[P, M]):
         self._alarm = self._schedule.at(due_ms, self._turn)
 
     def _turn(self) -> None:
+        if self._schedule.now_ms < self._busy_until_ms:
+            self._turn_at(self._busy_until_ms)
+            return
         self.turns += 1
         self._last_turn_ms = self._schedule.now_ms
         self.act(lambda process: process.turn())
@@ -291,7 +303,7 @@ class Host(Generic[P, M]):
         self._checks.turned(self.node, process.core)
         self._observe(self.id, process)
         wait_ms = self.clock.until_ms(process.next_wake_ms())
-        self._turn_at(self._schedule.now_ms + wait_ms)
+        self._turn_at(self._local_ms() + wait_ms)
 
     def _report(self, event: str, fields: Mapping[str, object]) -> None:
         told = " ".join(f"{name}={value}" for name, value in fields.items())

@@ -124,6 +124,12 @@ class RaftChecks:
     """The checks, over all nodes and the whole run."""
 
     def __init__(self) -> None:
+        self.truncations = 0
+        self.installs = 0
+        self.saves = 0
+        self._forget_cluster()
+
+    def _forget_cluster(self) -> None:
         self._members: dict[int, _Member] = {}
         self._leaders: dict[int, int] = {}
         self._votes: dict[tuple[int, int], set[int]] = {}
@@ -131,19 +137,23 @@ class RaftChecks:
         self.first_list = Membership(())
         """The first members of the cluster."""
         self._prefixes: dict[tuple[int, int], int] = {}
-        self._committed: list[int] = [EMPTY]
+        self._committed = {0: EMPTY}
         self._committed_in: list[int] = [0]
         self._states: dict[int, int | bytes] = {}
         self.log: list[Entry] = []
-        """Every committed entry, from index 1."""
-        self.truncations = 0
-        self.installs = 0
-        self.saves = 0
+        """Every committed entry, from index 1 or from the last restore."""
+        self._base = SnapshotMeta(0, 0, self.first_list)
+        self._is_restoring = False
+
+    def expect_restore(self) -> None:
+        """Forget the cluster: the next node starts a new one, from its snapshot."""
+        self._forget_cluster()
+        self._is_restoring = True
 
     @property
     def committed(self) -> int:
         """The highest commit index of any node."""
-        return len(self.log)
+        return self._base.index + len(self.log)
 
     @property
     def leaders(self) -> int:
@@ -251,7 +261,8 @@ class RaftChecks:
     def _snapshot_prefix(self, node: int, meta: SnapshotMeta) -> int:
         if meta.index > self.committed:
             raise Violation(f"node {node}: snapshot to {meta.index} of {self.committed} committed")
-        if meta.index and self.log[meta.index - 1].term != meta.term:
+        place = meta.index - self._base.index
+        if place and self.log[place - 1].term != meta.term:
             raise Violation(f"node {node}: snapshot at {meta.index} says term {meta.term}")
         return self._committed[meta.index]
 
@@ -261,13 +272,19 @@ class RaftChecks:
         """Check the data of a restarted node: it must include everything that was durable.
 
         Args:
-            node: its number; a new one must have no data.
+            node: its number; a new one must have no data but that of a restore.
             recovered: the data found on its disk.
             first_list: the voters before the first entry, if known.
         """
         base = _List(0, 0, first_list)
         self.first_list = first_list if first_list.voters else self.first_list
-        member = self._members.setdefault(node, _Member([base], first_list))
+        if self._is_restoring and recovered.snapshot is not None:
+            self._is_restoring, self._base = False, recovered.snapshot
+            self._committed = {self._base.index: EMPTY}
+        if node not in self._members:
+            durable, hard = LogImage(self._base.index), HardState(self._base.term)
+            self._members[node] = _Member([base], first_list, durable=durable, durable_hard=hard)
+        member = self._members[node]
         hard = recovered.hard_state
         allowed = [member.durable_hard]
         allowed += [w.hard_state for w in member.pending if isinstance(w, Write) and w.hard_state]
@@ -405,7 +422,7 @@ class RaftChecks:
                 f"election: only {sorted(voted)} voted for {node} of {member.before(term)}"
             )
         # A late vote may arrive after later terms have committed more entries; these do not count.
-        owed = bisect_left(self._committed_in, term) - 1
+        owed = bisect_left(self._committed_in, term) - 1 + self._base.index
         if member.log.base < owed and member.log.hash_at(owed) != self._committed[owed]:
             raise Violation(f"leader completeness: node {node}, term {term}, at {owed}")
 
@@ -422,7 +439,7 @@ class RaftChecks:
             entry = member.log.entry_at(index)
             assert entry is not None
             self._check_quorum(node, member, index, held)
-            self._committed.append(held)
+            self._committed[index] = held
             self._committed_in.append(max(term, self._committed_in[-1]))
             self.log.append(entry)
             self._ruling = next(each for each in reversed(member.lists) if each.index <= index)

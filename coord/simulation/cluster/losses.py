@@ -30,6 +30,8 @@ class Losses:
     ) -> None:
         """Start without losses; the first `founders` hosts create the cluster."""
         self.wipes = self.damages = 0
+        self.last_founders = 0
+        """How often no initial member had a disk left."""
         self.leaving: set[int] = set()
         """Nodes that may be about to be removed."""
         self._schedule = schedule
@@ -103,6 +105,8 @@ class Losses:
         if not self._checks.committed:
             self._lost_early.add(host.id)
         host.wipe()
+        founders = self._hosts[: self._founders]
+        self.last_founders += host in founders and all(each.has_lost for each in founders)
         self._schedule.after(down_ms, host.start)
 
     def _bears(self, host: MemberHost) -> bool:
@@ -110,21 +114,10 @@ class Losses:
         if not self._checks.committed:  # any of the first nodes may be in the initial list
             lost = self._lost_early | {host.id}
             return 2 * len(lost) < self._founders
-        if self._is_last_founder(host):
-            return False
         held = {each.holds for each in self._hosts}
         left = self._sound - {host.holds}
         lists = self._checks.lists_that_may_rule(held)
         return all(has_quorum(later, left) for each in lists for later in self._that_follow(each))
-
-    def _is_last_founder(self, host: MemberHost) -> bool:
-        """Whether all other initial members are empty, and would create a cluster with this one.
-
-        Only a call from a later member prevents that, and the network may lose it.
-        """
-        others = {*host.options.first_members} - {host.name} if host.options else set()
-        founders = [each for each in self._hosts if each.options and each.options.first_members]
-        return bool(others) and others <= {each.name for each in founders if each.has_lost}
 
     def _that_follow(self, members: Membership) -> Iterator[Membership]:
         """The list itself, and possible later ones before its leader notices the loss."""

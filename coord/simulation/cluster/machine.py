@@ -13,7 +13,7 @@ from coord.node.data_folder.folder import Folder
 from coord.simulation.cluster.disk import CAPACITY_BYTES, SimulatedCrash, SimulatedDisk
 from coord.simulation.cluster.host import CannotStart
 from coord.simulation.cluster.schedule import Schedule
-from coord.simulation.cluster.storage import SimulatedStorage
+from coord.simulation.cluster.storage import SMALL_FILES, SimulatedStorage
 from coord.simulation.cluster.taps import Crashed
 from coord.wal.origin import Origin
 
@@ -93,7 +93,7 @@ class WalMachine:
         """Open the member's log; `wake` is called when poll() has new answers."""
         with self._dying(_OPENING_CALLS):
             storage = folder.open(
-                lambda identity: HastyStorage(self.disk, identity, wake, self._later)
+                lambda identity: HastyStorage(self.disk, identity, wake, self._later), SMALL_FILES
             )
         storage.hurries = self._hurries
         self._storage = storage

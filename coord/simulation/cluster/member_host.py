@@ -7,19 +7,34 @@ occur at every disk call in between. If a member is told to stop, it ends and re
 from collections.abc import Callable, Mapping
 from typing import Any
 
+import attrs
+
 from coord.errors import Corruption, Misuse
 from coord.node.data_folder.folder import Folder
 from coord.node.data_folder.repairs import replace_text
 from coord.node.data_folder.rescue import rescue_name
 from coord.node.driver import Node
 from coord.node.membership.bootstrap import Bootstrap, JoinOptions
+from coord.node.peers import Introduce, peer_frames
 from coord.node.settings import NodeSettings
 from coord.simulation.cluster.host import CannotStart, Host, Ports
 from coord.simulation.cluster.machine import WalMachine
+from coord.simulation.cluster.old_version import as_old_version
+from coord.simulation.cluster.schedule import Schedule
 from coord.simulation.cluster.taps import Crashed
 from coord.simulation.cluster.violation import Violation
 from coord.wal.origin import Origin
 from coord.wal.watermark import WATERMARK_NAME
+
+SECOND_CLUSTER = "it has heard of no cluster, and would create a second one"
+_LISTEN_MS = 2_000.0  # as `coord serve` does
+_STAYS_OLD = 0.4  # at a restart
+_EPOCH_MS = 1_800_000_000_000
+
+
+def unix_ms(schedule: Schedule) -> int:
+    """Return the wall clock of all machines."""
+    return _EPOCH_MS + int(schedule.now_ms)
 
 
 class MemberHost(Host[Node, WalMachine]):
@@ -29,6 +44,7 @@ class MemberHost(Host[Node, WalMachine]):
         settings: of the node, except for those stored in its folder.
         ended: called with this host and the reason when its member exits.
         waits: called when the member reports that it waits to be added.
+        started: called with each node before its first iteration.
     """
 
     def __init__(
@@ -37,6 +53,7 @@ class MemberHost(Host[Node, WalMachine]):
         settings: Callable[["MemberHost"], NodeSettings],
         ended: Callable[["MemberHost", str], None],
         waits: Callable[["MemberHost"], None],
+        started: Callable[[Node], None] = lambda node: None,
         **options: Any,
     ) -> None:
         super().__init__(*args, **options)
@@ -49,11 +66,18 @@ class MemberHost(Host[Node, WalMachine]):
         self.is_damaged = False
         """Whether a file was harmed since its member last read all of them."""
         self.damages_found = 0
+        self.is_old = False
+        """Whether its member acts as version 0.3.0."""
+        self.on_poll: Callable[[MemberHost], None] | None = None
+        """Called whenever its node polls its peers."""
         self._settings = settings
         self._ended = ended
         self._waits = waits
+        self._started = started
         self._folder: Folder | None = None
         self._arrival: Bootstrap | None = None
+        self._callers: set[str] = set()  # members that reached it while its folder was empty
+        self._listens_until_ms = 0.0
         self.machine.broken = self.crash
         self.machine.damaged = self._end_damaged
 
@@ -102,12 +126,25 @@ class MemberHost(Host[Node, WalMachine]):
             return
         self._folder = folder
         peers = self._listen(folder.origin.node)
+        if self.is_old and self.turns:
+            self.is_old = self._luck.random() < _STAYS_OLD
+        peers.rewrite = as_old_version if self.is_old else None
         if folder.belongs:
             self._open(folder)
         else:
+            # Before there is a cluster, listening for one would only make the run longer.
+            listen_ms = _LISTEN_MS if self._checks.log else 0.0
+            options = attrs.evolve(options, listen_ms=listen_ms, unix_ms=unix_ms(self._schedule))
+            self._listens_until_ms = self.clock.now_ms() + listen_ms
+            self._callers.clear()
+            peers.on_receive = self._record_callers
             draw = self._luck.randint
             self._arrival = Bootstrap(options, folder.origin, peers, self.clock, draw, self._report)
             self.wake()
+
+    def _record_callers(self, payloads: list[bytes]) -> None:
+        frames = map(peer_frames.decode, payloads)
+        self._callers.update(frame.name for frame in frames if isinstance(frame, Introduce))
 
     def _open(self, folder: Folder) -> None:
         storage = self.machine.open(folder, self.wake)
@@ -116,7 +153,9 @@ class MemberHost(Host[Node, WalMachine]):
 
     def _build(self, ports: Ports) -> Node:
         assert self._folder is not None
-        return Node(
+        on_poll = self.on_poll
+        ports.peers.on_receive = (lambda _: on_poll(self)) if on_poll else None
+        node = Node(
             self._folder.identify(self._settings(self)),
             ports.storage,
             ports.peers,
@@ -125,6 +164,8 @@ class MemberHost(Host[Node, WalMachine]):
             ports.draw,
             ports.report,
         )
+        self._started(node)
+        return node
 
     # --- turns ------------------------------------------------------------------------------
 
@@ -156,7 +197,12 @@ class MemberHost(Host[Node, WalMachine]):
 
     def _join(self, origin: Origin) -> None:
         assert self._folder is not None
+        assert self.options is not None
         self._arrival = None
+        first = self.options.first_members
+        if self._checks.log and origin.is_founder and self.name == min(first, default=""):
+            self._end_second_cluster(self._callers.difference(first))
+            return
         try:
             self.machine.join(self._folder, origin)
             self.clusters.append(origin.cluster)
@@ -164,6 +210,14 @@ class MemberHost(Host[Node, WalMachine]):
             self._open(self._folder)
         except CannotStart as reason:
             self._die(reason)
+
+    def _end_second_cluster(self, later_members: set[str]) -> None:
+        """Check that it could not know better, as docs/consensus.md promises, and stop it."""
+        if later_members:
+            raise Violation(f"{self.name} creates a second cluster beside {sorted(later_members)}")
+        if self.clock.now_ms() < self._listens_until_ms:
+            raise Violation(f"{self.name} creates a second cluster without listening first")
+        self._finish(SECOND_CLUSTER)
 
     def _finish(self, reason: str) -> None:
         """End the process because it was told to."""

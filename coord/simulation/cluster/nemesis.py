@@ -22,6 +22,7 @@ from coord.simulation.cluster.faults import (
     Pause,
     PowerLoss,
     SlowDisk,
+    SlowLink,
     cut_links,
 )
 from coord.simulation.cluster.host import Host
@@ -57,7 +58,7 @@ class Nemesis:
         self._network = network
         self._hosts = hosts
         self._clients = tuple(client_names)
-        self._more = more or {}
+        self._more: Strikers = {SlowLink: self._throttle, **(more or {})}
         self._cuts: Counter[tuple[str, str]] = Counter()
         self._luck: Random = schedule.stream("nemesis")
         self._over = False
@@ -79,6 +80,7 @@ class Nemesis:
         self._cuts.clear()
         for host in self._hosts:
             host.machine.slow_down(0)
+            self._network.throttle(host.name, 0)
             host.machine.calm()
             host.fill_disk(False)
             if host.paused:
@@ -174,6 +176,10 @@ class Nemesis:
                 pairs += [(client, name) for client in self._clients]
             self._later(number * each_ms, self._cutter(pairs))
             self._later((number + 1) * each_ms, self._mender(pairs))
+
+    def _throttle(self, blow: SlowLink, host: Host[Any, Any]) -> None:
+        self._network.throttle(host.name, blow.bytes_per_ms)
+        self._later(blow.last_ms, lambda: self._network.throttle(host.name, 0))
 
     def _cut_client(self, blow: ClientCut) -> None:
         if not self._clients:

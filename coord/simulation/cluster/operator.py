@@ -17,7 +17,7 @@ from coord.node.membership.bootstrap import JoinOptions
 from coord.simulation.cluster.faults import ChangeWish, MemberWish
 from coord.simulation.cluster.host import client_address, peer_address
 from coord.simulation.cluster.losses import Losses
-from coord.simulation.cluster.member_host import MemberHost
+from coord.simulation.cluster.member_host import SECOND_CLUSTER, MemberHost
 from coord.simulation.cluster.process import Process
 from coord.simulation.cluster.schedule import Schedule
 from coord.simulation.cluster.violation import Violation
@@ -53,6 +53,7 @@ class Operator:
     ) -> None:
         self.refusals = 0
         """Number of members that exited by themselves."""
+        self.second_clusters = 0
         self._schedule = schedule
         self._network = network
         self._hosts = hosts
@@ -95,7 +96,11 @@ class Operator:
         self.refusals += 1
         advice = _ADVICE.search(reason)
         is_removed = "was removed from this cluster" in reason
-        if host.id in self._unwanted and (is_removed or (advice and advice[1] == "add")):
+        if reason == SECOND_CLUSTER:
+            self.second_clusters += 1
+            self._update(host)
+            host.start()
+        elif host.id in self._unwanted and (is_removed or (advice and advice[1] == "add")):
             self._retire(host)
         elif self._is_busy(host):
             self._schedule.after(_LATER_MS, host.start)  # it will report that again
@@ -172,8 +177,6 @@ class Operator:
                     host.name, address, learner=blow.observer, timeout_ms=_ASK_MS
                 )
             )
-        while self._is_unfounded:  # the founder still needs its options, which are changed below
-            await pause(_AGAIN_S)
         host.options = JoinOptions(
             name=host.name,
             address=address,
@@ -182,11 +185,6 @@ class Operator:
             is_observer=blow.observer,
         )
         host.start()
-        for each in self._hosts:
-            if each.options is not None and len(each.options.first_members) == 1:
-                # With the option to create a cluster, it would do so again on an
-                # empty disk.
-                self._update(each)
 
     async def _remove(self, client: Client, host: MemberHost) -> None:
         """Remove a member while the others have their disks, and wait until it exits."""
@@ -283,12 +281,6 @@ class Operator:
             await pause(_AGAIN_S)
             waited_s += _AGAIN_S
         return True
-
-    @property
-    def _is_unfounded(self) -> bool:
-        """Whether a member that is to create the cluster alone has not done so yet."""
-        waiting = [each.options for each in self._hosts if not each.clusters and not each.process]
-        return any(options and len(options.first_members) == 1 for options in waiting)
 
     def _addresses(self, host: MemberHost) -> tuple[str, ...]:
         """Current addresses of the other members."""

@@ -232,6 +232,8 @@ class DumbStore:
         kvs.sort(key=lambda kv: getattr(kv, field), reverse=op.sort_order is SortOrder.DESCEND)
         more = bool(op.limit) and len(kvs) > op.limit
         kvs = kvs[: op.limit] if op.limit else kvs
+        if len(kvs) > limits.RANGE_LIMIT_MAX:
+            raise _No(ErrorCode.REPLY_TOO_LARGE)
         if op.keys_only:
             kvs = [
                 KeyValue(kv.key, b"", kv.create_revision, kv.mod_revision, kv.version, kv.lease,

@@ -80,10 +80,14 @@ class Replay:
     def of(cls, log: Iterable[Entry]) -> "Replay":
         """Replay a whole log."""
         made = cls()
+        made.extend(log)
+        return made
+
+    def extend(self, log: Iterable[Entry]) -> None:
+        """Apply the next entries."""
         for entry in log:
             if entry.kind is EntryKind.NORMAL:
-                made.apply(entry.index, decode_batch(entry.payload))
-        return made
+                self.apply(entry.index, decode_batch(entry.payload))
 
     def apply(self, index: int, batch: Batch) -> list[list[Reply]]:
         """Apply one entry; return the replies of each frame."""

@@ -9,7 +9,7 @@ import click
 from coord.simulation.cluster.campaign import Outcome
 
 _FULL_SEEDS = 200  # with fewer seeds, some events may not occur
-_FAILURES_MAX = 20  # then the campaign ends, because more failures add no information
+MAX_FAILURES = 20  # more seldom add information
 _PROGRESS_S = 5.0
 _FAILURE_CHARS = 1_500
 
@@ -27,7 +27,11 @@ def tell_run(outcome: Outcome) -> int:
 
 
 def tell_campaign(
-    outcomes: Iterable[Outcome], seeds: int, replay: str, never_happened: NeverHappened
+    outcomes: Iterable[Outcome],
+    seeds: int,
+    replay: str,
+    never_happened: NeverHappened,
+    max_failures: int = MAX_FAILURES,
 ) -> int:
     """Print each failed run when it ends, and a summary at the end.
 
@@ -36,6 +40,7 @@ def tell_campaign(
         seeds: number of runs.
         replay: the command that repeats a run, with "{seed}" for its seed.
         never_happened: returns the required events that did not occur.
+        max_failures: the campaign ends after so many; 0: never.
 
     Returns:
         The exit code: 1 if a run failed, or a required event did not occur.
@@ -49,8 +54,8 @@ def tell_campaign(
         if outcome.failure:
             failed.append(outcome.seed)
             click.echo(f"seed {outcome.seed} FAILED: {_short(outcome.failure)}")
-            if len(failed) == _FAILURES_MAX:
-                click.echo(f"stopped after {done} seeds: {_FAILURES_MAX} failed")
+            if len(failed) == max_failures:
+                click.echo(f"stopped after {done} seeds: {max_failures} failed")
                 break
         if time.monotonic() - told > _PROGRESS_S:
             told = time.monotonic()

@@ -88,10 +88,16 @@ class TappedPeers:
         self._checks = checks
         self._point = point
         self._note = note
+        self.on_receive: Callable[[list[bytes]], None] | None = None
+        """Called at each poll, with the messages that the process gets."""
+        self.rewrite: Callable[[bytes], bytes] | None = None
+        """Applied to the messages of both directions."""
 
     def send(self, to: int, payload: bytes) -> bool:
         """See PeerTransport."""
         self._point.before()
+        if self.rewrite is not None:
+            payload = self.rewrite(payload)
         frame = peer_frames.decode(payload)
         self._note(f"{self._node}>{to} {type(frame).__name__}", payload)
         self._checks.sent(self._node, frame)
@@ -101,7 +107,12 @@ class TappedPeers:
 
     def receive(self, max_messages: int) -> list[bytes]:
         """See PeerTransport."""
-        return self._inner.receive(max_messages)
+        payloads = self._inner.receive(max_messages)
+        if self.rewrite is not None:
+            payloads = list(map(self.rewrite, payloads))
+        if self.on_receive is not None:
+            self.on_receive(payloads)
+        return payloads
 
     def set_peers(self, addresses: dict[int, str]) -> None:
         """See PeerTransport."""

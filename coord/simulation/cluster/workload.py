@@ -38,6 +38,7 @@ from coord.protocol.requests import (
     Txn,
     WriteOp,
 )
+from coord.simulation.cluster.faults import ALL_REQUESTS, Requests
 
 REGISTERS = b"r/"
 LEASED = b"l/"
@@ -68,7 +69,15 @@ Wish = WriteWish | ReadWish
 class Workload:
     """The requests of one client, drawn one by one from what it knows at that time."""
 
-    def __init__(self, name: str, keys: int, luck: Random) -> None:
+    def __init__(
+        self,
+        name: str,
+        keys: int,
+        luck: Random,
+        requests: Requests = ALL_REQUESTS,
+        time_scale: float = 1.0,
+    ) -> None:
+        self._time_scale = time_scale
         self.name = name
         self._keys = keys
         self._luck = luck
@@ -79,28 +88,29 @@ class Workload:
         self.revision = 1
         """The newest revision in any answer."""
         self._must_look = False
-        kinds: tuple[tuple[float, Callable[[], Wish]], ...] = (
-            (18, self._put),
-            (18, self._get),
-            (4, self._delete),
-            (8, self._swap),
-            (4, self._two_puts),
-            (3, self._list),
-            (2, self._get_past),
-            (3, self._grant),
-            (5, self._put_leased),
-            (6, self._keep_alive),
-            (1, self._revoke),
-            (1, self._time_to_live),
-            (5, self._enqueue),
-            (6, self._claim),
-            (5, self._complete),
-            (2, self._give_back),
-            (0.7, self._compact),
-            (0.5, self._transfer),
+        kinds: tuple[tuple[float, Callable[[], Wish], Requests], ...] = (
+            (18, self._put, Requests.REGISTERS),
+            (18, self._get, Requests.REGISTERS),
+            (4, self._delete, Requests.REGISTERS),
+            (8, self._swap, Requests.REGISTERS),
+            (4, self._two_puts, Requests.LISTS),
+            (3, self._list, Requests.LISTS),
+            (2, self._get_past, Requests.REGISTERS),
+            (3, self._grant, Requests.LEASES),
+            (5, self._put_leased, Requests.LEASES),
+            (6, self._keep_alive, Requests.LEASES),
+            (1, self._revoke, Requests.LEASES),
+            (1, self._time_to_live, Requests.LEASES),
+            (5, self._enqueue, Requests.JOBS),
+            (6, self._claim, Requests.JOBS),
+            (5, self._complete, Requests.JOBS),
+            (2, self._give_back, Requests.JOBS),
+            (0.7, self._compact, Requests.COMPACTIONS),
+            (0.5, self._transfer, Requests.TRANSFERS),
         )
-        self._weights = list(accumulate(weight for weight, _ in kinds))
-        self._kinds = [draw for _, draw in kinds]
+        chosen = [(weight, draw) for weight, draw, group in kinds if group in requests]
+        self._weights = list(accumulate(weight for weight, _ in chosen))
+        self._kinds = [draw for _, draw in chosen]
 
     def next(self) -> Wish:
         """Draw the next request."""
@@ -201,7 +211,7 @@ class Workload:
             self._leases.remove(lease)
 
     def _grant(self) -> Wish:
-        return WriteWish(LeaseGrant(self._luck.choice((200, 600, 2_000))))
+        return WriteWish(LeaseGrant(round(self._time_scale * self._luck.choice((200, 600, 2_000)))))
 
     def _put_leased(self) -> Wish:
         lease = self._lease()

@@ -17,8 +17,10 @@ import attrs
 
 from coord.node.driver import Node
 from coord.node.settings import NodeSettings
+from coord.protocol import limits
 from coord.protocol.codec import decode_batch
 from coord.protocol.ids import ClusterId, NodeId
+from coord.protocol.model import KeyValue
 from coord.protocol.requests import Range, RangeReply
 from coord.raft.messages import Entry, EntryKind
 from coord.simulation.cluster.administrator import Administrator
@@ -64,6 +66,8 @@ from coord.transport.settings import LinkSettings
 
 # Maximum time in which a client with the smallest window reads a long backlog.
 _SETTLE_MS = 120_000.0
+_HEARTBEAT_MS = 40
+ELECTION_MS = 200
 _KEPT_MS = 86_400_000  # records such as the statistics of workers outlive a run
 
 
@@ -108,6 +112,8 @@ class World:
         self.schedule = Schedule(seed, trace)
         self.swarm = swarm
         self.history = History()
+        self.counts: Counter[str] = Counter()
+        """Events that only some kinds of runs have."""
         numbers = range(1, swarm.machines + 1)
         self.checks = RaftChecks()
         self.store_checks = StoreChecks()
@@ -124,6 +130,8 @@ class World:
             ),
         )
         self.hosts = [self._host(number) for number in numbers]
+        for host in self.hosts:
+            host.is_old = host.id in swarm.old_machines
         self.losses = Losses(self.schedule, self.hosts, self.checks, swarm.nodes)
         self.operator = Operator(self.schedule, self.network, self.hosts, self.losses)
         self.operator.found(swarm.nodes)
@@ -201,15 +209,14 @@ class World:
     def _compare_with(self, replay: Replay) -> None:
         """Check that a node's store equals the reference model's after the whole log."""
         node = next(host.process for host in self.hosts if host.process is not None)
-        everything = node.store.read(Range(b"\0", b"\0"))
-        assert isinstance(everything, RangeReply)
         if node.store.digest() != fresh_digest(self.checks.log):
             raise Violation("store: after crashes and snapshots it is not what the log makes anew")
         keys = replay.store.keys
-        if everything.kvs != tuple(keys[key] for key in sorted(keys)):
-            raise Violation(f"store: node has {everything.kvs}, the log says {keys}")
-        if everything.revision != replay.store.revision:
-            raise Violation(f"store: revision {everything.revision}, not {replay.store.revision}")
+        found, revision = all_keys(node.store), node.store.revision
+        if found != [keys[key] for key in sorted(keys)]:
+            raise Violation(f"store: node has {found}, the log says {keys}")
+        if revision != replay.store.revision:
+            raise Violation(f"store: revision {revision}, not {replay.store.revision}")
 
     def heal(self) -> None:
         """End all faults; clients finish their requests and send no new ones."""
@@ -309,21 +316,40 @@ class World:
             swarm.drift[number - 1] if swarm.drift else 1.0,
             self._observe,
             self._glimpse,
-            settings=lambda host: attrs.evolve(
-                node_settings(host, swarm),
-                packing=draw_packing(luck) if swarm.packs else PackingSettings(),
-            ),
+            settings=lambda host: self._node_settings(host, luck),
             ended=lambda host, reason: self.operator.heed(host, reason),
             waits=lambda host: self.operator.direct(host),
+            started=self._started,
         )
 
+    def _node_settings(self, host: MemberHost, luck: Random) -> NodeSettings:
+        packing = draw_packing(luck) if self.swarm.packs else PackingSettings()
+        return attrs.evolve(node_settings(host, self.swarm), packing=packing)
+
+    def _started(self, node: Node) -> None:
+        """Check a node that has loaded its data; for worlds that know what it must have."""
+
     def _observe(self, number: int, node: Node) -> None:
+        if self.hosts[number - 1].is_old and node.parts.applying.has_budgets:
+            raise Violation(f"versions: n{number} has an entry with a budget, which it cannot read")
         self.promotion_checks.observe(node.core.membership)
         self.store_checks.observe(number, node.store, self.schedule.now_ms)
 
     def _glimpse(self, node: Node) -> None:
         """Record that clients may have seen everything that a crashing node showed."""
         self.store_checks.glimpse(node.store, self.schedule.now_ms)
+
+
+def all_keys(store: Store) -> list[KeyValue]:
+    """Read all keys of a store, in pages."""
+    found: list[KeyValue] = []
+    while True:
+        after = found[-1].key if found else b""
+        page = store.read(Range(after + b"\0", b"\0", limit=limits.RANGE_LIMIT_MAX))
+        assert isinstance(page, RangeReply)
+        found += page.kvs
+        if not page.more:
+            return found
 
 
 def fresh_digest(log: Iterable[Entry]) -> bytes:
@@ -355,9 +381,9 @@ def node_settings(host: MemberHost, swarm: Swarm) -> NodeSettings:
         peer_address=host.address,
         token=TOKEN,
         members={},
-        tick_ms=10,
-        heartbeat_ticks=4,
-        election_ticks=20,
+        tick_ms=swarm.tick_ms,
+        heartbeat_ticks=_HEARTBEAT_MS // swarm.tick_ms,
+        election_ticks=ELECTION_MS // swarm.tick_ms,
         append_bytes_max=2_000,
         append_inflight_max=8,
         proposals_bytes_max=swarm.proposals_bytes_max,
@@ -371,10 +397,10 @@ def node_settings(host: MemberHost, swarm: Swarm) -> NodeSettings:
         apply_slice_entries=16,
         apply_slice_ops=24,
         request_timeout_ms=1_500,
-        watch_window_bytes=8_000,
+        watch_window_bytes=round(8_000 * swarm.time_scale),
         watch_batch_bytes_max=2_000,
         watch_frame_bytes_max=3_000,
         watch_silence_ms=2_000,
         watch_batch_revisions_max=50,
-        watch_progress_ms=300,
+        watch_progress_ms=round(300 * swarm.time_scale),
     )

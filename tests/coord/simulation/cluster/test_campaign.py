@@ -70,7 +70,7 @@ def test_the_command_repeats_one_seed() -> None:
 def test_the_command_names_failed_seeds_and_how_to_repeat_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    def fail(seed: int) -> Outcome:
+    def fail(seed: int, **_: object) -> Outcome:
         return Outcome(seed, "Violation: made up" if seed == 4 else "", {}, "", 0.0)
 
     monkeypatch.setattr("coord.simulation.cluster.campaign.run_seed", fail)
@@ -85,3 +85,44 @@ def test_sick_runs_have_their_faults_and_keep_every_promise() -> None:
     assert [outcome.failure for outcome in outcomes] == [""] * 6
     for name in ("full disks", "slow disks", "partitions", "files damaged"):
         assert sum(outcome.counts[name] for outcome in outcomes) > 0, name
+
+
+def test_an_interrupted_campaign_resumes_and_still_lists_its_failures(monkeypatch, tmp_path):
+    ran = []
+
+    def run(seed, **_):
+        ran.append(seed)
+        if len(ran) == 4:
+            raise KeyboardInterrupt
+        return Outcome(seed, "two\nlines" if seed == 1 else "", {"calls": 1}, "", 0.0)
+
+    monkeypatch.setattr("coord.simulation.cluster.campaign.run_seed", run)
+    file = tmp_path / "checkpoint"
+    command = ["--seeds", "5", "--jobs", "1", "--checkpoint", str(file)]
+    CliRunner().invoke(main, command)
+    file.write_bytes(file.read_bytes() + b'{"seed":3,"fai')
+    for _ in range(2):
+        told = CliRunner().invoke(main, command)
+        assert ran == [0, 1, 2, 3, 3, 4]
+        assert told.exit_code == 1
+        assert " 5  calls" in told.output
+        assert "--seed 1 --trace" in told.output
+
+
+def test_a_checkpoint_of_other_runs_is_refused_and_kept(tmp_path):
+    file = tmp_path / "checkpoint"
+    command = ["--seeds", "0", "--jobs", "1", "--checkpoint", str(file)]
+    assert CliRunner().invoke(main, command).exit_code == 0
+    before = file.read_bytes()
+    told = CliRunner().invoke(main, [*command, "--kind", "long"])
+    assert (told.exit_code, file.read_bytes()) == (2, before)
+    assert "not a checkpoint of this code and this kind" in told.output
+
+
+@pytest.mark.parametrize(("limit", "listed"), [("2", 2), ("0", 30)])
+def test_a_campaign_goes_on_until_its_limit_of_failures(monkeypatch, limit, listed):
+    monkeypatch.setattr(
+        "coord.simulation.cluster.campaign.run_seed", lambda n, **_: Outcome(n, "no", {}, "", 0.0)
+    )
+    told = CliRunner().invoke(main, ["--seeds", "30", "--jobs", "1", "--max-failures", limit])
+    assert told.output.count("replay:") == listed

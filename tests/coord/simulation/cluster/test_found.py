@@ -36,11 +36,11 @@ FOUND = {
 
 @pytest.mark.parametrize("seed", FOUND)
 def test_seeds_that_found_something_stay_quiet(seed: int) -> None:
-    assert run_seed(seed, packs=False).failure == ""
+    assert run_seed(seed, packs=False, kind="long").failure == ""
 
 
 def test_a_leader_that_removed_itself_and_restarted_before_it_knew_is_told() -> None:
-    assert run_seed(9201503).failure == ""
+    assert run_seed(9201503, kind="long").failure == ""
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -40,7 +40,7 @@ def _first_failure(
 
 
 def _whole(seed: int) -> Outcome:
-    return run_seed(seed, packs=False)
+    return run_seed(seed, packs=False, kind="long")
 
 
 def _rough(seed: int) -> Outcome:

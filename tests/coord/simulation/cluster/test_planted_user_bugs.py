@@ -11,8 +11,8 @@ from coord.simulation.cluster.campaign import draw_run, run_seed
 def _first_failure(word: str, seeds: int = 60) -> str:
     """Return the first failure of a run with users that has the word in it."""
     for seed in range(seeds):
-        if draw_run(seed)[0].users:
-            failure = run_seed(seed, packs=False).failure
+        if draw_run(seed, kind="long")[0].users:
+            failure = run_seed(seed, packs=False, kind="long").failure
             if word in failure:
                 return failure
     return ""

@@ -1,0 +1,129 @@
+"""The requests of a client that fills a large prefix, and makes the store work hard on it."""
+
+from random import Random
+
+from coord.protocol.requests import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    DeleteRange,
+    LeaseGrant,
+    LeaseRevoke,
+    Put,
+    Range,
+    Reply,
+    SortOrder,
+    SortTarget,
+    Txn,
+)
+from coord.simulation.cluster.faults import Load
+from coord.simulation.cluster.workload import ReadWish, Wish, Workload, WriteWish
+
+BULK_KEYS = 512
+_BATCH_KEYS = 32
+_VALUE_BYTES = 400
+_TRANSFER_KEYS = 128
+_LEASE, _MISSING_LEASE = 7, 8
+_LEASE_TTL_MS = 10**9  # outlives the run, so that its keys are packed
+
+
+def _key(number: int) -> bytes:
+    return b"z/%05d" % number
+
+
+class BulkWorkload(Workload):
+    """Draws the requests for one kind of load; its client must have a single lane."""
+
+    def __init__(self, name: str, luck: Random, load: Load) -> None:
+        super().__init__(name, 1, luck)
+        self._load = load
+        self._written = 0  # keys below this number have been acknowledged
+        self._batch: Wish | None = None
+        self._wants_lease = load is Load.RANGES and luck.random() < 0.3
+        self._batch_lease = 0
+
+    def next(self) -> Wish:
+        """See Workload."""
+        if self._wants_lease:
+            self._wants_lease = False
+            return WriteWish(LeaseGrant(_LEASE_TTL_MS, _LEASE))
+        if self._load is Load.BACKLOG:
+            drain = WriteWish(DeleteRange(_key(0), _key(self._luck.randint(1, self._written + 1))))
+            return drain if self._luck.random() < 0.04 else self._next_batch()
+        if self._load is Load.TRANSFER:
+            return self._next_batch() if self._written < _TRANSFER_KEYS else self._put()
+        return self._next_batch() if self._written < BULK_KEYS else self._expensive()
+
+    def told(self, wish: Wish, reply: Reply) -> None:
+        """See Workload."""
+        super().told(wish, reply)
+        if wish is self._batch:
+            self._written += _BATCH_KEYS
+        elif isinstance(wish.op, LeaseGrant):
+            self._batch_lease = _LEASE
+
+    def _next_batch(self) -> Wish:
+        numbers = range(self._written, self._written + _BATCH_KEYS)
+        puts = [Put(_key(n), self._bulk_value(), lease=self._batch_lease) for n in numbers]
+        self._batch = WriteWish(Txn((), tuple(puts)))
+        return self._batch
+
+    def _bulk_value(self) -> bytes:
+        """Return a value; only those for large ranges become smaller when they are packed."""
+        if self._load is Load.RANGES:
+            return (b"%d" % self._luck.randrange(100)).ljust(_VALUE_BYTES, b".")
+        return self._luck.randbytes(_VALUE_BYTES)
+
+    def _expensive(self) -> Wish:
+        luck = self._luck
+        mark, fail = Put(b"m/a", self._value()), Put(b"m/a", b"", lease=_MISSING_LEASE)
+        delete = DeleteRange(*self._span())
+        wishes: dict[Wish, float] = {
+            ReadWish(self._read()): 4,
+            WriteWish(Txn((), (mark, self._read()))): 3,
+            WriteWish(Txn((self._compare(),), (mark,))): 3,
+            WriteWish(Txn((), (delete, fail))): 2,
+            WriteWish(Txn((), (delete, self._read()))): 0.5,
+            WriteWish(delete): 1.5,
+            WriteWish(LeaseRevoke(_LEASE)): 0.5,
+            WriteWish(Put(_key(luck.randrange(BULK_KEYS)), self._bulk_value())): 3,
+        }
+        return luck.choices(list(wishes), list(wishes.values()))[0]
+
+    def _span(self) -> tuple[bytes, bytes]:
+        some = sorted(self._luck.sample(range(BULK_KEYS), 2))
+        low, high = self._luck.choice((some, [0, BULK_KEYS]))
+        return _key(low), _key(high)
+
+    def _read(self) -> Range:
+        luck = self._luck
+
+        def bound() -> int:
+            return luck.randint(1, self.revision) if luck.random() < 0.2 else 0
+
+        return Range(
+            *self._span(),
+            limit=luck.choice((0, 0, 1, 10)),
+            revision=luck.choice((0, 0, max(1, self.revision - luck.randrange(3)))),
+            sort_order=luck.choice(tuple(SortOrder)),
+            sort_target=luck.choice(tuple(SortTarget)),
+            keys_only=luck.random() < 0.2,
+            count_only=luck.random() < 0.15,
+            min_mod_revision=bound(),
+            max_mod_revision=bound(),
+            min_create_revision=bound(),
+            max_create_revision=bound(),
+            value_prefix=luck.choice((b"", b"", b"1", b"42")),
+        )
+
+    def _compare(self) -> Compare:
+        """Return a compare of a range that mostly holds, so that it cannot stop early."""
+        luck, (low, high) = self._luck, self._span()
+        tests: tuple[tuple[CompareTarget, CompareResult, int | bytes], ...] = (
+            (CompareTarget.MOD, CompareResult.LESS, self.revision + 1 - luck.randrange(4)),
+            (CompareTarget.VERSION, CompareResult.EQUAL, 1),
+            (CompareTarget.CREATE, CompareResult.NOT_EQUAL, luck.randint(1, self.revision)),
+            (CompareTarget.VALUE, CompareResult.GREATER, b"/"),
+            (CompareTarget.LEASE, CompareResult.EQUAL, self._batch_lease),
+        )
+        return Compare(low, *luck.choice(tests), range_end=high)
