@@ -22,7 +22,7 @@ def _by_state(numbers: JobNumbers) -> dict[tuple[str, ...], float]:
     }
 
 
-def _quotas(numbers: JobNumbers) -> Iterator[tuple[tuple[str, str], int, int]]:
+def _quotas(numbers: JobNumbers) -> Iterator[tuple[tuple[str, ...], int, int]]:
     for view in numbers.quotas:
         if view.quota.max_jobs:
             yield (view.name, "jobs"), view.jobs, view.quota.max_jobs
