@@ -8,13 +8,13 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from django.db import connections, transaction
-from msgspec.structs import replace
 
 from coord.errors import CoordError, Refused
 from coord.workers.app.call import Call, Sending
 from coord.workers.facade.app import App
 from coord.workers.jobs.checks import check_job
 from coord.workers.jobs.job import DAY_MS, JobId
+from coord.workers.jobs.quota_guard import accepted_work
 from coord.workers.outbox.outbox import Pending
 from coord.workers.outbox.receipts import enqueue_rows, lookup_ms
 from coord.workers.outbox.rows import Row
@@ -40,11 +40,11 @@ def enqueue_at_commit(app: App, call: Call[Any], row_id: str, using: str) -> Non
     with Sending([call]).within(app.hooks) as calls:
         (new,) = app.new_jobs(calls)
     check_job(new.job)
-    new = replace(new, ignores_quotas=True)  # after the commit, a refusal would lose the job
 
     async def enqueue() -> None:
         row, kept_ms = Row(row_id, _LATEST_US, new), DAY_MS + lookup_ms(new)
-        found = (await enqueue_rows(await app.store(), [row], kept_ms=kept_ms))[row_id]
+        with accepted_work():
+            found = (await enqueue_rows(await app.store(), [row], kept_ms=kept_ms))[row_id]
         if not isinstance(found, JobId):
             raise Refused(found)
 

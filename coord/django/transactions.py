@@ -10,6 +10,7 @@ from coord.django.backend import Backend
 from coord.django.commits import take_shortcut
 from coord.workers.app.function import JobType
 from coord.workers.facade.app import App
+from coord.workers.jobs.quota_guard import accepted_work
 from coord.workers.outbox.databases import DIALECTS
 from coord.workers.outbox.outbox import Outbox, Pending
 from coord.workers.outbox.rows import TABLE, Table
@@ -29,7 +30,7 @@ def enqueue_on_commit(task: Any, /, *args: Any, using: str | None = None, **kwar
     else:  # with a copy of the arguments as they are now
         plain = framework.normalize_json
         enqueue = partial(task.enqueue, *plain(list(args)), **plain(kwargs))
-    transaction.on_commit(enqueue, using)
+    transaction.on_commit(accepted_work()(enqueue), using)
 
 
 def enqueue_in_transaction(

@@ -9,6 +9,7 @@ from coord.client.auth import permission
 from coord.simulation.cluster.users import user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Job, Quota, QuotaExceeded, roles
+from coord.workers.jobs.quota_guard import accepted_work
 
 pytestmark = pytest.mark.integration
 
@@ -36,6 +37,8 @@ def test_a_role_for_some_queues_keeps_to_quotas_and_cannot_change_them(tmp_path:
                 "queue.mail": 1,
                 "space": 5,
             }
+            with accepted_work():
+                app.jobs.enqueue("mail", Job("f"))
             with pytest.raises(coord.Refused, match="permission denied"):
                 app.quotas.remove("space")
         with App(cluster.endpoints, user="own", password="own") as app:

@@ -53,6 +53,7 @@ from coord.workers.jobs.job import Job, JobId, JobOutcome, decode_ending, decode
 from coord.workers.jobs.job import encode_ending as encode_whole
 from coord.workers.jobs.lookup import JobStatus, find_all
 from coord.workers.jobs.new_job import NewJob, WhenTaken
+from coord.workers.jobs.quota_guard import accepted_work
 from coord.workers.jobs.run_info import inherit_run
 from coord.workers.jobs.states import State
 from coord.workers.jobs.store import JobStore
@@ -454,12 +455,13 @@ class Recorder:
             )
             jobs[number] = NewJob(
                 child.queue, job, child.priority, WhenTaken(child.when_taken), child.wait_max_ms,
-                note, (_fence(held),), ignores_quotas=True,
+                note, (_fence(held),),
             )  # fmt: skip
         missing = [number for number in jobs if number not in ids]
         try:
             if not conduct.refusal:
-                made = await self._store.enqueue_many(jobs[number] for number in missing)
+                with accepted_work():
+                    made = await self._store.enqueue_many(jobs[number] for number in missing)
                 ids.update(zip(missing, made, strict=True))
         except DuplicateJob as error:
             return Answer(0, taken_by=str(error.job_id))

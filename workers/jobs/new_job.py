@@ -49,7 +49,6 @@ class NewJob(msgspec.Struct, frozen=True):
         note_lease: the lease of the note and the receipts; 0 for none.
         origin: for a pending spawn, where it comes from; not for `enqueue_many`.
         quota_wait_ms: how long to wait for room in a full quota.
-        ignores_quotas: whether it belongs to accepted work, which no quota refuses.
         receipts: prefixes like `note`, which are also written if it joins a debounced job.
     """
 
@@ -63,7 +62,6 @@ class NewJob(msgspec.Struct, frozen=True):
     note_lease: int = 0
     origin: Origin | None = None
     quota_wait_ms: int = 0
-    ignores_quotas: bool = False
     receipts: tuple[bytes, ...] = ()
 
 

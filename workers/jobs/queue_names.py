@@ -13,7 +13,7 @@ async def stored_queues(client: KeyStore, places: KeyLayout) -> list[str]:
     prefix = places.queues
     start, end = prefix, ops.prefix_end(prefix)
     names = []
-    while kv := only(await client.get(start, range_end=end, limit=1, keys_only=True)):
+    while kv := only(await client.get(start, range_end=end, limit=1)):
         name = kv.key.removeprefix(prefix).partition(b"/")[0].decode()
         names.append(name)
         start = ops.prefix_end(places.queue(name).prefix)

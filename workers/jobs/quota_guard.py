@@ -7,7 +7,9 @@ before it measures again. One producer thus never exceeds a quota, and several o
 """
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 
 from attrs import define, field, frozen
 
@@ -31,6 +33,18 @@ _DUTY_PARTS = 10  # a slow measurement is trusted for so many times its duration
 _NESTED_OPS_MAX = 64  # beside a larger transaction, a read is cheaper than sending it twice
 _ITEM_BYTES = 21  # the end of a job's key
 _PAUSE_MS_MIN = 20
+
+_is_accepted = ContextVar("coord_accepted_work", default=False)
+
+
+@contextmanager
+def accepted_work() -> Iterator[None]:
+    """Let the jobs of a block pass all quotas, because a refusal would lose or stall work."""
+    token = _is_accepted.set(True)
+    try:
+        yield
+    finally:
+        _is_accepted.reset(token)
 
 
 @frozen
@@ -114,7 +128,7 @@ class QuotaGuard:
             await self._admit([self._demand(new)])
 
     def _covers(self, news: Sequence[NewJob]) -> bool:
-        return any(quotas_over(new.queue, self._quotas) for new in news if not new.ignores_quotas)
+        return not _is_accepted.get() and any(quotas_over(new.queue, self._quotas) for new in news)
 
     def _demand(self, new: NewJob) -> _Demand | None:
         if not self._covers([new]):

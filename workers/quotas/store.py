@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
+from coord.client import ops
 from coord.recipes.parts.timer import Timer, WallTimer
 from coord.workers.interfaces import JobClient
 from coord.workers.jobs.activity import ActivityLog, recorded
@@ -49,9 +50,10 @@ class QuotaStore:
     @recorded("quota")
     async def remove(self, name: str) -> bool:
         """Remove a quota, and return whether it existed; raise Misuse for an invalid name."""
-        reply = await self._client.delete(self._places.quota(check_quota_name(name)))
+        key = self._places.quota(check_quota_name(name))
+        reply = await self._client.txn([ops.exists(key)], [ops.delete(key)])
         self._on_change()
-        return reply.deleted > 0
+        return reply.succeeded
 
     async def list(self) -> Sequence[QuotaView]:
         """Return the quotas with their usage, by name; not those of queues the user cannot read."""

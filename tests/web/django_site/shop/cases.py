@@ -27,9 +27,20 @@ from coord.django import (
     get_app,
     job_id_of,
 )  # fmt: skip
+from coord.django.commits import enqueue_at_commit
 from coord.django.framework import IS_BACKPORT, MAIN
 from coord.errors import Unavailable
-from coord.workers import AsyncKit, DuplicateJob, Encryption, JobFailed, Kit, Outbox, Relay, State
+from coord.workers import (
+    AsyncKit,
+    DuplicateJob,
+    Encryption,
+    JobFailed,
+    Kit,
+    Outbox,
+    Quota,
+    Relay,
+    State,
+)
 
 InvalidTask, exceptions, root, signals = MAIN.InvalidTask, MAIN.exceptions, MAIN.root, MAIN.signals
 START = datetime.now(UTC).replace(microsecond=0)
@@ -251,6 +262,14 @@ class Settings(SimpleTestCase):
 
 class Transactions(InKit, TransactionTestCase):
     databases = frozenset({"default", "b"})
+
+    def test_a_quota_does_not_lose_a_task_after_its_commit(self):
+        get_app().quotas.set("space", Quota(max_jobs=1))
+        tasks.echo.enqueue("first")
+        with transaction.atomic():
+            enqueue_on_commit(tasks.echo, "second")
+            enqueue_at_commit(get_app(), call_of(tasks.echo, "third"), "0" * 32, "default")
+        assert len(self.kit.jobs()) == 3
 
     def test_enqueue_does_not_wait_and_on_commit_waits_for_its_database(self):
         with transaction.atomic():
