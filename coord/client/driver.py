@@ -487,8 +487,9 @@ class Driver:
         if not self.is_running or self._core.log_ins.has_proved(salt, iterations):
             return
         if tried.refreshed() == tried:
-            again = (self._follow_password, tried, salt, iterations)
-            self._password_poll = self._loop.call_later(_PASSWORD_POLL_S, *again)
+            self._password_poll = self._loop.call_later(
+                _PASSWORD_POLL_S, self._follow_password, tried, salt, iterations
+            )
         else:
             now_ms = self.now_ms()
             self._core.log_ins.retry(now_ms)

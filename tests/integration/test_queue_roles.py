@@ -17,18 +17,22 @@ from coord.errors import Refused
 from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
 from coord.workers import App, Flow, Order, Unique, WhenTaken, roles
+from coord.workers.jobs.job import Job
+from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Rule
+from coord.workers.outbox.receipts import enqueue_rows
 
 pytestmark = pytest.mark.integration
 SPACE, ITEM = b"coord/", "5" + "0" * 20
+SMTP = permission("write", "coord/limit/smtp/", prefix=True, pattern="coord/limit/*/*/mail:*")
 OWN, OTHER = f"mail:{ITEM}", f"mail2:{ITEM}"
 
 
 @pytest.fixture(scope="module")
 def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     queues = ["mail", "slow"]
-    given = (*roles.enqueuer(SPACE, queues), *roles.signaller(SPACE, queues))
+    given = (*roles.enqueuer(SPACE, queues), *roles.signaller(SPACE, queues), SMTP)
     with started_cluster(tmp_path_factory.mktemp("roles"), nodes=1) as cluster:
         with App(cluster.endpoints) as app:
             app.limits.set("queue.slow", Rule(concurrency=1))
@@ -54,6 +58,7 @@ def web(endpoints: str) -> Iterator[coord.Client]:
         {"order": Order("account.7")},
         {"group": "newsletter"},
         {"queue": "slow"},
+        {"limits": ["smtp"]},
     ],
 )
 def test_it_enqueues_and_cancels_with_every_index_and_handlers_are_told(endpoints, options):
@@ -66,6 +71,13 @@ def test_it_enqueues_and_cancels_with_every_index_and_handlers_are_told(endpoint
     with coord.connect(endpoints, user="root", password=ROOT_PASSWORD) as root:
         events = root.get(f"coord/log/event/{handle.id.queue}:", prefix=True).kvs
     assert json.loads(events[-1].value)["subject"] == handle.id
+
+
+def test_it_enqueues_a_row_of_an_outbox_once(endpoints):
+    with App(endpoints, user="web", password="web") as app:
+        store, rows = app.wait(app.store()), {"1": NewJob("mail", Job("send"))}
+        first, second = (app.wait(enqueue_rows(store, rows))["1"] for _ in range(2))
+        assert app.handle(first).status().id == second
 
 
 def test_it_signals_or_starts(endpoints):

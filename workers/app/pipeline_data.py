@@ -52,7 +52,7 @@ def pipeline_from(data: object, catalog: Catalog) -> Pipeline:
         except Misuse as error:
             raise Misuse(f"{error} - at `{path}`", ErrorCode.INVALID_OPTION) from None
 
-    return _encoded(changed_calls(pipeline, completed), catalog)
+    return encoded_pipeline(changed_calls(pipeline, completed), catalog)
 
 
 def pipeline_as_data(pipeline: Pipeline, catalog: Catalog) -> Any:
@@ -85,7 +85,7 @@ def _written_calls(plain: Any) -> Iterator[tuple[str, dict[str, Any]]]:
                 yield f"$.stages[{number}].jobs[{at}]", call
 
 
-def _encoded(pipeline: Pipeline, catalog: Catalog) -> Pipeline:
+def encoded_pipeline(pipeline: Pipeline, catalog: Catalog) -> Pipeline:
     """Apply the application's codecs, if all jobs are its own and none is encoded yet."""
     app, calls = catalog.app, [call for stage in pipeline.stages for call in stage.calls]
     if app is None or app.codecs is None or any(split_encoded(each.args)[1] for each in calls):

@@ -9,7 +9,7 @@ import click
 from coord.cli.jobs.data_files import DataFile
 from coord.errors import ErrorCode, Misuse
 from coord.workers.app.catalog import Catalog
-from coord.workers.app.pipeline_data import pipeline_from
+from coord.workers.app.pipeline_data import encoded_pipeline, pipeline_from
 from coord.workers.pipelines.spec import Pipeline
 from coord.workers.reconcile.reconciler import collecting
 
@@ -19,14 +19,14 @@ def find_pipeline(source: str, catalog: Catalog | None = None) -> Pipeline:
 
     Args:
         source: in a module, the attribute must be a Pipeline or a function that returns one.
-        catalog: gives the options that a file leaves open, and checks its arguments.
+        catalog: gives the codecs and the options that a file leaves open, and checks its arguments.
 
     Raises:
         BadParameter: the module has no pipeline.
         Misuse: the file has no valid pipeline; the message names the place.
     """
     if names_attribute(source):
-        return _from_module(source)
+        return encoded_pipeline(_from_module(source), catalog or Catalog())
     file = DataFile.read(source)
     try:
         return pipeline_from(file.data, catalog or Catalog())

@@ -5,6 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from coord.cli.jobs import pipeline_source
 from coord.errors import Misuse
 from coord.workers import (
     App,
@@ -129,6 +130,12 @@ def test_pipelines_and_handlers_run_with_what_the_steward_adds(kit):
     app.pipelines.wait(app.pipelines.start(PIPELINE, params={"token": "secret"}))
     kit.run()
     assert ran == [{"token": "secret"}, ("ann", "secret"), "p"]
+
+
+def test_a_command_seals_the_pipeline_of_a_module(monkeypatch):
+    monkeypatch.setattr(pipeline_source, "imported", lambda _: PIPELINE)
+    found = pipeline_source.find_pipeline("shop:nightly", Catalog(app))
+    assert [SEAL in call.args for stage in found.stages for call in stage.calls] == [True, True]
 
 
 @pytest.mark.parametrize("call", [report, PIPELINE], ids=["job", "pipeline"])
