@@ -58,7 +58,8 @@ def enqueuer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]
     # These patterns match only sequenced puts: the role can append entries, and change none.
     appending = (_matching(at.activity, b""), _matching(at.order_limits, b"*/line/"))
     writing = (each for name in dict.fromkeys(queues) for each in _enqueuing(at, name))
-    return (*reading, *appending, *writing)
+    shared = _granting("write", [at.outbox_marks])  # by unique key, and deleted as ranges
+    return (*reading, *appending, *shared, *writing)
 
 
 def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:

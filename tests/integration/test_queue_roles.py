@@ -21,7 +21,8 @@ from coord.workers.jobs.job import Job
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
 from coord.workers.limits.rule import Rule
-from coord.workers.outbox.receipts import enqueue_rows
+from coord.workers.outbox.receipts import enqueue_rows, shorten_receipts
+from coord.workers.outbox.rows import Row
 
 pytestmark = pytest.mark.integration
 SPACE, ITEM = b"coord/", "5" + "0" * 20
@@ -73,11 +74,18 @@ def test_it_enqueues_and_cancels_with_every_index_and_handlers_are_told(endpoint
     assert json.loads(events[-1].value)["subject"] == handle.id
 
 
-def test_it_enqueues_a_row_of_an_outbox_once(endpoints):
+@pytest.mark.parametrize("unique", ["", "a" * 32])
+def test_it_enqueues_a_row_of_an_outbox_once(endpoints, unique):
+    row = Row(
+        unique or "1" * 32, 1, NewJob("mail", Job("send", unique=unique), 4, WhenTaken.REPLACE)
+    )
     with App(endpoints, user="web", password="web") as app:
-        store, rows = app.wait(app.store()), {"1": NewJob("mail", Job("send"))}
-        first, second = (app.wait(enqueue_rows(store, rows))["1"] for _ in range(2))
+        store = app.wait(app.store())
+        first, second = (
+            app.wait(enqueue_rows(store, [row], is_ahead=True))[row.id] for _ in range(2)
+        )
         assert app.handle(first).status().id == second
+        app.wait(shorten_receipts(store, [(row, app.handle(first).id)], 60_000))
 
 
 def test_it_signals_or_starts(endpoints):

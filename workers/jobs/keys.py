@@ -199,6 +199,11 @@ class KeyLayout:
         return self.space + b"outbox/"
 
     @property
+    def outbox_marks(self) -> bytes:
+        """The prefix of the rows that were enqueued ahead of others with their unique key."""
+        return self.outbox + b"ahead/"
+
+    @property
     def uniques(self) -> bytes:
         """The prefix of all unique keys."""
         return self.space + b"unique/"

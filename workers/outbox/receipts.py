@@ -171,7 +171,7 @@ def _gives_way(row: Row) -> bool:
 
 
 def _marks(store: JobStore, row: Row) -> bytes:
-    return store.places.outbox + f"ahead/{row.new.job.unique}/".encode()
+    return store.places.outbox_marks + f"{row.new.job.unique}/".encode()
 
 
 def _later_marks(store: JobStore, row: Row) -> tuple[bytes, bytes]:
