@@ -36,6 +36,7 @@ from coord.store.state import State
 CHUNK_BYTES = 256 * 1024
 BLOCK_ROWS = 500  # limits the time for small rows
 _SLICE_ROWS = 256
+_PIECE_BYTES = 4 * 1024 * 1024  # a block of stored answers can exceed what files and messages take
 
 K = TypeVar("K", bytes, int)
 T = TypeVar("T")
@@ -52,6 +53,7 @@ class Snapshot(Iterator[bytes]):
         self._contents = _Contents(state, chunk_bytes)
         self._blocks = self._contents.blocks(is_packed)
         self._over = False
+        self._rest = memoryview(b"")  # of the last block
 
     def __iter__(self) -> "Snapshot":
         return self
@@ -60,11 +62,18 @@ class Snapshot(Iterator[bytes]):
         """Return the next chunk; the work is limited by the chunk size and BLOCK_ROWS."""
         if self._over:
             raise StopIteration
-        block = next(self._blocks, None)
-        if block is None:
-            self.close()
-            return self._writer.encode(self._writer.end())
-        return self._writer.encode(block)
+        if not self._rest:
+            block = next(self._blocks, None)
+            if block is None:
+                self.close()
+                return self._writer.encode(self._writer.end())
+            encoded = self._writer.encode(block)
+            if len(encoded) <= _PIECE_BYTES:
+                return encoded
+            self._rest = memoryview(encoded)
+        piece = bytes(self._rest[:_PIECE_BYTES])
+        self._rest = self._rest[_PIECE_BYTES:] or memoryview(b"")  # an empty slice keeps the block
+        return piece
 
     def close(self) -> None:
         """End or abandon the snapshot, so that the store can free its data."""

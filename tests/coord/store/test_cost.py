@@ -23,6 +23,7 @@ from coord.protocol.requests import (
     DeleteRange,
     LeaseGrant,
     LeaseRevoke,
+    OpenWriter,
     Put,
     Range,
     SortOrder,
@@ -36,6 +37,7 @@ from coord.store.meter import PAUSE_WORK
 from coord.store.packed import block
 from coord.store.packer import PackingSettings
 from coord.store.restore import SnapshotLoader
+from coord.wal.snapshot import CHUNK_BYTES_MAX
 
 KEYS, VALUE = 2000, bytes(8000)  # 16 MB when they are unpacked
 ALLOWED_BYTES = 6 * MIB
@@ -166,3 +168,12 @@ def test_a_retired_store_is_freed_without_the_garbage_collector() -> None:
         assert keys() is None
     finally:
         gc.enable()
+
+
+def test_a_large_stored_answer_fits_into_the_chunks_of_a_snapshot() -> None:
+    feed = Feed()
+    writes = (Put(b"k", bytes(MIB)), Txn((), (Put(b"x"), *[ALL] * 17)))
+    feed.entry(WriteFrame(2, 0, 0, (OpenWriter(),)), WriteFrame(2, 1, 1, writes))
+    chunks = list(feed.store.snapshot())
+    assert max(map(len, chunks)) <= CHUNK_BYTES_MAX < sum(map(len, chunks))
+    assert list(load(b"".join(chunks)).snapshot()) == chunks
