@@ -4,6 +4,7 @@
 
 Each member is killed and started again while the cluster is full. Then a worker comes. The exit
 code is 1 if a member dies or exceeds its limit, a lease is lost, or the backlog does not drain.
+Members take further settings from the environment, such as COORD_SERVE_ELECTION_TICKS.
 Linux only: the kernel enforces the limit as RLIMIT_DATA, and reports the peak of resident memory.
 """
 
@@ -157,9 +158,11 @@ class Drill:
 
     async def strain(self, random: Random) -> None:
         """Send expensive requests, one kind after the other, for half of the time."""
+        revision = 1
         async with self.connect() as client:
             while True:
-                revision = (await client.get("x")).revision
+                with contextlib.suppress(CoordError):  # the last one will do
+                    revision = (await client.get("x")).revision
                 kind, requests = random.choice([*self.kinds(client, random, revision).items()])
                 began_s = time.monotonic()
                 await asyncio.gather(*[self.count(kind, each) for each in requests()])
@@ -304,7 +307,7 @@ class Drill:
             backlog = list(self.jobs)
             self.start_worker(stack, "default")
             results = await asyncio.to_thread(
-                list, app.results([job for job, _ in backlog], timeout=300)
+                lambda: list(app.results([job for job, _ in backlog], timeout=300))
             )
             assert sorted(each.result() for each in results) == sorted(size for _, size in backlog)
             self.report(f"the backlog of {len(backlog)} jobs has drained")

@@ -23,5 +23,6 @@ def durable(flow: Flow, text: str) -> int:
     length = flow.step(len, text)
     flow.sleep(0.1)
     return length + sum(
-        each.result() for each in flow.fan_out([measure.options(queue="features").call(text)] * 2)
+        each.result()
+        for each in flow.fan_out([measure.options(queue="features").call(text)] * 2, concurrency=1)
     )
