@@ -4,7 +4,8 @@ The numbers depend on what is packed, so no answer may depend on them; budget.py
 members agree on.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 PAUSE_WORK = 4096  # between two pauses: a few milliseconds
 
@@ -26,6 +27,18 @@ class Meter:
         self.pause: Callable[[], None] = no_pause
         """That of the running entry or read; see `Store.apply`."""
         self._paused_at = 0
+
+    @contextmanager
+    def pausing(self, pause: Callable[[], None]) -> Iterator[None]:
+        """Use `pause` within the block, as for a slice of a snapshot.
+
+        Such a slice is short, unless it has to pass many keys that were deleted meanwhile.
+        """
+        self.pause = pause
+        try:
+            yield
+        finally:
+            self.pause = no_pause
 
     def spend(self, work: int) -> None:
         """Count work, and pause if there has been enough of it."""

@@ -171,7 +171,10 @@ class ReadServer:
         if answered is not None:
             read, replies = answered
             self._send(read, self._replies(read.ops, read_before=replies))
-        done = self._hasher.go_on() if self._hasher.jobs else None
+        if not self._hasher.jobs:
+            return
+        with self._applier.store.meter.pausing(self._applier.pause):
+            done = self._hasher.go_on()
         if done is not None:
             read, hashed = done
             self._send(read, self._replies(read.ops, hashed=(hashed.of_revision, hashed)))
@@ -253,7 +256,10 @@ class ReadServer:
         if isinstance(op, SnapshotNext):
             applying = self._applier
             now_ms = self._clock.now_ms()
-            return self.fetches.give_part(op, applying.store, applying.index, applying.term, now_ms)
+            with applying.store.meter.pausing(applying.pause):
+                return self.fetches.give_part(
+                    op, applying.store, applying.index, applying.term, now_ms
+                )
         problem = check_read(op)
         reply = problem or self._applier.store.read(op, self._budget, self._applier.pause)
         return self._age(reply) if isinstance(reply, LeaseTimeToLiveReply) else reply

@@ -141,7 +141,9 @@ class Replica:
         wanted, self._consensus.snapshot_wanted = self._consensus.snapshot_wanted, None
         if wanted is not None and (available := self.saving.want(wanted)) is not None:
             self._consensus.step(available)
-        self.saving.go_on()
+        if self.saving.busy:
+            with self.applying.store.meter.pausing(self.applying.pause):
+                self.saving.go_on()
         if self._more_to_tidy:
             self._tidy()
         if self._packing.steps:

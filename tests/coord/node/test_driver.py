@@ -50,7 +50,9 @@ from coord.protocol.requests import (
 from coord.simulation.cluster.harness.lone_node import CLUSTER, WRITER, LoneNode
 from coord.store import ranges
 from coord.store.machine import Store
+from coord.store.meter import PAUSE_WORK
 from coord.store.restore import SnapshotLoader
+from coord.store.scan import FrozenScan
 
 
 def _read(lone: LoneNode, *ops: ReadOp, serializable: bool = False) -> tuple[Reply, ...]:
@@ -421,3 +423,24 @@ def test_periodic_work_goes_on_while_every_tick_falls_into_a_long_entry(
     for _ in range(20):
         lone.write(Put(b"k", b"v"))
     assert lone.node.store.compact_revision > 10
+
+
+@pytest.mark.parametrize("is_backup", [False, True], ids=["snapshot", "backup"])
+def test_a_snapshot_pauses_for_heartbeats_in_a_long_slice(
+    monkeypatch: pytest.MonkeyPatch, is_backup: bool
+) -> None:
+    lone = LoneNode(snapshot_log_bytes=10**9 if is_backup else 1_000)
+    pauses: list[None] = []
+    lone.node.parts.applying.pause = lambda: pauses.append(None)
+    take = FrozenScan.take
+
+    def slow(scan: Any, limit: int) -> Any:
+        lone.node.store.meter.spend(PAUSE_WORK)  # as for the keys of a large delete
+        return take(scan, limit)
+
+    monkeypatch.setattr(FrozenScan, "take", slow)
+    lone.write(Put(b"k", bytes(2_000)))
+    if is_backup:
+        lone.ask(ReadFrame(1, True, (SnapshotNext(0, 0),)))
+    lone.pass_ms(200)
+    assert pauses
