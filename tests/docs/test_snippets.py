@@ -111,7 +111,7 @@ class Paid:
 
 
 @runs("jobs/jobs.md")
-def test_jobs(page):
+def test_checkpoints_and_hooks_work_as_shown(page):
     written: list[int] = []
     tracer = SimpleNamespace(span=Mock(return_value=contextlib.nullcontext()))
     page.given(addresses=["a", "b"], write_page=written.append, tracer=tracer)
@@ -126,7 +126,7 @@ def test_jobs(page):
 
 
 @runs("jobs/batches.md")
-def test_batches(page):
+def test_each_job_of_a_batch_gets_its_result(page):
     page.given(**steps(deliver=None))
     shown = page.run()
     mail = shown.send.enqueue("ann")
@@ -135,14 +135,14 @@ def test_batches(page):
 
 
 @runs("jobs/codecs.md")
-def test_codecs(page, monkeypatch):
+def test_a_value_passes_the_codecs_unchanged(page, monkeypatch):
     monkeypatch.setenv("JOB_KEY_1", base64.b64encode(os.urandom(32)).decode())
     Path("jobs").mkdir()
     assert job(page.run().app, "echo", lambda text: text).enqueue("secret").result() == "secret"
 
 
 @runs("jobs/gates.md")
-def test_gates(page, shop):
+def test_the_gate_releases_its_jobs(page, shop):
     page.run("gates.wait")
     shop.app.enqueue_many([shop.publish.options(queue="deploy").call()] * 3)
     page.run()
@@ -150,14 +150,14 @@ def test_gates(page, shop):
 
 
 @runs("jobs/pipelines.md")
-def test_pipelines(page, shop):
+def test_the_pipeline_merges_its_results(page, shop):
     shown = page.run("pipelines.wait")
     shop.app.pipelines.signal(shown.id, "go")
     page.run()
     assert list(shop.app.pipelines.results(shown.id, "merge")) == [3]
 
 
-def test_pipelines_in_files(tmp_path):
+def test_the_pipeline_files_are_valid(tmp_path):
     shown = blocks((DOCS / "jobs" / "pipelines.md").read_text())
     for language, stages in {"yaml": 6, "json": 2, "toml": 1}.items():
         file = tmp_path / f"nightly.{language}"
@@ -166,7 +166,7 @@ def test_pipelines_in_files(tmp_path):
 
 
 @runs("jobs/runs.md", "coming-from/airflow.md")
-def test_scheduled_pipelines(page):
+def test_the_scheduled_pipeline_runs_overnight(page):
     page.given(__name__="__main__")
     app = page.run("webhook" if "webhook" in page.text else "").app
     page.kit.advance(days=1, hours=6)
@@ -177,7 +177,7 @@ def test_scheduled_pipelines(page):
 
 @runs("jobs/steward.md")
 @in_loop
-async def test_steward(page, monkeypatch):
+async def test_the_custom_chore_counts_rooms(page, monkeypatch):
     client = LocalCluster().client()
     await client.put("rooms/1", "")
     monkeypatch.setattr(coord.aio, "connect", lambda: contextlib.nullcontext(client))
@@ -188,7 +188,7 @@ async def test_steward(page, monkeypatch):
 
 
 @runs("jobs/durable-functions.md")
-def test_durable_functions(page, monkeypatch):
+def test_the_durable_functions_work_as_shown(page, monkeypatch):
     payments = SimpleNamespace(CardDeclined=ValueError, Paid=Paid, Pending=date)
     monkeypatch.setitem(sys.modules, "payments", payments)
     given = steps(charge=Paid(), book_flight=Paid(), book_hotel=Paid(), ship="shipped", bill=1)
@@ -209,7 +209,7 @@ def test_durable_functions(page, monkeypatch):
 
 
 @runs("jobs/durable-concurrency.md")
-def test_children_and_concurrency(page):
+def test_the_transfer_and_the_fan_out_finish(page):
     page.given(**steps(reserve=None, book=None, list_files=["a", "bc"]))
     shown = page.run()
     page.given(parse=job(shown.app, "parse", lambda path: len(path)))
@@ -219,7 +219,7 @@ def test_children_and_concurrency(page):
 
 
 @runs("jobs/durable-progress.md")
-def test_state_and_streams(page, capsys):
+def test_a_client_reads_state_and_streams(page, capsys):
     page.given(**steps(create_payment="/pay", ask_model=["Be", "cause"]))
     page.run("until='paid'").handle.signal("paid")
     shown = page.run("answers = ")
@@ -229,7 +229,7 @@ def test_state_and_streams(page, capsys):
 
 
 @runs("jobs/durable-signals.md")
-def test_signals(page):
+def test_signals_reach_their_functions(page):
     shown = page.run()
     page.given(**steps(send_digest=None), ship=job(shown.app, "ship", lambda order: order))
     order = shown.fulfil.enqueue(17)
@@ -254,7 +254,11 @@ def endpoints(tmp_path_factory) -> Iterator[Any]:
 def client(endpoints, monkeypatch) -> Iterator[coord.Client]:
     """A client of a local member, to which the page connects too, whatever address it names."""
     connect, connect_async = coord.connect, coord.aio.connect
-    monkeypatch.setattr(coord, "connect", lambda *_, **__: connect(endpoints, timeout=60))
+
+    def connect_locally(address=None, *, user=None, password=None, cacert=None, **options):
+        return connect(endpoints, timeout=60, **options)
+
+    monkeypatch.setattr(coord, "connect", connect_locally)
     monkeypatch.setattr(coord.aio, "connect", lambda: connect_async(endpoints, timeout=60))
     with coord.connect() as connected:
         yield connected
@@ -262,7 +266,7 @@ def client(endpoints, monkeypatch) -> Iterator[coord.Client]:
 
 @pytest.mark.integration
 @runs("client.md")
-def test_client(page, client):
+def test_the_calls_of_the_client_work_as_shown(page, client):
     page.given(secret="")
     page.run("aio.connect")
     asyncio.run(page.run_async("tls://"))
@@ -288,7 +292,7 @@ def test_client(page, client):
 
 @pytest.mark.integration
 @runs("recipes/blocking.md")
-def test_blocking_recipes(page, client):
+def test_the_blocking_recipes_observe_and_pay(page, client):
     with client.session() as session:
         blocking.Election(client, "office/builder/").campaign(session, "ann")
         assert page.run().leader.value == b"ann"
@@ -297,15 +301,22 @@ def test_blocking_recipes(page, client):
 
 @pytest.mark.integration
 @runs("coming-from/etcd.md")
-def test_keys(page, client):
+def test_the_program_writes_its_key(page, client):
     page.run()
     assert client.get("config/rate").kvs[0].value == b"250"
 
 
 @pytest.mark.integration
+@runs("memory.md")
+def test_a_consumer_writes_with_the_reserve(page, client):
+    page.run()
+    assert client.get("results/17").kvs[0].value == b"done"
+
+
+@pytest.mark.integration
 @runs("jobs/workers.md")
 @in_loop
-async def test_worker_in_a_process(page, client, tmp_path):
+async def test_a_worker_in_a_process_registers(page, client, tmp_path):
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop" / "jobs.py").write_text("from coord.workers import App\napp = App()")
     async with coord.aio.connect() as other, other.watch("coord/worker/box-1") as registry:
@@ -323,21 +334,21 @@ def needs(library: str) -> pytest.MarkDecorator:
 
 @needs("celery")
 @runs("celery.md")
-def test_celery(page):
+def test_celery_tasks_can_be_sent_in_a_block(page):
     page.given(resize=Mock(), paths=["a.png", "b.png"])
     assert len(page.run().results) == 2
 
 
 @needs("flask")
 @runs("web/README.md")
-def test_web_frameworks(page):
+def test_the_web_applications_can_be_created(page):
     assert "/sums" in page.run("import flask").web.openapi()["paths"]
     assert page.run().jobs.hooks
 
 
 @needs("sqlalchemy")
 @runs("web/outbox.md")
-def test_outbox(page, shop):
+def test_the_outbox_gets_a_row(page, shop):
     from sqlalchemy import create_engine, orm
 
     engine = create_engine("sqlite:///shop.db")
@@ -356,7 +367,7 @@ def test_outbox(page, shop):
 @needs("sentry_sdk")
 @needs("opentelemetry")
 @runs("web/telemetry.md")
-def test_telemetry(page, monkeypatch):
+def test_a_job_runs_under_the_hooks_of_telemetry(page, monkeypatch):
     monkeypatch.setattr("sentry_sdk.init", Mock())  # it would instrument the process of all tests
     page.given(handler=logging.NullHandler())
     assert job(page.run().app, "one", lambda: 1).enqueue().result() == 1
@@ -365,7 +376,7 @@ def test_telemetry(page, monkeypatch):
 @needs("django")
 @pytest.mark.integration
 @runs("web/django.md")
-def test_django(page):
+def test_django_accepts_the_settings_and_tasks(page):
     page.pending.clear()  # Django can be set up only once, so they run in a process of their own
     program = [sys.executable, "-m", "tests.docs.django_page"]
     assert subprocess.run(program, cwd=ROOT, check=False).returncode == 0
@@ -383,7 +394,7 @@ async def recipe_client(page: Snippets) -> Any:
 
 @runs("recipes/barrier.md")
 @in_loop
-async def test_barriers(page):
+async def test_five_pass_the_barriers(page):
     client = await recipe_client(page)
 
     async def rehearse():
@@ -397,7 +408,7 @@ async def test_barriers(page):
 
 @runs("recipes/build.md")
 @in_loop
-async def test_build(page, tmp_path):
+async def test_a_build_has_versions_and_large_results(page, tmp_path):
     await recipe_client(page)
     (tmp_path / "index").mkdir()
     page.given(**steps(build_index="small", load=None))
@@ -412,7 +423,7 @@ async def test_build(page, tmp_path):
 
 @runs("recipes/gate.md")
 @in_loop
-async def test_gates_of_recipes(page):
+async def test_the_gates_of_recipes_open(page):
     client = await recipe_client(page)
     for key in ("gates/go", *(f"parse/done/{n}" for n in range(120))):
         await client.put(key, "ann")
@@ -424,7 +435,7 @@ async def test_gates_of_recipes(page):
 
 @runs("recipes/hand_over.md")
 @in_loop
-async def test_hand_over(page):
+async def test_the_lock_is_handed_over(page):
     client = await recipe_client(page)
     shown = await page.run_async()
     hold = await shown.lock.acquire(await client.session())
