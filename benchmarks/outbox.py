@@ -108,10 +108,12 @@ class Shop:
         """Start applications and relays, and kill each part in turn; return what was killed."""
         parts = ["application 1", "application 2", "relay 1", "relay 2"]
         self.start(*parts)
+        self._wait_for_progress()
         killed: Counter[str] = Counter()
         end_s, turns = time.monotonic() + seconds, [*parts, "database", "leader"]
         for part in itertools.cycle(self.chance.sample(turns, len(turns))):
-            pause(self.chance.uniform(1, 4))
+            self._wait_for_progress()
+            pause(self.chance.uniform(0.5, 3))
             if time.monotonic() > end_s:
                 break
             killed[part.split()[0]] += 1
@@ -124,6 +126,16 @@ class Shop:
             else:
                 self.start(part)
         return f"killed {dict(killed)}"
+
+    def _wait_for_progress(self) -> None:
+        """Wait until rows are enqueued, so that kills do not only hit processes that start."""
+
+        def receipts() -> int:
+            return client.get(app.places.outbox, prefix=True, count_only=True).count
+
+        with coord.connect(timeout_ms=120_000) as client:
+            enough = receipts() + 20
+            wait_for(lambda: receipts() >= enough, 120, lambda: "no row is enqueued")
 
     def drain(self) -> None:
         """End the applications, and wait until the table is empty."""

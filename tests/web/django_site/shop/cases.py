@@ -188,10 +188,13 @@ class Results(InKit, SimpleTestCase):
     def test_a_task_of_the_backport_has_its_signals_and_exceptions_on_django_6(self):
         import django_tasks.signals
 
-        task, receiver = django_tasks.task(with_tasks), mock.Mock(spec=lambda **_: None)
+        def receiver(sender, **_):
+            senders.append(sender)
+
+        task, senders = django_tasks.task(with_tasks), []
         django_tasks.signals.task_enqueued.connect(receiver)
         assert isinstance(task.using(run_after=timedelta(1)).enqueue(), django_tasks.TaskResult)
-        receiver.assert_called_once()
+        assert senders == [Backend]
         with self.assertRaises(django_tasks.exceptions.TaskResultDoesNotExist):
             task.get_result("nothing")
 
