@@ -54,12 +54,12 @@ class FollowReferences(griffe.Extension):
     """Replaces the summary "See Class.method." by the docstring of that method."""
 
     def on_function(self, *, func: griffe.Function, **_: object) -> None:
-        """Follow a reference to a method that the function's module can name."""
+        """Follow a reference to a method of a class in the same module."""
         summary, _newline, rest = (func.docstring.value if func.docstring else "").partition("\n")
         found = re.fullmatch(r"See `?(\w+)\.(\w+)`?\.", summary)
-        if found and found[1] in func.module.members:
-            target = func.module[found[1]].all_members.get(found[2])
-            if target is not None and target.docstring:
+        if found and isinstance(owner := func.module.members.get(found[1]), griffe.Class):
+            target = owner.members.get(found[2])
+            if isinstance(target, griffe.Function) and target.docstring:
                 func.docstring.value = f"{target.docstring.value}\n{rest}"
 
 
