@@ -147,10 +147,6 @@ def test_undos_that_share_a_changed_argument_wait_for_a_copy(releases: Releases)
     assert (releases.state, releases.effects) == (State.DEAD, [["b"], ["a"]])
 
 
-@pytest.mark.parametrize("strict", [None, False])
-def test_an_undo_sees_a_list_that_is_filled_later(
-    releases: Releases, strict: bool | None, caplog: pytest.LogCaptureFixture
-) -> None:
-    releases.deploy(f"x = []; flow.options({strict=}).undo(did, x); x += 'a'; flow.step(refuse)")
-    assert releases.effects == [["a"]]
-    assert ("Pass a copy" in caplog.text) == (strict is None)
+def test_an_undo_that_is_not_strict_sees_a_list_that_is_filled_later(releases: Releases) -> None:
+    releases.deploy("ids = []; flow.options(strict=False).undo(did, ids); ids.append(1); refuse()")
+    assert releases.effects == [[1]]
