@@ -82,10 +82,10 @@ class Account:
         if self.budget and keys > SMALL_SCAN_KEYS and self._scanned >= self.budget.scan_keys:
             detail = f"its compares and reads scan more than {self.budget.scan_keys} keys; split it"
             raise Rejection(ErrorCode.TOO_MANY_OPS, detail)
-        self.charge_removal(keys)
+        self.charge_keys(keys)
 
-    def charge_removal(self, keys: int) -> None:
-        """Like `charge_scan`, for keys that are deleted: that is never refused."""
+    def charge_keys(self, keys: int) -> None:
+        """Like `charge_scan`, but never refused: for keys that are deleted or skipped."""
         self._scanned += keys
         self.is_charged = True
 

@@ -72,7 +72,7 @@ def _free_keys(space: Keyspace, op: Claim) -> list[KeyValue]:
         ]
         if len(kvs) < want or len(free) >= op.limit:
             return _fitting(free[: op.limit], space.account.reply_bytes)
-        space.account.charge_removal(len(kvs))
+        space.account.charge_keys(len(kvs))
         space.meter.spend(len(kvs))
         low, want = next_bytes(kvs[-1].key), max(op.limit, _BLOCK_KEYS)
 

@@ -103,5 +103,5 @@ def delete(space: Keyspace, op: DeleteRange) -> DeleteReply:
         space.account.check_answer(space.count(op.key, high))
         gone = read_range(space, Range(op.key, op.range_end)).kvs
     count = space.remove_range(op.key, high)
-    space.account.charge_removal(count)
+    space.account.charge_keys(count)
     return DeleteReply(space.shown_revision, count, gone)

@@ -230,7 +230,8 @@ class Store:
         state, space = self._state, self._space
         assert index > state.applied_index, "entries are applied once, in order"
         state.applied_index = index
-        self.meter.pause, space.account, space.unpacked_count = pause, Account(batch.budget), 0
+        self.meter.pause, space.unpacked_count = pause, 0
+        space.account = Account(batch.budget)
         state.time_ms = max(state.time_ms, batch.time_ms)
         first = space.revision + 1
         self._grants = 0
@@ -359,7 +360,7 @@ class Store:
         if op.lease not in self._space.leases.table:
             raise Rejection(ErrorCode.LEASE_NOT_FOUND, f"lease {op.lease}")
         end_lease(self._space, op.lease, Cause.REVOKED)
-        self._space.account.charge_removal(len(self._space.pending))
+        self._space.account.charge_keys(len(self._space.pending))
         return LeaseRevokeReply(self._space.shown_revision)
 
     def _compact(self, op: Compact) -> Reply:

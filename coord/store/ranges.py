@@ -83,8 +83,8 @@ def _select(space: Keyspace, op: Range, is_now: bool) -> tuple[list[KeyValue], i
         return [], count + others
     if is_now and _is_refused(space, op, count + others):
         space.account.check_answer(count + others)
-    if is_now and not others and takes_first_keys(op):  # the usual case, which copies no value
-        return next(_present_slices(space, op, count)), count
+    if is_now and not others and (takes_first_keys(op) or _is_last_by_key(op)):
+        return _first_or_last(space, op), count  # the usual case, which copies no value
     selection = Selection(op, space.account, space.meter)
     _select_unpacked(space, selection, is_now, count)
     for _ in search(packed, selection) if others else ():
@@ -141,14 +141,19 @@ def _select_unpacked(space: Keyspace, selection: Selection, is_now: bool, count:
             break
 
 
+def _first_or_last(space: Keyspace, op: Range) -> list[KeyValue]:
+    """Return the unpacked keys at that end of its range where a read begins."""
+    take = space.live.slice_last if op.sort_order is SortOrder.DESCEND else space.live.slice
+    keys = take(op.key, high_of(op.range_end), _most(space, op))
+    space.meter.spend(len(keys))
+    return list(map(space.latest.__getitem__, keys))
+
+
 def _present_slices(space: Keyspace, op: Range, count: int) -> Iterator[list[KeyValue]]:
     """Yield those of the `count` unpacked keys of a read's range that it may need."""
     high = high_of(op.range_end)
     if takes_first_keys(op) or _is_last_by_key(op):
-        take = space.live.slice_last if op.sort_order is SortOrder.DESCEND else space.live.slice
-        keys = take(op.key, high, _most(space, op))
-        space.meter.spend(len(keys))
-        yield list(map(space.latest.__getitem__, keys))
+        yield _first_or_last(space, op)
     elif (
         count > FEW_KEYS
         and wants_an_end(op)
