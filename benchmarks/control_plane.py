@@ -99,14 +99,17 @@ class ControlPlane:
             "current-context": "test",
         }
         Path("kubeconfig").write_text(json.dumps(config))
+        # Where pods run too, a busy machine must not cost the controllers their leases.
+        election = f"--leader-elect={not with_scheduler}"
+        common = ("--kubeconfig=kubeconfig", "--secure-port=0", election)
         self._start(
             CONTROLLERS,
             CONTROLLERS,
-            *("--kubeconfig=kubeconfig", "--secure-port=0", "--flex-volume-plugin-dir=plugins"),
+            *(*common, "--flex-volume-plugin-dir=plugins"),
             *("--kube-api-qps=200", "--kube-api-burst=200"),
         )
         if with_scheduler:
-            self._start("scheduler", "kube-scheduler", "--kubeconfig=kubeconfig", "--secure-port=0")
+            self._start("scheduler", "kube-scheduler", *common)
 
     def _is_ready(self) -> bool:
         pause(0.5)
@@ -120,7 +123,9 @@ class ControlPlane:
     def _start(self, name: str, *command: str) -> Path:
         log = Path(f"{name}.log")
         with log.open("wb") as file:
-            self.processes[name] = subprocess.Popen(command, stdout=file, stderr=file)
+            self.processes[name] = subprocess.Popen(
+                command, stdout=file, stderr=file, start_new_session=True
+            )
         return log
 
     def check_running(self) -> None:

@@ -211,7 +211,9 @@ class Pod(threading.Thread):
         words = ["false"] if fails else [_expanded(word, variables) for word in words]
         command = self.command(words, container)
         with self.log.open("ab") as log:
-            process = self._process = subprocess.Popen(command, stdout=log, stderr=log)
+            # Linux shares the processors among sessions, as among containers.
+            process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+        self._process = process
         while process.poll() is None and not self.deleted.wait(LOOK_S):
             if "readinessProbe" in container:
                 self._set_ready(self._probe(container))
