@@ -79,7 +79,9 @@ VALUES = {
 def run(words: str, *more: str, text: str | None = None) -> str:
     """Run helm or kubectl, and return its output; raise RuntimeError if it fails."""
     command = [*words.split(), *more, "--kubeconfig=kubeconfig", "--namespace=jobs"]
-    ran = subprocess.run(command, input=text, capture_output=True, text=True, check=False)
+    ran = subprocess.run(
+        command, input=text, capture_output=True, text=True, check=False, start_new_session=True
+    )
     if ran.returncode or "violate PodSecurity" in ran.stderr:
         raise RuntimeError(f"{words}: {ran.stderr}")
     return ran.stdout

@@ -107,6 +107,7 @@ class ControlPlane:
             CONTROLLERS,
             *(*common, "--flex-volume-plugin-dir=plugins"),
             *("--kube-api-qps=200", "--kube-api-burst=200"),
+            "--node-monitor-grace-period=1h",  # late reports of nodes would mark their pods unready
         )
         if with_scheduler:
             self._start("scheduler", "kube-scheduler", *common)
