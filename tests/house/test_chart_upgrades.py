@@ -29,7 +29,7 @@ def chart_seeing(tmp_path):
     """Makes a copy of the chart in which `lookup` finds the given objects."""
 
     def make(*objects):
-        found = {}
+        found: dict[str, object] = {}
         for kind in KINDS:
             named = {each["metadata"]["name"]: each for each in objects if each["kind"] == kind}
             listed = {"": {"items": list(named.values())}}

@@ -14,7 +14,6 @@ from coord.certificates.port import PortTls
 from coord.certificates.server_context import serving_context
 from coord.client.channel import allow_many_connections
 from coord.errors import Misuse, NotDone
-from coord.transport.addresses import listening_host
 from coord.workers.console.application import console_application
 from coord.workers.console.sessions import Sessions
 from coord.workers.facade.app import App
@@ -40,9 +39,9 @@ def listen(address: str, *, allow_remote: bool) -> socket.socket:
             "front of 127.0.0.1, or add --allow-remote"
         )
     try:
-        bound = listening_host(host)
-        family = socket.AF_INET6 if ":" in bound else socket.AF_INET
-        is_dual = (host, bound) == ("*", "::")
+        is_dual = host == "*" and socket.has_dualstack_ipv6()
+        family = socket.AF_INET6 if is_dual or ":" in host else socket.AF_INET
+        bound = "" if host == "*" else host
         return socket.create_server((bound, int(port)), family=family, dualstack_ipv6=is_dual)
     except OSError as error:
         raise NotDone(f"cannot listen on {address:.200}: {error.strerror}") from None

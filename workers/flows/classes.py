@@ -100,7 +100,8 @@ def has_untyped_part(value: Any, kind: Any) -> bool:
 
     Such a part stands in the place of `Any`, or in a field that its model excludes.
     """
-    cls, origin, inner = type(value), typing.get_origin(kind) or kind, typing.get_args(kind)
+    cls: Any = type(value)
+    origin, inner = typing.get_origin(kind) or kind, typing.get_args(kind)
     if cls in SCALARS:
         return False
     if origin in (*UNIONS, typing.Annotated):
@@ -127,7 +128,8 @@ def _typed_items(value: Any, origin: Any, inner: tuple[Any, ...]) -> Iterable[tu
     kinds = itertools.cycle([each for each in inner if each is not ...] or [Any])
     if isinstance(value, dict):
         return zip(itertools.chain.from_iterable(value.items()), kinds, strict=False)
-    return zip(value, kinds, strict=False) if isinstance(value, (*_COLLECTIONS.values(),)) else ()
+    items: Any = value if isinstance(value, (*_COLLECTIONS.values(),)) else ()
+    return zip(items, kinds, strict=False)
 
 
 @functools.lru_cache(maxsize=1024)

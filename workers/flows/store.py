@@ -389,7 +389,7 @@ async def suspended_lines(site: Site, jobs: Sequence[JobStatus]) -> dict[JobId, 
         if error.code is not ErrorCode.PERMISSION_DENIED:
             raise
         return {}  # a user who may read only the queues can still list them
-    records = (kv and decode_record(kv.value) for kv in kvs)
+    records = (decode_record(kv.value) if kv else None for kv in kvs)
     return {job: record.line for job, record in zip(ids, records, strict=True) if record}
 
 

@@ -293,7 +293,8 @@ def _subclass_with(fields: dict[str, object], base: type) -> type:
 
 
 def _subclasses(cls: type) -> list[type]:
-    return [each for direct in type.__subclasses__(cls) for each in (direct, *_subclasses(direct))]
+    children: list[type] = type.__subclasses__(cls)
+    return [each for direct in children for each in (direct, *_subclasses(direct))]
 
 
 def _summary(value: Any) -> object:

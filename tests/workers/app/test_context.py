@@ -19,6 +19,7 @@ class _Running:
     id, name, queue, attempt, tags, deadline_unix_ms = "q:1", "parent", "q", 1, (), 0
     cancelled: Any = None
     stopping: Any = None
+    reported_by: Any = None
     position = ""
 
     job = Job("f")

@@ -33,6 +33,7 @@ class Attempt:
     cancelled: CancelFlag = attrs.field(factory=CancelFlag)
     stopping: CancelFlag = attrs.field(factory=CancelFlag)
     position: str = ""
+    reported_by: set[str] = attrs.field(factory=set)
     reports: list[tuple[int, int, str]] = attrs.field(factory=list)
     spawned: list[tuple[str, int, Job]] = attrs.field(factory=list)
 
