@@ -35,7 +35,6 @@ _TIMEOUTS_MS = (300.0, 1_000.0, 2_500.0)
 _BURST_MS = 40.0
 _BURST_THINK_MS = 4.0
 _HASH_MS = 200.0  # time to hash a password
-_KEPT = 0.3  # share of the granted leases that a client keeps alive
 _CERTIFIED = 0.5  # share of clients with a certificate, if there are users
 _REFUSALS = (ErrorCode.PERMISSION_DENIED, ErrorCode.LOG_IN_NEEDED, ErrorCode.LOG_IN_FAILED)
 _WATCH_AGAIN_MS = 100.0  # after a refusal
@@ -265,8 +264,16 @@ class SimClient:
                 self._workload.refused()
         else:
             self._workload.told(wish, outcome)
-            if isinstance(outcome, LeaseGrantReply) and self._luck.random() < _KEPT:
+            if (
+                isinstance(outcome, LeaseGrantReply)
+                and self._luck.random() < self._swarm.kept_leases
+            ):
                 self._keep(outcome, call.called_ms)
+            read_backs = self._swarm.read_backs
+            if call.is_write and read_backs and self._luck.random() < read_backs:
+                self._workload.read_next()
+                self._schedule.after(0.0, self._ask)
+                return
         self._think()
 
     def _keep(self, granted: LeaseGrantReply, sent_ms: float) -> None:

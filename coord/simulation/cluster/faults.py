@@ -275,6 +275,8 @@ class Swarm:
     tick_ms: int = 10  # heartbeats and election timeouts do not depend on it
     time_scale: float = 1.0  # factor for the leases and delays of clients
     bursts_ms: tuple[float, ...] = ()  # when clients begin to send without pause, ascending
+    read_backs: float = 0.0  # share of the acknowledged writes that a read follows at once
+    kept_leases: float = 0.3  # share of the granted leases that a client keeps alive
     requests: Requests = ALL_REQUESTS
     restores_ms: tuple[float, ...] = ()  # see `restores`
     load: Load | None = None

@@ -42,7 +42,10 @@ def draw_short_run(luck: Random) -> Run:
     if "changes" in kinds:
         nodes, spares = luck.choice((1, 2, 3, 3, 4)), 2
     swarm = attrs.evolve(
-        draw_short_swarm(luck, nodes, spares), users=draw_user_changes(luck) / TIME_SCALE
+        draw_short_swarm(luck, nodes, spares),
+        users=draw_user_changes(luck) / TIME_SCALE,
+        read_backs=luck.choice((0.0, 0.5, 1.0)),
+        kept_leases=luck.choice((0.3, 1.0)),
     )
     if not spares and nodes > 1 and luck.random() < 0.25:
         old = luck.sample(range(1, nodes + 1), luck.randint(1, 2))

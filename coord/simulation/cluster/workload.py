@@ -139,6 +139,10 @@ class Workload:
 
     def refused(self) -> None:
         """The last request failed or has an unknown result: read something next."""
+        self.read_next()
+
+    def read_next(self) -> None:
+        """Let the next request be a read."""
         self._must_look = True
 
     # --- registers --------------------------------------------------------------------------
