@@ -27,6 +27,8 @@ from coord.simulation.cluster.campaign import (
 from coord.simulation.cluster.checkpoint import Checkpoint
 from coord.simulation.cluster.report import MAX_FAILURES, tell_campaign, tell_run
 
+_AUTOGROUP = Path("/proc/self/autogroup")
+
 
 @click.command(context_settings={"show_default": True})
 @click.option("--seed", type=int, help="Run this one seed.")
@@ -65,7 +67,7 @@ def main(
     """Run whole clusters with seeded faults and check all their behaviour."""
     kind = "sick" if sick else kind
     if nice:
-        os.nice(nice)
+        _lower_priority(nice)
     if seed is not None:
         sys.exit(_run_one(seed, trace, plan, kind))
 
@@ -76,6 +78,16 @@ def main(
     replay = "python -m coord.simulation.cluster --seed {seed} --trace"
     replay += "" if kind == MIXED else f" --kind {kind}"
     sys.exit(tell_campaign(outcomes, seeds, replay, missing, max_failures))
+
+
+def _lower_priority(by: int) -> None:
+    niceness = os.nice(by)
+    # Linux may divide the processors among sessions first. A terminal's is not ours to change.
+    if os.getsid(0) == os.getpid() and _AUTOGROUP.exists():
+        try:
+            _AUTOGROUP.write_text(str(niceness))
+        except OSError as error:
+            click.echo(f"the priority is lower only within this session: {error}", err=True)
 
 
 def _run_one(seed: int, trace: bool, plan: bool, kind: str) -> int:

@@ -92,3 +92,11 @@ def test_whoever_votes_before_it_has_caught_up_is_named() -> None:
     checks.observe(Membership((1,), (2,)))
     with pytest.raises(Violation, match="node 2 votes and has not caught up with 5"):
         checks.observe(Membership((1, 2), directory=(Member(2, "n2", "a"),)))
+
+
+def test_the_only_initial_member_loses_its_disk_and_is_replaced() -> None:
+    joins = [Fault(100.0, ChangeWish(MemberWish.JOIN, 0))] * 2
+    swarm = Swarm(nodes=1, spares=2, fault_ms=1_300.0, clients=1, lanes=1)
+    world = _run(swarm, *joins, Fault(1_200.0, Wipe(0, 50.0)))
+    assert (world.losses.last_founders, world.operator.second_clusters) == (1, 0)
+    assert _changes(world)["replaced"] == 1
