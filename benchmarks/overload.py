@@ -253,7 +253,7 @@ class Drill:
 
         def check() -> None:
             assert [flow.result(timeout=180) for flow in flows] == [12] * len(flows)
-            assert app.pipelines.wait(pipeline, timeout=180).state is RunState.SUCCEEDED
+            assert app.pipelines.wait(pipeline, timeout=180).state is RunState.DONE
 
         return check
 
