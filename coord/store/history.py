@@ -100,6 +100,13 @@ def as_change(changed: Changed, revision: int, removed_by: Cause = Cause.DELETED
     return Change(tombstone(key_of(changed), revision), before_of(changed), removed_by)
 
 
+def growth_by(kv: KeyValue, before: KeyValue | None, low: bytes, high: bytes | None) -> int:
+    """Return by how many keys a change has enlarged [low, high): 1, 0 or -1."""
+    if kv.key < low or (high is not None and kv.key >= high):
+        return 0
+    return (kv.version > 0) - (before is not None and before.version > 0)
+
+
 class Record(msgspec.Struct, gc=False):
     """All changes of one revision, in order; `first` finds a key's first change.
 
@@ -158,6 +165,25 @@ class Record(msgspec.Struct, gc=False):
             at = run.stop
         if at < len(self.changes):
             yield at, len(self.changes), False
+
+    @property
+    def single_count(self) -> int:
+        """The number of changes outside of runs."""
+        return len(self.changes) - sum([run.stop - run.start for run in self.runs])
+
+    def growth(self, low: bytes, high: bytes | None) -> int:
+        """Return by how many keys it has enlarged [low, high), without looking at any value."""
+        changes, growth = self.changes, 0
+        for start, stop, is_run in self.stretches():
+            if is_run:
+                first = bisect_left(changes, low, start, stop, key=key_of)
+                end = stop if high is None else bisect_left(changes, high, first, stop, key=key_of)
+                growth -= end - first
+                continue
+            for each in changes[start:stop]:
+                assert type(each) is Change, "a bare version belongs to a run"
+                growth += growth_by(each.kv, each.before, low, high)
+        return growth
 
     def index(self, first: dict[bytes, int], begin: int) -> None:
         """Add the first position of each key outside of runs, from `begin` on."""

@@ -643,9 +643,13 @@ class Keyspace:
             kv = self._before_pending(key)
         return self.history.value_at(kv, revision)
 
+    def pending_record(self) -> Record:
+        """Return the pending changes as a record, for immediate use."""
+        return Record(self.pending, self._own_runs(), self.replaced, self.removals.fill)
+
     def _before_pending(self, key: bytes) -> KeyValue | None:
         """Return the previous version of a key that was changed in the pending revision."""
-        record = Record(self.pending, self._own_runs(), self.replaced, self.removals.fill)
+        record = self.pending_record()
         if self.replaced_by < len(self.pending):
             record.index(self.replaced, self.replaced_by)
             self.replaced_by = len(self.pending)

@@ -19,6 +19,7 @@ from coord.protocol.model import KeyValue
 from coord.protocol.requests import Range, RangeReply, SortOrder
 from coord.store.budget import SMALL_SCAN_KEYS, Account
 from coord.store.by_number import wants_an_end
+from coord.store.history import Record, growth_by
 from coord.store.keyspace import Keyspace
 from coord.store.packed.search import search
 from coord.store.packed.table import PackedKeys
@@ -195,15 +196,23 @@ def _count_past(space: Keyspace, low: bytes, high: bytes | None, at: int) -> int
     """Return the number of keys of a range at an earlier revision."""
     history = space.history
     now = space.live.count(low, high)
-    changes = space.revision - at
-    if at < history.bulky_revision:
-        changes += history.change_count(history.bulky_revision)
-    if space.pending or now + space.deleted_count(low, high) <= changes:
+    pending = space.pending_record()
+    changes = space.revision - at + pending.single_count
+    if (
+        at < history.bulky_revision
+        and type(bulky := history.entry(history.bulky_revision)) is Record
+    ):
+        changes += bulky.single_count
+    if now + space.deleted_count(low, high) <= changes:
         return sum(map(len, past_slices(space, low, high, at)))
-    for kv, before in history.changes_since(at + 1):
-        space.meter.spend(1)
-        if kv.key >= low and (high is None or kv.key < high):
-            now += (before is not None and before.version > 0) - (kv.version > 0)
+    for revision in range(at + 1, space.revision + 2):
+        entry = pending if revision > space.revision else history.entry(revision)
+        if type(entry) is Record:
+            space.meter.spend(1 + entry.single_count)
+            now -= entry.growth(low, high)
+        elif type(entry) is KeyValue:
+            space.meter.spend(1)
+            now -= growth_by(entry, history.before(revision), low, high)
     return now
 
 

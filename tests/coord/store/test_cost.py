@@ -120,6 +120,13 @@ def test_summaries_answer_a_compare(feed: Feed, compare: Compare) -> None:
     assert feed.store.meter.work < 100
 
 
+def test_deleted_keys_are_counted_without_visiting_them(feed: Feed) -> None:
+    feed.do(DELETE)
+    before = feed.store.meter.work
+    assert feed.do(Txn((), (Put(b"k"), replace(PAST, count_only=True)))).replies[1].count == KEYS
+    assert feed.store.meter.work - before < 100
+
+
 def test_reads_and_hashes_of_deleted_keys_have_bounded_memory(feed: Feed) -> None:
     feed.do(DELETE)
     assert peak_bytes(lambda: feed.store.read(PAST, Budget(MIB // 2))) < ALLOWED_BYTES
