@@ -1,6 +1,6 @@
 """Three members under a hard memory limit, an endless producer, and the most expensive requests.
 
-    python benchmarks/overload.py [--seconds 600] [--limit-mib 300] [--seed 1]
+    python -m benchmarks.overload [--seconds 600] [--limit-mib 300] [--seed 1]
 
 Each member is killed and started again while the cluster is full. Then a worker comes. The exit
 code is 1 if a member dies or exceeds its limit, a lease is lost, or the backlog does not drain.
@@ -27,8 +27,8 @@ from typing import Any
 
 import click
 from msgspec.structs import replace
-from overload_app import app, durable, measure, split
 
+from benchmarks.overload_app import app, durable, measure, split
 from coord import aio, ops
 from coord.client.client import Client
 from coord.errors import CoordError, ErrorCode
@@ -264,7 +264,7 @@ class Drill:
                 *COORD,
                 "worker",
                 "start",
-                "--app=overload_app:app",
+                "--app=benchmarks.overload_app:app",
                 "--queues",
                 queue,
                 "--slots",
@@ -272,7 +272,7 @@ class Drill:
                 "--log-level",
                 "warning",
             ],
-            cwd=Path(__file__).parent,
+            cwd=Path(__file__).parents[1],
             env={**os.environ, "COORD_ENDPOINTS": self.endpoints},
         )
         stack.callback(worker.wait)

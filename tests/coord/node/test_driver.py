@@ -322,7 +322,7 @@ def test_one_turn_reads_only_for_so_long_and_the_rest_is_told_to_come_again() ->
     lone = LoneNode()
     read = lone.node.store.read
 
-    def read_slowly(op: ReadOp, *_: object) -> Reply:
+    def read_slowly(op: ReadOp, budget: object = None, pause: object = None) -> Reply:
         lone.clock.advance(150.0)
         return read(op)
 
@@ -351,7 +351,9 @@ def test_a_read_of_very_many_keys_goes_on_between_the_requests_of_others(
         parts.append(1)
         return part
 
-    def count_parts(op: ReadOp, *_: object) -> Iterator[Reply | None] | None:
+    def count_parts(
+        op: ReadOp, budget: object = None, pause: object = None
+    ) -> Iterator[Reply | None] | None:
         found = read_in_parts(op)
         return None if found is None else map(count, found)
 
@@ -375,7 +377,7 @@ def test_the_longest_turn_of_late_is_told_to_everybody_who_asks() -> None:
     lone = LoneNode()
     read = lone.node.store.read
 
-    def stall(op: ReadOp, *_: object) -> Reply:
+    def stall(op: ReadOp, budget: object = None, pause: object = None) -> Reply:
         lone.clock.advance(700.0)
         return read(op)
 

@@ -164,7 +164,7 @@ def test_the_rest_of_a_costly_frame_is_applied_once_when_it_is_repeated() -> Non
 
 
 def test_two_costly_frames_defer_all_but_renewals() -> None:
-    ops = (Txn((), (ALL,)), Txn((), (ALL,)), Put(b"a"), LeaseKeepAlive(1))
+    ops: tuple[Any, ...] = (Txn((), (ALL,)), Txn((), (ALL,)), Put(b"a"), LeaseKeepAlive(1))
     frames = [WriteFrame(writer, 1, 1, (op,)) for writer, op in enumerate(ops, 2)]
     assert codes(filled(Budget(reply_keys=2000)), *frames) == [
         [0],
