@@ -6,4 +6,5 @@ store, edits            `ScheduleStore`, and edits with their history
 plan                    decides the next step of a schedule (no I/O)
 chore, firing           the steward's loop, and the transaction for each decision
 runs, manual_runs       the history of runs; runs on request and backfills
+timeline                past due times across edits of the rule, for repairs (no I/O)
 """

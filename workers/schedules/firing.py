@@ -35,7 +35,6 @@ from coord.workers.schedules.schedule import (
     Cause,
     Firing,
     Overlap,
-    Rule,
     Schedule,
     ScheduleState,
     StartedId,
@@ -43,7 +42,7 @@ from coord.workers.schedules.schedule import (
     encode,
     rule_header,
 )
-from coord.workers.schedules.times import iso, next_due, previous_due
+from coord.workers.schedules.times import interval_start, iso, previous_due
 
 SCHEDULES_MAX = 200  # per read; each needs five operations, and a transaction has at most 1024
 
@@ -214,7 +213,7 @@ def run_now(
     now_unix_ms: int,
     *,
     overlap: bool,
-    due_unix_ms: int | None = None,
+    interval: tuple[int, int] | None = None,
     params: Mapping[str, object] | None = None,
 ) -> Move:
     """Return the transaction that enqueues the job now, regardless of the rule.
@@ -227,11 +226,12 @@ def run_now(
         now_unix_ms: the current time.
         overlap: whether to enqueue it even if the previous job has not ended; otherwise, the
             transaction then fails.
-        due_unix_ms: the due time that it runs for; None for now.
+        interval: the previous due time and the one that it runs for, in Unix ms; None for now.
         params: parameters that override those of the schedule.
     """
     assert known.state is not None
-    fire = Fire(due_unix_ms or now_unix_ms, Cause.RUN, params or {})
+    previous, due = interval or (None, now_unix_ms)
+    fire = Fire(due, Cause.RUN, params or {}, previous_unix_ms=previous)
     move, state = _fire(places, known, known.state, fire, now_unix_ms, overlap=overlap)
     return Move(
         (*unchanged(places, known), *move.compare),
@@ -277,26 +277,24 @@ def _tags(schedule: Schedule, fire: Fire) -> tuple[str, ...]:
     return f"schedule:{schedule.name}", f"due:{iso(fire.due_unix_ms)}"
 
 
-def _run_info(schedule: Schedule, fire: Fire, number: int) -> RunInfo:
+def _run_info(schedule: Schedule, state: ScheduleState, fire: Fire) -> RunInfo:
     rule = fire.rule or schedule.rule
+    previous = fire.previous_unix_ms
+    if fire.cause in (Cause.DUE, Cause.BUFFERED):
+        previous = dict(state.interval_starts).get(fire.due_unix_ms)
     return RunInfo(
         due_unix_ms=fire.due_unix_ms,
-        previous_unix_ms=_interval_start(rule, fire.due_unix_ms),
+        previous_unix_ms=previous or interval_start(rule, fire.due_unix_ms),
         zone=rule.zone,
         params={**schedule.params, **fire.params},
         schedule=schedule.name,
-        number=number,
+        number=state.firings + 1,
         cause=fire.cause.value,
     )
 
 
-def _interval_start(rule: Rule, due_unix_ms: int) -> int:
-    # Most intervals are as long as the next, which cached due times confirm without a search.
-    guess = max(2 * due_unix_ms - (next_due(rule, due_unix_ms) or due_unix_ms), 0)
-    if next_due(rule, guess) == due_unix_ms and next_due(rule, 2 * guess - due_unix_ms) == guess:
-        return guess
-    previous = previous_due(rule, due_unix_ms)
-    return guess if previous is None else previous
+def _is_for_now(fire: Fire) -> bool:
+    return fire.cause is Cause.RUN and fire.previous_unix_ms is None
 
 
 def _start(
@@ -313,7 +311,7 @@ def _start(
     assert pipeline is not None
     if pipeline.has_run_times:
         # From a due time of the rule: a run requested at noon must not wait for tomorrow's 06:00.
-        last_due = previous_due(fire.rule or schedule.rule, fire.due_unix_ms + 1)
+        last_due = previous_due(schedule.rule, fire.due_unix_ms + 1) if _is_for_now(fire) else None
         pipeline = fix_times(pipeline, last_due or fire.due_unix_ms, info.zone)
     run = msgspec.structs.replace(
         first_run(pipeline, now_unix_ms),
@@ -347,7 +345,7 @@ def _fire(
         overlap = known.backfill is None or not known.backfill.max_running
     elif schedule.overlap is Overlap.ALLOW:
         overlap = True
-    info = _run_info(schedule, fire, state.firings + 1)
+    info = _run_info(schedule, state, fire)
     if schedule.pipeline is None:
         job = job_of(known, fire, now_unix_ms, overlap=overlap)
         job = msgspec.structs.replace(job, headers=job.headers | run_headers(info))
@@ -355,9 +353,10 @@ def _fire(
         stem = f"{schedule.queue}:{9 - schedule.priority}".encode()
     else:
         enqueued, stem = _start(places, schedule, fire, info, now_unix_ms, overlap=overlap), b""
+    previous = None if _is_for_now(fire) else info.previous_unix_ms
     record = ops.put(
         places.firing(schedule.name, info.number) + stem,
-        encode(Firing(fire.due_unix_ms, fire.cause, now_unix_ms)),
+        encode(Firing(fire.due_unix_ms, fire.cause, now_unix_ms, previous)),
         same_sequence=True,
     )
     compare = enqueued.compare

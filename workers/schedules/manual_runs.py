@@ -3,7 +3,7 @@
 A backfill is one key, which the steward advances in the transaction that starts each of its runs.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence, Sized
 from contextlib import suppress
 from datetime import date, datetime
 from itertools import islice
@@ -39,7 +39,7 @@ from coord.workers.jobs.names import check_name
 from coord.workers.jobs.run_info import plain_params
 from coord.workers.jobs.site import TRIES_MAX, Site
 from coord.workers.pipelines.store import PipelineStore
-from coord.workers.schedules.edits import EditContext
+from coord.workers.schedules.edits import EditContext, read_history
 from coord.workers.schedules.firing import ScheduleSnapshot, active_job, read_schedule, run_now
 from coord.workers.schedules.runs import Fired, read_firings, read_runs
 from coord.workers.schedules.schedule import (
@@ -53,7 +53,8 @@ from coord.workers.schedules.schedule import (
     StartedId,
     encode,
 )
-from coord.workers.schedules.times import dues, iso, next_due, parse_time
+from coord.workers.schedules.timeline import Timeline
+from coord.workers.schedules.times import dues, interval_start, iso, next_due, parse_time
 
 Day: TypeAlias = date | datetime | str
 """A whole day or one time, also as ISO 8601 text; without an offset, in the schedule's zone."""
@@ -80,6 +81,11 @@ def site_of(desk: EditContext) -> Site:
     return Site(client, desk.places.space, desk.timer, ExpiryLeases(client, desk.timer))
 
 
+async def _timeline(desk: EditContext, schedule: Schedule, firings: Sequence[Fired]) -> Timeline:
+    history = await read_history(desk.client, desk.places, schedule.name)
+    return Timeline(schedule.rule, history, firings)
+
+
 # --- one run --------------------------------------------------------------------------------------
 
 
@@ -100,7 +106,7 @@ async def run(
             known,
             now,
             overlap=overlap,
-            due_unix_ms=None if due is None else _only_due(known.schedule, due, now),
+            interval=None if due is None else await _only_interval(desk, known.schedule, due, now),
             params=_overrides(known.schedule, params or {}, desk.codecs),
         )
         previous = ops.get(prefix, prefix=True, limit=1)
@@ -128,10 +134,15 @@ def _span(day: Day, zone: str) -> tuple[int, int]:
     return first, parse_time(following.isoformat(), zone) - 1
 
 
-def _only_due(schedule: Schedule, day: Day, now_unix_ms: int) -> int:
+async def _only_interval(
+    desk: EditContext, schedule: Schedule, day: Day, now_unix_ms: int
+) -> tuple[int, int]:
     rule, about = schedule.rule, f"schedule {schedule.name!r}"
     first, last = _span(day, rule.zone)
-    found = list(islice(dues(rule, max(first - 1, 0), last), 2))
+    after, firings = max(first - 1, 0), await read_firings(desk.client, desk.places, schedule.name)
+    starts = (await _timeline(desk, schedule, firings)).interval_starts(after, last, 2)
+    # A day may have been added to the rule afterwards, in order to run it.
+    found = list(starts or islice(dues(rule, after, last), 2))
     if not found:
         following = next_due(rule, max(last, 0))
         hint = "" if following is None else f"; the next due time is {iso(following, rule.zone)}"
@@ -143,7 +154,7 @@ def _only_due(schedule: Schedule, day: Day, now_unix_ms: int) -> int:
         )
     if found[0] > now_unix_ms:
         raise _invalid(f"{about}: the due time {example} is in the future")
-    return found[0]
+    return starts.get(found[0]) or interval_start(rule, found[0]), found[0]
 
 
 def _overrides(
@@ -190,34 +201,39 @@ def period(first: Day, last: Day | None, zone: str, now_unix_ms: int) -> tuple[i
 
 async def select_dues(
     desk: EditContext, known: ScheduleSnapshot, request: BackfillRequest
-) -> list[int]:
-    """Return the due times that a backfill would run, oldest first."""
+) -> dict[int, int | None]:
+    """Return the due times that a backfill would run, oldest first.
+
+    With `failed` or `missing`, each has the start of its interval; otherwise the rule decides that.
+    """
     after, until = request.after_unix_ms, request.until_unix_ms
     check_whole("the start of a backfill, unix ms", after, 0, UNIX_MS_MAX)
     check_whole("the end of a backfill, unix ms", until, 0, UNIX_MS_MAX)
     if not after < until <= desk.timer.now_unix_ms():
         raise _invalid("a backfill needs a start before its end, and an end in the past")
-    times = _all_dues(known.schedule.rule, after, until)
     if not (request.failed or request.missing):
-        return times
+        return dict.fromkeys(_all_dues(known.schedule.rule, after, until))
+    firings = await read_firings(desk.client, desk.places, known.schedule.name)
+    timeline = await _timeline(desk, known.schedule, firings)
+    times = timeline.interval_starts(after, until, BACKFILL_MAX + 1)
+    _check_count(times)
     wanted = {"failed", "cancelled", "expired"} if request.failed else set()
     wanted |= {"missing"} if request.missing else set()
-    states = await _last_states(desk, known, times)
+    states = await _last_states(desk, known, firings, times)
     if unknown := [due for due in times if states[due] == "unknown"]:
         raise Refused(
             f"the history of schedule {known.schedule.name!r} does not tell what came of "
             f"{iso(unknown[-1], known.schedule.rule.zone)}; begin after that, or run all due times"
         )
-    return [due for due in times if states[due] in wanted]
+    return {due: start for due, start in times.items() if states[due] in wanted}
 
 
 async def _last_states(
-    desk: EditContext, known: ScheduleSnapshot, times: Sequence[int]
+    desk: EditContext, known: ScheduleSnapshot, firings: Sequence[Fired], times: Collection[int]
 ) -> dict[int, str]:
     """Return the state of the last run of each due time; "missing" if it never had one."""
     schedule, state = known.schedule, known.state
     assert state is not None
-    firings = await read_firings(desk.client, desk.places, schedule.name)
     complete_unix_ms = _complete_since(firings)
     states = {due: "missing" if due > complete_unix_ms else "unknown" for due in times}
     for due in times:
@@ -246,21 +262,21 @@ async def start_backfill(desk: EditContext, name: str, request: BackfillRequest)
             raise StillFilling(f"the previous backfill of schedule {name!r} has not ended")
         new = _new_backfill(known.schedule, request, times, user, desk.codecs)
         if not times:
-            return times
+            return []
         if new.max_running or new.only or new.params:
             what = "a backfill that does not simply start all its runs at once"
             await Features(desk.client, desk.places.space).require(Feature.RUNS, what)
         # A removed schedule must not get a backfill.
         guards = [ops.modified(desk.places.spec(name), "==", known.revision), ops.missing(key)]
         if (await desk.client.txn(guards, [ops.put(key, encode(new))])).succeeded:
-            return times
+            return list(times)
     raise Contended
 
 
 def _new_backfill(
     schedule: Schedule,
     request: BackfillRequest,
-    times: Sequence[int],
+    times: Mapping[int, int | None],
     user: str,
     codecs: Codecs | None,
 ) -> Backfill:
@@ -278,6 +294,11 @@ def _new_backfill(
         max_running=max_running,
         params=_overrides(schedule, request.params, codecs),
         total=len(times),
+        interval_starts={
+            due: start
+            for due, start in times.items()
+            if start and start != interval_start(schedule.rule, due)
+        },
     )
 
 
@@ -356,9 +377,13 @@ def count_to_fill(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> int:
 
 def _all_dues(rule: Rule, after_unix_ms: int, until_unix_ms: int) -> list[int]:
     times = list(islice(dues(rule, after_unix_ms, until_unix_ms), BACKFILL_MAX + 1))
+    _check_count(times)
+    return times
+
+
+def _check_count(times: Sized) -> None:
     if len(times) > BACKFILL_MAX:
         raise _invalid(f"a backfill of more than {BACKFILL_MAX} due times; ask for less at a time")
-    return times
 
 
 def _invalid(detail: str) -> Misuse:

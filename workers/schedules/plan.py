@@ -24,7 +24,14 @@ from coord.workers.schedules.schedule import (
     Schedule,
     ScheduleState,
 )
-from coord.workers.schedules.times import count_dues, dues, fire_unix_ms, next_due, previous_due
+from coord.workers.schedules.times import (
+    count_dues,
+    dues,
+    fire_unix_ms,
+    interval_start,
+    next_due,
+    previous_due,
+)
 
 DUES_MAX = 32  # decided in one step; the rest follows in the next
 AHEAD_MS_MAX = 600_000  # clocks differ by less; times settled further ahead came from a wrong clock
@@ -32,12 +39,13 @@ AHEAD_MS_MAX = 600_000  # clocks differ by less; times settled further ahead cam
 
 @frozen
 class Fire:
-    """A run to start; `params` and `rule` override those of the schedule."""
+    """A run to start; `params`, `rule` and the start of its interval override the schedule's."""
 
     due_unix_ms: int
     cause: Cause
     params: Mapping[str, object] = field(factory=dict)
     rule: Rule | None = None
+    previous_unix_ms: int | None = None
 
 
 @frozen
@@ -156,7 +164,22 @@ def after_edit(
         missed += count_dues(old.rule, state.settled_unix_ms, now_unix_ms)
     # Never back: if the editor's clock is behind the steward's, due times would fire twice.
     settled_unix_ms = max(state.settled_unix_ms, now_unix_ms)
-    return msgspec.structs.replace(state, settled_unix_ms=settled_unix_ms, missed=missed)
+    state = msgspec.structs.replace(state, settled_unix_ms=settled_unix_ms, missed=missed)
+    if old is None or new is None or old.rule == new.rule or not state.firings:
+        return state
+    return _join_intervals(state, old.rule, new.rule)
+
+
+def _join_intervals(state: ScheduleState, old: Rule, new: Rule) -> ScheduleState:
+    """Let the first interval of a new rule begin where the last one of the old rule ends."""
+    settled, known, starts = state.settled_unix_ms, dict(state.interval_starts), {}
+    if waiting := state.buffered_unix_ms:
+        starts[waiting] = known.get(waiting) or interval_start(old, waiting)
+    # If the old rule was never due, the end is still that of the rule before it.
+    end = known.get(next_due(old, settled) or 0) or previous_due(old, settled + 1)
+    if end and (first := next_due(new, settled)):
+        starts[first] = end
+    return msgspec.structs.replace(state, interval_starts=tuple(starts.items()))
 
 
 def new_deadlines(
@@ -196,7 +219,8 @@ def _fill(
         only=None if only is None else only[len(some) :],
         started=backfill.started + len(some),
     )
-    fires = tuple(Fire(due, Cause.BACKFILL, backfill.params, rule) for due in some)
+    starts = backfill.interval_starts
+    fires = tuple(Fire(due, Cause.BACKFILL, backfill.params, rule, starts.get(due)) for due in some)
     return Plan(state, fires, backfill=left)
 
 

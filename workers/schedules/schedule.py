@@ -308,6 +308,8 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
         last_skipped_unix_ms: the last due time that was skipped; 0 for none.
         backfilled: how many of the `firings` were for backfills.
         is_backfilling: whether the last run that took the unique key was one of a backfill.
+        interval_starts: due times with the starts of their intervals, which come from an earlier
+            rule: the first due time after an edit, and one that was waiting then.
     """
 
     settled_unix_ms: int
@@ -320,6 +322,7 @@ class ScheduleState(msgspec.Struct, frozen=True, omit_defaults=True):
     last_skipped_unix_ms: int = 0
     backfilled: int = 0
     is_backfilling: bool = False
+    interval_starts: tuple[tuple[int, int], ...] = ()
 
 
 class Cause(Enum):
@@ -332,11 +335,15 @@ class Cause(Enum):
 
 
 class Firing(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A job that was enqueued: for which due time, why, and when."""
+    """A job that was enqueued: for which due time, why, and when.
+
+    `previous_unix_ms` is the start of its interval; None for a run for "now", or from 0.3.0.
+    """
 
     due_unix_ms: int
     cause: Cause
     fired_unix_ms: int
+    previous_unix_ms: int | None = None
 
 
 class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -354,6 +361,7 @@ class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
         paused: whether it starts no further run.
         total: the number of its due times.
         started: how many of them have fired.
+        interval_starts: by due time, the starts of intervals that do not follow from `rule`.
     """
 
     after_unix_ms: int
@@ -367,6 +375,7 @@ class Backfill(msgspec.Struct, frozen=True, omit_defaults=True):
     paused: bool = False
     total: int = 0
     started: int = 0
+    interval_starts: dict[int, int] = {}
 
 
 class Deadline(msgspec.Struct, frozen=True):

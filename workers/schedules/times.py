@@ -118,6 +118,16 @@ def previous_due(rule: Rule, before_unix_ms: int) -> int | None:
     return found
 
 
+def interval_start(rule: Rule, due_unix_ms: int) -> int:
+    """Return the previous due time; for the first of a rule, one interval before it."""
+    # Most intervals are as long as the next, which cached due times confirm without a search.
+    guess = max(2 * due_unix_ms - (next_due(rule, due_unix_ms) or due_unix_ms), 0)
+    if next_due(rule, guess) == due_unix_ms and next_due(rule, 2 * guess - due_unix_ms) == guess:
+        return guess
+    previous = previous_due(rule, due_unix_ms)
+    return guess if previous is None else previous
+
+
 def anchor_of(rule: Every) -> int:
     """Return the first due time of an interval, whatever its calendar says."""
     if rule.anchor_unix_ms or rule.zone == "UTC":
