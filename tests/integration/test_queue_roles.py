@@ -16,7 +16,7 @@ from coord.client.auth import permission
 from coord.errors import Refused
 from coord.simulation.cluster.users import ROOT_PASSWORD, user_ops, users_on
 from coord.testing.local_cluster import started_cluster
-from coord.workers import App, Flow, Order, Unique, WhenTaken, roles
+from coord.workers import App, Flow, Gate, Order, Signal, Unique, WhenTaken, roles
 from coord.workers.jobs.job import Job
 from coord.workers.jobs.new_job import NewJob
 from coord.workers.jobs.states import State
@@ -96,6 +96,21 @@ def test_it_signals_or_starts(endpoints):
 
         first, second = (app.signal_or_start(digest.call(), "note") for _ in range(2))
         assert first.id == second.id
+
+
+@pytest.mark.parametrize("command", ["job show", "limit explain", "pipeline explain"])
+def test_it_learns_why_its_job_waits_behind_what_it_cannot_read(endpoints, command):
+    with App(endpoints, user="root", password=ROOT_PASSWORD) as root:
+        root.gates.set(Gate("approval", Signal("go"), queue="slow"))
+        send = root.job(name="send", order="shared")(lambda: None)
+        send.options(queue="mail2").enqueue()
+        job_id = send.options(queue="slow").enqueue().id
+        env = {"COORD_ENDPOINTS": endpoints, "COORD_USER": "web", "COORD_PASSWORD": "web"}
+        result = CliRunner().invoke(main, [*command.split(), str(job_id)], env=env)
+        root.gates.remove("approval")
+    assert result.exit_code == 0, result.output
+    assert "approval" in result.output
+    assert "order key shared" in result.output
 
 
 PRIVATE = (

@@ -8,7 +8,8 @@ A role for some queues logs events under its queue, and leaves its entries in th
 keys for the steward to delete, as nothing in their keys tells whose they are.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 
 import msgspec
 
@@ -38,6 +39,16 @@ async def send(
             if fewer == tuple(steps):
                 raise
             steps = fewer
+
+
+@contextmanager
+def if_permitted() -> Iterator[None]:
+    """Skip the rest of a block of optional work once the user lacks a permission for it."""
+    try:
+        yield
+    except Refused as error:
+        if error.code is not ErrorCode.PERMISSION_DENIED:
+            raise
 
 
 async def _reduced(

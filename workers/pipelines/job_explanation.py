@@ -1,6 +1,10 @@
-"""Explains why a job does not run: its own state, and that of its stage and pipeline."""
+"""Explains why a job does not run: its own state, and that of its stage and pipeline.
+
+A role for some queues cannot read gates, pipelines or other queues; it gets the rest.
+"""
 
 from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
 
 import msgspec
 
@@ -14,6 +18,7 @@ from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.names import ORDER_LIMITS
 from coord.workers.jobs.order import first_in_line, line_key, order_limit, width_of
 from coord.workers.jobs.queues import view
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import Site
 from coord.workers.jobs.spawns import is_pending
 from coord.workers.jobs.states import ENDED, State
@@ -80,10 +85,9 @@ async def explain_job(store: PipelineStore, job_id: JobId) -> JobExplanation:
     family = stage_of(known.group) if known is not None else None
     if family is None:
         return JobExplanation(str(job_id), found.state.value, tuple(reasons))
-    try:
+    pipeline = None
+    with suppress(UnknownPipeline), if_permitted():
         pipeline = await store.explain(family[0])
-    except UnknownPipeline:
-        pipeline = None
     return JobExplanation(str(job_id), found.state.value, tuple(reasons), family[1], pipeline)
 
 
@@ -155,11 +159,12 @@ async def order_reason(site: Site, found: JobStatus) -> Reason | None:
     if (width := width_of(limit)) > 1:
         words = f"its fan-out runs {width} jobs at a time, and has {before} before it"
         return Reason("order", words, before, name=first_id) if before >= width else None
-    first = await find(site, first_id)
     words = f"order key {limit.removeprefix(ORDER_LIMITS)} has {before} jobs before it"
-    words += f"; the first, {first_id}, is {first.state.label if first else 'gone'}"
-    if first is not None and first.state is State.DEAD:
-        words += ": retry or delete it"
+    with if_permitted():
+        first = await find(site, first_id)
+        words += f"; the first, {first_id}, is {first.state.label if first else 'gone'}"
+        if first is not None and first.state is State.DEAD:
+            words += ": retry or delete it"
     return Reason("order", words, before, name=first_id)
 
 
@@ -167,12 +172,13 @@ async def closed_by(site: Site, found: JobStatus, shut: dict[str, str]) -> dict[
     """Return those of the reasons why its queue is closed (`shut`) that hold a job back."""
     if found.job is None:
         return shut
-    closed = {}
-    for why, note in shut.items():
-        release = await read_release(site.client, site.places, why.encode())
-        passes = release.covers_returned if found.state is State.LATER else release.covers
-        if not passes(found.kv, found.job):
-            closed[why] = note
+    closed = dict(shut)
+    for why in shut:
+        with if_permitted():
+            release = await read_release(site.client, site.places, why.encode())
+            passes = release.covers_returned if found.state is State.LATER else release.covers
+            if passes(found.kv, found.job):
+                del closed[why]
     return closed
 
 
@@ -207,8 +213,11 @@ async def _gate(store: PipelineStore, queue: str, name: str) -> Reason:
     gates = GateStore(store.site.client, store.site.places, store.site.timer)
     words = f"queue {queue} is closed by gate {name}"
     try:
-        found = await gates.explain(name)
+        with if_permitted():
+            verdict = (await gates.explain(name)).verdict
+            return Reason(
+                "gate", words, verdict.value, verdict.target, name, tuple(verdict.lines())
+            )
     except UnknownGate:
         return Reason("gate", f"{words}, which is gone: remove the key by hand", name=name)
-    value, target = found.verdict.value, found.verdict.target
-    return Reason("gate", words, value, target, name, tuple(found.verdict.lines()))
+    return Reason("gate", f"{words}, which this user may not read", name=name)

@@ -24,6 +24,7 @@ from coord.recipes.parts.interfaces import KeyStore, only
 from coord.workers.jobs.activity import ActivityLog, is_person
 from coord.workers.jobs.keys import KeyLayout
 from coord.workers.jobs.lookup import range_replies
+from coord.workers.jobs.role_fallback import if_permitted
 from coord.workers.jobs.site import TRIES_MAX
 from coord.workers.jobs.transitions import Move
 from coord.workers.reconcile.kind import (
@@ -145,7 +146,7 @@ class Reconciler:
         """Return the last declarations of a kind by name, or only one; none without permission."""
         prefix = record_key(self.places, kind.name)
         kvs: Mapping[bytes, KeyValue] = {}
-        with _if_permitted():
+        with if_permitted():
             kvs, _ = await read_all(self.client, prefix + name.encode(), prefix=not name)
         found = ((key, decode_record(kvs[key].value)) for key in sorted(kvs))
         return {key.removeprefix(prefix).decode(): each for key, each in found if each}
@@ -169,7 +170,7 @@ class Reconciler:
 
     async def forget(self, kind: str, name: str) -> None:
         """Delete the record of a declaration, so that the next one counts as the first."""
-        with _if_permitted():
+        with if_permitted():
             await self.client.txn(success=[ops.delete(record_key(self.places, kind, name))])
 
     async def _apply(
@@ -268,13 +269,3 @@ async def _inferred(definition: Definition[T], stored: T | None) -> LastDeclared
             if changed_fields(kind.fields(version), fields) <= definition.unstated:
                 return LastDeclared(value=kind.encode(declared))
     return None
-
-
-@contextmanager
-def _if_permitted() -> Iterator[None]:
-    """Skip work on records for a role that has no access to them."""
-    try:
-        yield
-    except CoordError as error:
-        if error.code is not ErrorCode.PERMISSION_DENIED:
-            raise
