@@ -43,8 +43,15 @@ class Application(Protocol):
 class _Declaration:
     options: JobOptions
     signature: Signature
-    warning: str = ""
+    missing_options: Collection[str] = ()
+    misses_key: bool = False
     needs_app: bool = False
+
+    def warning(self, args: Mapping[str, object]) -> str:
+        lacks = [f"its option {each} is not applied" for each in self.missing_options]
+        if self.misses_key and args:
+            lacks.append("new arguments are not encrypted")
+        return ", ".join(lacks)
 
 
 @frozen
@@ -114,7 +121,7 @@ class Catalog:
         if self.checks and found and found.needs_app and (args or SEAL not in unseen):
             raise BadArguments(f"{name} requires encryption; name its application with -A")
         unknown = "no worker has declared it yet, so it gets default options and is not checked"
-        if warning := unknown if found is None else found.warning:
+        if warning := unknown if found is None else found.warning(args):
             self.warnings.add(f"job {name}: {warning}; name its application with -A")
         options = (found.options if found else JobOptions()).changed(changes)
         is_checked = bool(self.checks and self.app and self.app.find(name))
@@ -144,13 +151,11 @@ class Catalog:
             parameters = release.functions.get(name)
             if parameters is not None and parameters.options:  # 0.3.0 publishes none
                 options, missing = options_from(parameters)
-                lacks = [f"its option {each} is not applied" for each in missing]
-                if any(each.startswith(ENCRYPTED) for each in parameters.codecs):
-                    lacks.append("new arguments are not encrypted")
                 yield _Declaration(
                     options,
                     signature_from(name, parameters),
-                    ", ".join(lacks),
+                    missing,
+                    any(each.startswith(ENCRYPTED) for each in parameters.codecs),
                     parameters.requires_seal,
                 )
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from coord.durations import seconds_text, span_text
 from coord.workers.app import json_form
-from coord.workers.jobs.encoded import described
+from coord.workers.jobs.encoded import described, described_args
 from coord.workers.jobs.job import JobId
 from coord.workers.pipelines.run import encode
 from coord.workers.pipelines.spec import Pipeline
@@ -114,7 +114,8 @@ def lines(listed: Listed, fired: Sequence[Fired], standing: JobId | None) -> Ite
     job, zone = schedule.job, zone_of(schedule.rule)
     yield f"schedule  {schedule.name}"
     if schedule.pipeline is None:
-        yield f"job       {job.name} {json.dumps(json_form.as_json(job.args), ensure_ascii=False)}"
+        args = json_form.as_json(described_args(job.args))
+        yield f"job       {job.name} {json.dumps(args, ensure_ascii=False)}"
         yield f"queue     {schedule.queue}, priority {schedule.priority}"
         limits = f", limits {' '.join(job.limits)}" if job.limits else ""
         yield f"attempts  at most {job.attempts_max}{limits}"
@@ -173,7 +174,7 @@ def changes(
     was, now = (redacted(each, full=True) if redact else each for each in (old, new))
     for field in new:
         if old[field] != new[field]:
-            yield f"{field}: {was[field]} -> {now[field]}"
+            yield described(f"{field}: {was[field]} -> {now[field]}")
 
 
 def _fields(schedule: Schedule) -> dict[str, object]:
