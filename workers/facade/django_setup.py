@@ -84,6 +84,8 @@ async def _around_coroutine() -> AsyncIterator[None]:
 
     # As for a request under ASGI: the job's queries get their own thread and connection.
     async with ThreadSensitiveContext():
+        if _pooled():
+            await sync_to_async(_check_pools)()
         try:
             yield
         finally:
@@ -99,8 +101,23 @@ def _begin() -> None:
         # A worker may be idle for hours, in which the server has ended the connection.
         if each.connection is not None and not each.in_atomic_block and not each.is_usable():
             each.close()
-        if each.settings_dict.get("OPTIONS", {}).get("pool") and hasattr(each.pool, "check"):
+    _check_pools()
+
+
+def _check_pools() -> None:
+    """Replace dead connections in Django's pools, which all threads share."""
+    from django.db import connections
+
+    for alias in _pooled():
+        each = connections[alias]
+        if each.vendor == "postgresql" and not each.pool.closed:  # it opens at its first use
             each.pool.check()
+
+
+def _pooled() -> list[str]:
+    from django.db import connections
+
+    return [alias for alias, each in connections.settings.items() if each["OPTIONS"].get("pool")]
 
 
 def _close_old() -> None:
