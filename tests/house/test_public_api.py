@@ -172,7 +172,7 @@ class Watched(dict):
         return super().get(key, default)
 os.environ = Watched(os.environ)
 for found in pkgutil.walk_packages(coord.__path__, "coord."):
-    if not found.name.endswith(("__main__", ".django.admin")):  # only Django may import that
+    if not found.name.endswith(("__main__", ".django.admin", ".django.models")):  # Django does
         try:
             __import__(found.name)
         except ModuleNotFoundError as error:
