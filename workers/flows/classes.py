@@ -12,7 +12,7 @@ import typing
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from datetime import datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -24,6 +24,7 @@ from coord.workers.app.arguments import from_plain, to_plain
 from coord.workers.flows.source import find_loaded, qualified_name
 
 SCALARS = frozenset((type(None), bool, int, float, str, bytes))
+_COMPARABLE = SCALARS | {Decimal, date, datetime, timedelta}
 UNIONS = (typing.Union, types.UnionType)
 _COLLECTIONS: dict[str, Any] = {each.__name__: each for each in (list, tuple, set, frozenset)}
 _MAPPINGS: dict[str, Any] = {each.__name__: each for each in (dict, Counter, OrderedDict)} | {
@@ -93,6 +94,55 @@ def has_lost_class(original: Any, restored: Any) -> bool:
         return any(map(field_names, set(map(type, original)) - set(map(type, restored))))
     are_sequences = isinstance(original, list | tuple) and isinstance(restored, list | tuple)
     return are_sequences and any(map(has_lost_class, original, restored))
+
+
+def has_changed_field(original: Any, restored: Any) -> bool:
+    """Tell whether an object within a value has come back with other contents.
+
+    Its validators have run a second time, and a model has lost its private attributes.
+    """
+    for (_, old), (_, new) in zip(_objects_in(original), _objects_in(restored), strict=False):
+        if type(old) is not type(new):
+            continue
+        for name in field_names(type(old)) or ():
+            before, after = getattr(old, name, None), getattr(new, name, None)
+            if type(before) is type(after) and type(after) in _COMPARABLE and before != after:
+                return True
+        if _split_private(old) != _split_private(new):
+            return True
+    return False
+
+
+def unset_fields(value: Any) -> dict[str, list[str]]:
+    """Return the fields of models that their plain form would mark as set, by the model's path."""
+    found = {}
+    for path, each in _objects_in(value):
+        if hasattr(each, "model_construct"):
+            unset = type(each).model_fields.keys() - each.model_fields_set
+            if names := sorted(name for name in unset if getattr(each, name) is not None):
+                found[path] = names
+    return found
+
+
+def mark_unset(value: Any, unset: Mapping[str, list[str]]) -> Any:
+    """Apply a result of `unset_fields` to the restored value, and return that."""
+    for path, each in _objects_in(value):
+        if path in unset and hasattr(each, "model_construct"):
+            each.model_fields_set.difference_update(unset[path])
+    return value
+
+
+def _objects_in(value: Any, path: str = "") -> Iterator[tuple[str, Any]]:
+    """Yield the objects of data classes within a value. Their paths show no keys of dicts."""
+    parts: Iterable[tuple[object, Any]] = ()
+    if (names := field_names(type(value))) is not None:
+        yield path, value
+        parts = ((name, getattr(value, name, None)) for name in names)
+    elif isinstance(value, dict | list | tuple):
+        parts = enumerate(value.values() if isinstance(value, dict) else value)
+    for name, each in parts:
+        if type(each) not in SCALARS:
+            yield from _objects_in(each, f"{path}/{name}")
 
 
 def has_untyped_part(value: Any, kind: Any) -> bool:

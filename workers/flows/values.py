@@ -24,10 +24,13 @@ from coord.workers.flows.classes import (
     classes_in,
     field_names,
     find_class,
+    has_changed_field,
     has_lost_class,
     has_untyped_part,
     join,
+    mark_unset,
     split,
+    unset_fields,
 )
 from coord.workers.flows.errors import StepFailed
 from coord.workers.flows.ordered_sets import with_stable_sets
@@ -37,6 +40,7 @@ from coord.workers.flows.steps import BadValue, check_size, decode_value, messag
 ARGUMENTS_MAX = 10
 ARGUMENT_BYTES_MAX = 200
 ERROR_BYTES_MAX = 64 * 1024  # for the fields of an exception
+_UNSET = "unset"  # begins a shape that has only `unset_fields`; the annotation gives the classes
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder().decode
 
@@ -49,6 +53,7 @@ class Values:
     def __init__(self, codecs: Codecs | None, job: str) -> None:
         self._codecs = codecs
         self._job = job
+        self.hides_errors = codecs is not None and codecs.covers_output
 
     def encode(self, value: object) -> bytes:
         """Return a value as it is stored.
@@ -69,7 +74,9 @@ class Values:
         if kind is Any or (type(value) is kind and kind in SCALARS):
             return self._seal(packed), b""
         if _is_restored(value, packed, kind):
-            return self._seal(packed), b""
+            unset = unset_fields(value)
+            shape = zlib.compress(_pack((_UNSET, unset))) if unset else b""
+            return self._seal(packed, len(shape)), shape
         try:
             packed, shape = _shaped(value, kind)
         except BadValue as error:
@@ -94,14 +101,19 @@ class Values:
             return with_stable_sets(_joined(packed, shape, kind))
         if kind is Any or (type(kind) is type and kind in SCALARS):
             return decode_value(packed, kind)
-        if _is_vague(kind):
-            return with_stable_sets(_only_member(packed, kind))
-        return with_stable_sets(decode_value(packed, kind))
+        return with_stable_sets(_converted(packed, kind))
 
     def summarize(self, arguments: Mapping[str, object]) -> bytes:
         """Return arguments for people to read, each of them cut short; b"" without any."""
         shown = {name: _summary(arguments[name]) for name in list(arguments)[:ARGUMENTS_MAX]}
         return seal(self._codecs, _pack(shown)) if shown else b""
+
+    def reason(self, error: Exception) -> str:
+        """Return why a value cannot be decoded, for a note, which codecs do not cover."""
+        if self.hides_errors and isinstance(error, BadValue):  # a validator may quote the value
+            log.warning("%s: a value does not have the expected type: %s", self._job, error)
+            return "it does not have the expected type; the worker's log says why"
+        return f"{error!s:.200}"
 
     def seal_text(self, text: str) -> str:
         """Return the text of an error as it is stored."""
@@ -199,10 +211,10 @@ def _is_restored(value: object, packed: bytes, kind: Any) -> bool:
     """Tell whether an annotation suffices to restore a value."""
     if _is_vague(kind) or has_untyped_part(value, kind):
         return False
-    return _has_own_classes(value, packed, kind)
+    return _has_own_classes(value, packed, kind, and_fields=True)
 
 
-def _has_own_classes(value: object, packed: bytes, kind: Any) -> bool:
+def _has_own_classes(value: object, packed: bytes, kind: Any, *, and_fields: bool = False) -> bool:
     is_mentioned = not set(type(value).__mro__).isdisjoint(classes_in(kind))
     is_data = field_names(type(value)) is not None
     try:
@@ -212,7 +224,8 @@ def _has_own_classes(value: object, packed: bytes, kind: Any) -> bool:
             return False
         raise
     is_converted = is_data and not is_mentioned and isinstance(kind, type)
-    return is_converted or not has_lost_class(value, restored)
+    is_changed = and_fields and has_changed_field(value, restored)
+    return is_converted or not (is_changed or has_lost_class(value, restored))
 
 
 def _shaped(value: object, kind: Any) -> tuple[bytes, bytes]:
@@ -228,9 +241,16 @@ def _shaped(value: object, kind: Any) -> tuple[bytes, bytes]:
 
 def _joined(packed: bytes, shape: bytes, kind: Any) -> Any:
     try:
-        return join(_unpack(packed), _unpack(zlib.decompress(shape)), tuple(classes_in(kind)))
+        tree = _unpack(zlib.decompress(shape))
+        if tree and tree[0] == _UNSET:
+            return mark_unset(_converted(packed, kind), tree[1])
+        return join(_unpack(packed), tree, tuple(classes_in(kind)))
     except Exception as error:  # noqa: BLE001 - see `join`
         raise BadValue(message_of(error)) from None
+
+
+def _converted(packed: bytes, kind: Any) -> Any:
+    return _only_member(packed, kind) if _is_vague(kind) else decode_value(packed, kind)
 
 
 def _only_member(packed: bytes, kind: Any) -> Any:

@@ -1,11 +1,13 @@
 """Results and exceptions of steps keep their classes, and codecs cover them."""
 
 import base64
+import itertools
+import zlib
 from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, TypedDict, TypeVar
 
 import msgspec
 import pydantic
@@ -66,6 +68,22 @@ class Prices(pydantic.RootModel[list[Any]]):
     pass
 
 
+class Price(pydantic.BaseModel):
+    cents: Annotated[int, pydantic.AfterValidator(lambda euros: euros * 100)]
+
+
+@dataclass
+class Link:
+    path: str
+
+    def __post_init__(self) -> None:
+        self.path = f"/shop/{self.path}"
+
+
+class Ticket(pydantic.BaseModel):
+    _serial: int = pydantic.PrivateAttr(default_factory=itertools.count().__next__)
+
+
 class Row(TypedDict):
     price: Any
 
@@ -95,6 +113,10 @@ LATE = PaidLate("x", date(2026, 3, 1))
         (dict[str, Any], {"price": Decimal("1.10"), "days": [(LATE.day,)]}),
         (Row, {"price": Decimal(1)}),
         (list, [LATE]),
+        (Account, Account()),
+        (list[Price], [Price(cents=2)]),
+        (Link, Link("cart")),
+        (Ticket, Ticket()),
         (Prices, Prices([Decimal(1)])),
     ],
 )
@@ -287,3 +309,35 @@ def test_an_undo_whose_arguments_have_changed_suspends(
     assert "@undo.did#1 at shop1.py:8 were changed after it was planned" in releases.suspension
     releases.deploy(body.format(fixed))
     assert releases.effects == [undone]
+
+
+def test_unset_fields_stay_unset_when_a_release_changes_the_model() -> None:
+    class Renamed(pydantic.BaseModel):
+        limit: Decimal = Decimal(9)
+
+    values = Values(None, "order")
+    stored, shape = values.encode_as({"a": Account(limit=5), "b": Account()}, dict[str, Account])
+    assert (
+        zlib.decompress(shape)
+        == b"\x92\xa5unset\x82\xa2/0\x91\xa5token\xa2/1\x92\xa5limit\xa5token"
+    )
+    given, unset = values.decode(stored, dict[str, Renamed], shape).values()
+    assert (given.model_fields_set, unset.model_fields_set) == ({"limit"}, set())
+    assert repr(unset.limit) == "Decimal('5')"
+
+
+def test_the_note_on_a_refused_signal_does_not_quote_an_encrypted_value() -> None:
+    key = base64.b64encode(bytes(range(32))).decode()
+    app = App(codecs=[Encryption({1: key}, covers_output=True)])
+
+    @app.job
+    def order(flow: Flow) -> None:
+        flow.wait("answer", Literal["yes", "no"])
+
+    with Kit(app) as kit:
+        handle = order.enqueue()
+        handle.signal("answer", "DE0212")
+        kit.run()
+        note = app.flows.view(handle.id).records["0/@wait.answer#1"].note
+    assert "refused a signal" in note
+    assert "DE0212" not in note

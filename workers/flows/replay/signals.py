@@ -87,7 +87,7 @@ class Signals:
         run, signal, taking = self._run, head.signal, Change(Edit.TAKE_SIGNAL, head.key)
         if fault := self._fault(signal, kind):
             # A mistyped answer must not end the function, which may then undo its work.
-            note = f"refused a signal of {signal.by}: {fault:.200}"
+            note = f"refused a signal of {signal.by}: {fault}"
             run.log.warning("%s %s", call, note)
             return run.journal.keep(call.name, replace(record, note=note), taking)
         fields.update(value=signal.value, by=signal.by)
@@ -100,7 +100,7 @@ class Signals:
         try:
             self._run.values.decode(signal.value, kind)
         except BadValue as error:
-            return str(error)
+            return self._run.values.reason(error)
         except CoordError:  # it is recorded, and waits there for a worker that has its key
             return ""
         return ""
