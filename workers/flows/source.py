@@ -88,6 +88,14 @@ def _constants(code: CodeType) -> list[object]:
     return [each for each in code.co_consts if not isinstance(each, CodeType | frozenset)]
 
 
+def mentions(code: CodeType, text: str, identifier: str | None) -> bool:
+    """Tell whether a function, or one inside it, has a string constant or uses an identifier."""
+    names = (*code.co_names, *code.co_freevars, *code.co_varnames)
+    inner = (each for each in code.co_consts if isinstance(each, CodeType))
+    is_here = text in code.co_consts or identifier in names
+    return is_here or any(mentions(each, text, identifier) for each in inner)
+
+
 def names_in_line(code: CodeType, number: int) -> frozenset[str]:
     """Return the identifiers in a line of a function, including texts that look like one."""
     return _names_by_line(code).get(number, frozenset())

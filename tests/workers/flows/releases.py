@@ -40,6 +40,7 @@ class Releases:
         module = sys.modules[MODULE] = importlib.util.module_from_spec(spec)
         vars(module).update(effects=self.effects, app=self.app)
         self.app._jobs.clear()
+        self.app._runnables.clear()
         spec.loader.exec_module(module)
         job = self.app.job(name="order", **options)(module.order)
         if self.handle is None:

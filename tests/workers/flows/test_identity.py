@@ -245,3 +245,35 @@ def test_an_effect_that_would_be_repeated_or_lost_is_refused(
     releases.deploy(effect, other, max_attempts=1)
     assert "replay would" in releases.handle.wait().cause
     assert releases.effects == []
+
+
+def child(function: str, name: str = "") -> str:
+    return f"@app.job(name={name or function!r})\ndef {function}(n): return did({function!r})\n"
+
+
+@pytest.mark.parametrize(
+    ("called", "declared"),
+    [
+        ("hold", child("hold")),
+        ("hold", child("hold") + child("reserve")),
+        ("reserve", child("reserve", "stock.reserve")),
+    ],
+)
+@pytest.mark.parametrize(("choice", "runs"), [("same", 1), ("new", 2)])
+def test_a_renamed_child_suspends(
+    releases: Releases, called: str, declared: str, choice: str, runs: int
+) -> None:
+    body = "got = {}.enqueue(1).result(); flow.wait('go'); return got"
+    releases.deploy(body.format("reserve"), child("reserve"))
+    releases.deploy(body.format(called), declared)
+    assert "may be a new name for the function of @enqueue.reserve#1" in releases.suspension
+    releases.resolve(choice)
+    releases.go()
+    assert (releases.handle.result(), len(releases.effects)) == (releases.effects[-1], runs)
+
+
+def test_a_child_can_be_added_before_another(releases: Releases) -> None:
+    body, declared = "reserve.enqueue(1); flow.wait('go')", child("reserve", "a") + child("mail")
+    releases.deploy(body, declared)
+    releases.deploy(f"mail.enqueue(1); {body}", declared)
+    assert (releases.suspension, releases.effects) == ("", ["reserve", "mail"])

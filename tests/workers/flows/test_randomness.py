@@ -65,3 +65,37 @@ def test_the_numbers_are_those_of_an_ordinary_generator(releases: Releases) -> N
             did((each.randbytes(1_301), each.gauss(), each.choice('abc'), each.getrandbits(0)))
     """)
     assert releases.effects[0] == releases.effects[1]
+
+
+IN_TASK = """
+    async def inner():
+        return {draw}
+    a = await asyncio.create_task(inner())
+"""
+
+
+@pytest.mark.parametrize("draw", ["flow.uuid()", "flow.random.random()"])
+@pytest.mark.parametrize("rest", ["await flow.wait('go')", "await asyncio.gather(flow.wait('go'))"])
+def test_a_draw_that_moves_into_a_task_suspends(releases: Releases, draw: str, rest: str) -> None:
+    old = f"a = {draw}\ndid(a); {rest}; return str(a)"
+    releases.deploy(old)
+    for _ in range(2):
+        releases.deploy(f"{IN_TASK.format(draw=draw)}    {rest}; return str(a)")
+        assert "may have moved here from the task of" in releases.suspension
+    releases.deploy(old)
+    releases.go()
+    assert releases.handle.result() == str(releases.effects[0])
+
+
+def test_a_moved_draw_is_returned_only_after_a_decision(releases: Releases) -> None:
+    releases.deploy("a = did(flow.uuid())\nawait flow.wait('go')")
+    releases.deploy(IN_TASK.format(draw="flow.uuid()") + "    return str(a)")
+    releases.resolve("new")
+    assert releases.handle.result() != str(releases.effects[0])
+
+
+def test_a_task_with_a_draw_can_be_added(releases: Releases) -> None:
+    old = "    b = did(flow.uuid())\n    await flow.wait('go')"
+    releases.deploy(old)
+    releases.deploy(IN_TASK.format(draw="flow.uuid()") + old)
+    assert (releases.suspension, releases.effects[0]) == ("", releases.effects[1])

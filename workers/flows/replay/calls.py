@@ -9,6 +9,7 @@ from attrs import Factory, define
 from coord.workers.flows.records import FIRST_ROUND, Kind, Record, Status, short_name
 
 Identity = tuple[str, str, bytes]  # label, function, digest
+ENQUEUE_LABEL = "@enqueue."  # followed by the name of the first job
 
 
 @define
@@ -94,6 +95,11 @@ class Call:
 
     def __str__(self) -> str:
         return f"{short_name(self.name) or self.label} at {self.line}"
+
+    @property
+    def prefix(self) -> str:
+        """The prefix of its strand, once it is matched."""
+        return self.name[: self.name.rfind("/") + 1]
 
     @property
     def identity(self) -> Identity:

@@ -27,7 +27,7 @@ from coord.workers.flows.records import (
     Status,
     short_name,
 )
-from coord.workers.flows.replay.calls import Call, Strand
+from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, Strand
 from coord.workers.flows.replay.effects import (
     FLUSH,
     Effects,
@@ -142,7 +142,7 @@ class Children:
         """Identify an enqueue by its plain arguments; encrypted ones differ at each replay."""
         run, codecs = self._run, self._run.declared.codecs
         described = [(new.job.name, described_args(new.job.args)) for new in jobs]
-        call = run.identify(Kind.ENQUEUE, f"@enqueue.{jobs[0].job.name}", described)
+        call = run.identify(Kind.ENQUEUE, ENQUEUE_LABEL + jobs[0].job.name, described)
         if codecs and any(is_marked(new.job.args) for new in jobs):
             plain = [(new.job.name, codecs.decode_args(new.job.name, new.job.args)) for new in jobs]
             call.former_digests += (call.digest,)  # as version 0.3.0 has recorded it

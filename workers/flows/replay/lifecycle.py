@@ -199,6 +199,7 @@ class Replay:
         else:
             how = self._exit or self._classify(error)
             if how is Exit.RETURN:
+                run.matcher.check_early_draws()
                 run.clear_suspension()
                 self._log_unused()
                 return

@@ -12,15 +12,15 @@ import bisect
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
-from itertools import chain, product
+from itertools import chain, islice, product
 
 from attrs import Factory, define
 from msgspec.structs import replace
 
 from coord.workers.flows.journal import Journal
 from coord.workers.flows.records import DETACHED, RETIRED, Kind, Record, Status
-from coord.workers.flows.replay.calls import Call, Identity, Strand
-from coord.workers.flows.source import are_swapped, find_loaded
+from coord.workers.flows.replay.calls import ENQUEUE_LABEL, Call, Identity, Strand
+from coord.workers.flows.source import are_swapped, find_loaded, mentions
 
 _INSERTED = 2**-20  # the distance of an inserted call from the one before it
 _SLEEP_TOLERANCE_MS = 1_000
@@ -45,6 +45,7 @@ class Ambiguity(Enum):
     MOVED_AND_CHANGED = "may be a moved and changed form of"
     OTHER_KEY = "has the function and the arguments, but not the key of"
     OTHER_DRAW = "is an added draw, or a changed line of"
+    OTHER_TASK = "would get a new value, but may have moved here from the task of"
     SHIFTED = "would draw other values than before, because other draws have changed; see"
     MUTATED = "would not change its arguments again, as it did in"
 
@@ -62,6 +63,7 @@ class Ambiguity(Enum):
             case (
                 Ambiguity.ONE_MORE
                 | Ambiguity.NOT_CANCELLED
+                | Ambiguity.OTHER_TASK
                 | Ambiguity.PAST_LOOP
                 | Ambiguity.SHIFTED
             ):
@@ -142,11 +144,19 @@ class _History:
 
 
 class Matcher:
-    """Gives the calls of one run their names."""
+    """Gives the calls of one run their names.
 
-    def __init__(self, journal: Journal, resolve: Resolve) -> None:
+    `identifier_of` returns the Python name of a job function, or None if it is not declared.
+    """
+
+    def __init__(
+        self, journal: Journal, resolve: Resolve, identifier_of: Callable[[str], str | None]
+    ) -> None:
         self._journal = journal
         self._resolve = resolve
+        self._identifier_of = identifier_of
+        self.early_draws: list[Call] = []
+        """New draws that were made while another task could still claim a similar record."""
         self._histories: dict[str, _History] = {}
         self._unreached: dict[Identity, dict[_Entry, None]] = defaultdict(dict)
         self._by_trait: dict[object, dict[_Entry, None]] | None = None
@@ -226,21 +236,32 @@ class Matcher:
         entry, doubt = next(self._elsewhere(call), (None, None))
         if entry and doubt and self._resolve(call, doubt, entry.name):
             self._claim(call, entry)
+        elif entry is None and call.kind is Kind.RANDOM and any(self._candidates(call)):
+            self.early_draws.append(call)
+
+    def check_early_draws(self) -> None:
+        """Ask about early draws if such a record is left, now that all tasks have replayed."""
+        for call in self.early_draws:
+            for entry, _ in islice(self._candidates(call), 1):
+                self._resolve(call, Ambiguity.OTHER_TASK, entry.name)
 
     def _elsewhere(self, call: Call) -> Iterator[tuple[_Entry, Ambiguity]]:
         """Yield the records that a new call may own, the most likely first."""
-        prefix = call.name[: call.name.rfind("/") + 1]
-        for entry, doubt in self._candidates(call, prefix):
+        for entry, doubt in self._candidates(call):
             # A draw cannot wait until the other tasks have claimed their records.
-            is_early = call.kind is Kind.RANDOM and self._may_be_claimed(entry, prefix)
-            if entry.name in self._journal.records and not is_early:
+            if not (call.kind is Kind.RANDOM and self._may_be_claimed(entry, call.prefix)):
                 yield entry, doubt
 
     def _may_be_claimed(self, entry: _Entry, prefix: str) -> bool:
         are_in_main_task = entry.prefix.count("/") == prefix.count("/") == 1
         return not (are_in_main_task or self._histories[entry.prefix].is_replayed)
 
-    def _candidates(self, call: Call, prefix: str) -> Iterator[tuple[_Entry, Ambiguity]]:
+    def _candidates(self, call: Call) -> Iterator[tuple[_Entry, Ambiguity]]:
+        records = self._journal.records  # without those of finished rounds
+        return (each for each in self._resembling(call) if each[0].name in records)
+
+    def _resembling(self, call: Call) -> Iterator[tuple[_Entry, Ambiguity]]:
+        prefix = call.prefix
         for entry in self._unreached.get(call.identity, ()):
             if entry.prefix != prefix:
                 yield entry, Ambiguity.MOVED
@@ -309,7 +330,8 @@ class Matcher:
                 break
         if changed and self._resolve(call, Ambiguity.ARGUMENTS, changed.name):
             return changed if call.strict is False else self._rebind(call, changed)
-        renamed = self._renamed(strand, history, call)
+        find_renamed = self._renamed_child if call.kind is Kind.ENQUEUE else self._renamed
+        renamed = find_renamed(strand, history, call)
         if renamed and self._resolve(call, Ambiguity.RENAMED, renamed.name):
             return renamed
         return None
@@ -345,6 +367,24 @@ class Matcher:
                     if is_gone or _is_same_function(record.function, call.function):
                         return entry
                     break
+        return None
+
+    def _renamed_child(self, strand: Strand, history: _History, call: Call) -> _Entry | None:
+        """Return the enqueue of a job that the caller no longer names, and a call may replace.
+
+        The old job often stays declared, for those of its calls that still wait.
+        """
+        if history.sequence and history.is_replayed:
+            return None
+        following = history.after(strand.position)
+        oldest = (each for entries in history.unclaimed.values() for each in islice(entries, 1))
+        for entry in filter(None, (following, *oldest)):
+            if entry.record.kind is Kind.ENQUEUE and entry.label != call.label and not entry.owner:
+                job = entry.label.removeprefix(ENQUEUE_LABEL)
+                identifier = self._identifier_of(job)
+                is_suspect = identifier is None or entry is following
+                if is_suspect and not mentions(call.code, job, identifier):
+                    return entry
         return None
 
     def _advance(self, strand: Strand, history: _History, call: Call, entry: _Entry) -> None:

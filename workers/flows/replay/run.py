@@ -107,7 +107,7 @@ class Run:
 
     def __init__(self, link: Link, declared: Declaration, timer: Timer, log: logging.Logger):
         self.journal = Journal()
-        self.matcher = Matcher(self.journal, self.resolve)
+        self.matcher = Matcher(self.journal, self.resolve, self._identifier_of)
         self.values = Values(declared.codecs, link.job.name)
         self.digester = Digester()
         self.mark = replace(mark_of(link.job, declared.version), format=JOURNAL_FORMAT)
@@ -206,6 +206,10 @@ class Run:
         if self.on_call is not None:
             self.on_call(strand, call)
         return call
+
+    def _identifier_of(self, job: str) -> str | None:
+        app: Any = self.declared.app
+        return getattr(app.job_type(job).function, "__name__", job) if app.find(job) else None
 
     def _unexpected_bug(self, handled: BaseException) -> BaseException | None:
         bug, trace = bug_in(handled, self.declared), handled.__traceback__
@@ -318,6 +322,10 @@ class Run:
     def begin(self, call: Call, *, is_lazy: bool = False) -> Effects[None]:
         """Wait until new work may be done."""
         yield BEGIN
+        if self.matcher.early_draws:
+            if (yield Settled()):
+                self.matcher.check_early_draws()
+            self.matcher.early_draws.clear()
         if not is_lazy:
             yield FLUSH
         self.check()
@@ -388,8 +396,8 @@ class Run:
             value = decode()
         except UNREADABLE_VALUE as error:
             note = (
-                f"{UNREADABLE_NOTE} at {call.line}: {error!s:.200}. Start a worker of the "
-                "earlier release, or use `coord job answer` or `coord job redo`"
+                f"{UNREADABLE_NOTE} at {call.line}: {self.values.reason(error)}. Start a worker of "
+                "the earlier release, or use `coord job answer` or `coord job redo`"
             )
             if record.note != note:
                 self.journal.amend(call.name, replace(record, note=note))
@@ -421,8 +429,9 @@ class Run:
     def suspend_for_bug(self, error: BaseException, line: str = "") -> None:
         """Decide that the run ends, and that the job waits for a release without a mistake."""
         line, trace = line or origin_of(error, self.declared), trace_of(error)
-        is_secret = self.declared.codecs is not None and self.declared.codecs.covers_output
-        message = "" if is_secret else ": " + " ".join(message_of(error).split())[:300]
+        message = (
+            "" if self.values.hides_errors else ": " + " ".join(message_of(error).split())[:300]
+        )
         advice = f"Deploy a fix; `coord job wake {self.link.id}` then continues it at once"
         self.suspend_for_fix(line, f"{type(error).__name__} at {line}{message}. {advice}", trace)
 
@@ -445,6 +454,8 @@ class Run:
         """
         if self.halt is not None:
             return
+        for draw in self.matcher.early_draws:  # so that the next run checks them too
+            self.journal.forget(draw.name)
         self.clear_suspension()
         now_unix_ms = self.now_unix_ms()
         is_same = self._suspended_unix_ms and not self.journal.has_progressed
