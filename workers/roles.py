@@ -65,15 +65,16 @@ def enqueuer(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]
 def signaller(space: bytes, queues: Sequence[str] = ()) -> tuple[Permission, ...]:
     """May send signals to durable functions, with queues only to those; may read no job.
 
-    It reads the receipts of idempotency keys, and which version the workers have.
+    It reads the receipts of idempotency keys, which version the workers have, and their functions,
+    which tell whether a signal must be encrypted.
     """
     at = KeyLayout(space)
     starts = [*map(_id_start, queues)] or [b""]
-    versions = (at.workers, at.feature(Feature.SIGNALS.value))
+    about = (at.workers, at.feature(Feature.SIGNALS.value), at.functions, last_functions_key(at))
     return (
         *(permission("write", at.signals + each, prefix=True) for each in starts),
         *(permission("readwrite", at.receipts + each, prefix=True) for each in starts),
-        *(permission("read", each, prefix=True) for each in versions),
+        *_granting("read", about),
     )
 
 

@@ -1,27 +1,38 @@
 """Keeps commands and the console from storing readable values in an encrypted journal."""
 
+from collections.abc import Iterable, Iterator
+
 from coord.errors import CoordError, ErrorCode
-from coord.workers.app.catalog import read_catalog
+from coord.workers.app.catalog import Catalog, read_catalog
 from coord.workers.codecs.chain import Codecs
 from coord.workers.flows.errors import misuse
 from coord.workers.jobs.encoded import ENCRYPTED, MARK
+from coord.workers.jobs.functions import Parameters
 from coord.workers.jobs.job import JobId
 from coord.workers.jobs.lookup import JobStatus, find
 from coord.workers.jobs.site import Site
 
 
 async def refuse_plaintext(
-    site: Site, job_id: JobId, value: object, codecs: Codecs | None, override: str
+    site: Site, job: JobId | str, value: object, codecs: Codecs | None, override: str
 ) -> None:
     """Raise Misuse if the application of a job would encrypt a value, and `codecs` would not.
 
-    `override` names the option that allows it. A user who may not read the job is not checked.
+    `job` is an id, or the name of a function. `override` names the option that allows it.
     """
-    if value is None or (codecs and any(each.startswith(ENCRYPTED) for each in codecs.names)):
+    if codecs and _encrypts(codecs.names):
         return
-    if any(each.startswith(ENCRYPTED) for each in await _codecs_of(site, job_id)):
+    found = await find_if_allowed(site, job) if isinstance(job, JobId) else None
+    catalog = await read_catalog(site.client, site.places)
+    declared = list(_declarations(catalog, found.name if found else job))
+    if any(each.requires_seal for each in declared):  # it would drop even a signal without a value
+        raise misuse(f"job {job} requires encryption; name its application with -A")
+    args = found.job.args if found and found.job else ()
+    names = [each.removeprefix(MARK) for each in args if each.startswith(MARK)]
+    names += [name for each in declared for name in each.codecs]
+    if value is not None and _encrypts(names):
         raise misuse(
-            f"job {job_id} is encrypted, and this value would not be: name its application "
+            f"job {job} is encrypted, and this value would not be: name its application "
             f"with -A, or allow that with {override}"
         )
 
@@ -36,13 +47,15 @@ async def find_if_allowed(site: Site, job_id: JobId) -> JobStatus | None:
         return None
 
 
-async def _codecs_of(site: Site, job_id: JobId) -> list[str]:
-    """Return the codecs of the arguments of a job, and those that its workers publish."""
-    found = await find_if_allowed(site, job_id)
-    if found is None or found.job is None:
-        return []
-    names = [each.removeprefix(MARK) for each in found.job.args if each.startswith(MARK)]
-    for release in (await read_catalog(site.client, site.places)).published:
-        if parameters := release.functions.get(found.name):
-            names += parameters.codecs
-    return names
+def _declarations(catalog: Catalog, job: JobId | str) -> Iterator[Parameters]:
+    """Yield what workers publish of a function; for an id, of the durable ones of its queue."""
+    queue = job.queue if isinstance(job, JobId) else None
+    for release in catalog.published:
+        for name, parameters in release.functions.items():
+            options = catalog.options(name) if queue and parameters.version else None
+            if name == job or (options and options.queue == queue):
+                yield parameters
+
+
+def _encrypts(codecs: Iterable[str]) -> bool:
+    return any(each.startswith(ENCRYPTED) for each in codecs)

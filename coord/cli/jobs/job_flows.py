@@ -20,7 +20,7 @@ IDEMPOTENCY_KEY = click.option(
     metavar="KEY",
     help="Send no second signal with this name and key for seven days.",
 )
-_PLAINTEXT = click.option(
+PLAINTEXT = click.option(
     "--plaintext", is_flag=True, help="Without -A, store VALUE unencrypted in an encrypted job."
 )
 _BY = click.option("--by", default="", help="Who does it. [default: the user]")
@@ -39,7 +39,10 @@ def flows_of(store: JobStore) -> FlowStore:
     return FlowStore(store.client, store.places, store.site.timer, named_codecs())
 
 
-async def _checked_value(store: JobStore, job: JobId, text: str | None, plaintext: bool) -> object:
+async def checked_value(
+    store: JobStore, job: JobId | str, text: str | None, plaintext: bool
+) -> object:
+    """Return a value as typed, for a job or a function; see `refuse_plaintext`."""
     value = typed_value(text)
     if not plaintext:
         await refuse_plaintext(store.site, job, value, named_codecs(), "--plaintext")
@@ -58,7 +61,7 @@ def _print(form: Format, job_id: JobId, text: str, **details: object) -> None:
 @click.argument("name")
 @click.argument("value", required=False)
 @IDEMPOTENCY_KEY
-@_PLAINTEXT
+@PLAINTEXT
 @_BY
 @write_out()
 @with_job_store
@@ -80,7 +83,7 @@ async def signal(
     Example:
         coord job signal orders:5000000000000012a0000 approved true
     """
-    checked = await _checked_value(store, job_id, value, plaintext)
+    checked = await checked_value(store, job_id, value, plaintext)
     await store.signal(job_id, name, checked, by=by, idempotency_key=idempotency_key)
     _print(form, job_id, f"was sent {name}", signal=name)
 
@@ -132,7 +135,7 @@ async def redo(store: JobStore, form: Format, job_id: JobId, step: str, by: str,
 @click.argument("job_id", type=JOB_ID, metavar="ID")
 @click.argument("step")
 @click.argument("value", required=False)
-@_PLAINTEXT
+@PLAINTEXT
 @_BY
 @write_out()
 @with_job_store
@@ -154,7 +157,7 @@ async def answer(
     Example:
         coord job answer orders:5000000000000012a0000 ship "DHL 5"
     """
-    checked = await _checked_value(store, job_id, value, plaintext)
+    checked = await checked_value(store, job_id, value, plaintext)
     name = await flows_of(store).answer(job_id, step, checked, by=by)
     _print(form, job_id, f"continues after {name}", step=name)
 

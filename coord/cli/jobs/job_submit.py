@@ -8,7 +8,7 @@ import msgspec
 
 from coord.cli.jobs.application import check_option, using_catalog
 from coord.cli.jobs.job_flags import job_flags
-from coord.cli.jobs.job_flows import IDEMPOTENCY_KEY, typed_value
+from coord.cli.jobs.job_flows import IDEMPOTENCY_KEY, PLAINTEXT, checked_value
 from coord.cli.jobs.job_options import option_changes, typed_call
 from coord.cli.jobs.job_store import with_job_store
 from coord.cli.jobs.known_names import warn_if_unrunnable
@@ -32,6 +32,7 @@ from coord.workers.jobs.store import JobStore
     help="Signal the durable function with this unique key; enqueue it only if there is none.",
 )
 @IDEMPOTENCY_KEY
+@PLAINTEXT
 @check_option
 @job_flags(OPTIONS)
 @write_out()
@@ -46,6 +47,7 @@ async def submit(
     checks: bool,
     signal: str | None,
     idempotency_key: str | None,
+    plaintext: bool,
     **said: Any,
 ) -> None:
     """Enqueue the job NAME and print its id.
@@ -82,7 +84,7 @@ async def submit(
         job_id = await store.signal_or_start(
             msgspec.structs.replace(new, job=job),
             signal_name,
-            typed_value(text if has_value else None),
+            await checked_value(store, name, text if has_value else None, plaintext),
             idempotency_key=idempotency_key,
         )
     if form is Format.JSON:

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from coord.workers import App, Encryption, Flow, Kit, State
+from coord.workers import App, Encryption, Flow, Kit, State, Unique
 from coord.workers.overview.flow_findings import flow_findings
 
 
@@ -175,3 +175,30 @@ def test_an_encrypted_job_gets_plaintext_only_on_request(coord_command: Any, com
         assert "with -A" in coord_command("job", command, handle.id, "iban", "DE00").stderr
         coord_command("job", command, handle.id, "iban", "DE11", "--plaintext")
         assert handle.result() == "DE11"
+
+
+@pytest.mark.parametrize(
+    ("required", "line"),
+    [
+        (False, "submit order customer=bob --signal iban=DE00"),
+        (False, "signal default:500000000000000990000 iban DE00"),  # as for a job one may not read
+        (True, "signal {job} iban"),
+    ],
+)
+def test_published_functions_tell_that_a_signal_needs_the_key(
+    coord_command: Any, required: bool, line: str
+) -> None:
+    key = base64.b64encode(bytes(range(32))).decode()
+    app = App(codecs=[Encryption({1: key}, required=required)])
+
+    @app.job(unique=Unique())
+    def order(flow: Flow, customer: str) -> None:
+        flow.wait("iban")
+
+    with Kit(app) as kit:
+        coord_command.cluster = kit._world.cluster
+        handle = order.enqueue("ann")
+        kit.run()
+        refusal = coord_command("job", *line.format(job=handle.id).split()).stderr
+        assert ("requires encryption" if required else "this value would not be") in refusal
+        assert len(kit.jobs()) == 1
