@@ -71,7 +71,7 @@ def add(
     \b
     worker    runs jobs
     enqueuer  enqueues jobs, starts pipelines, waits for results
-    signaller sends signals to durable functions, and reads nothing
+    signaller sends signals to durable functions, and reads no job
     operator  edits schedules, gates, queues and limits, replays jobs
     viewer    sees everything, changes nothing
 
