@@ -40,15 +40,17 @@ from coord.raft.messages import (
     SnapshotMeta,
     Tick,
     Transfer,
+    Written,
 )
 from coord.raft.settings import RaftSettings, Restored
 from coord.store.machine import Store
 from coord.store.packer import PackingSettings
 from coord.store.restore import SnapshotLoader
 from coord.transport.base import ClientListener, PeerTransport
-from coord.wal.interfaces import SnapshotSaved, Storage
+from coord.wal.interfaces import Completion, SnapshotSaved, Storage
 
 _PEER_MESSAGES_PER_TURN = 512
+_LONG_TURN_MS = 50.0  # from then on, renewals are served in the pauses of an iteration
 _SLOW_TICKS = 5  # between looks at what changes seldom, such as the health of the members
 _TICKS_PER_TURN_MAX = 3  # after a pause, handle messages before catching up on missed ticks
 
@@ -156,8 +158,9 @@ class Node:
         """
         self.etcd_urls: Callable[[], tuple[str, ...]] = tuple
         """Returns where clients of etcd reach the gateways beside this node; set by its owner."""
-        self._applier.pause = self._poll_peers_while_busy
-        self._last_tick_ms = clock.now_ms()
+        self._applier.pause = self._poll_while_busy
+        self._deferred: list[Completion] = []  # polled during a pause
+        self._turn_began_ms = self._last_tick_ms = clock.now_ms()
         self._ticks = 0
         self._busy_ticks = 0  # passed during long operations; only the core knows of them yet
         self._spared_by = 0
@@ -216,7 +219,7 @@ class Node:
     def next_wake_ms(self) -> float:
         """When to call turn() next, even if nothing arrives."""
         now_ms = self._clock.now_ms()
-        if self._replica.is_busy:
+        if self._replica.is_busy or self._deferred:
             return now_ms
         return self._frontend.next_wake_ms(now_ms, self._last_tick_ms + self._settings.tick_ms)
 
@@ -225,7 +228,7 @@ class Node:
     def turn(self) -> None:
         """Do all work that is possible now, within the limits of one iteration."""
         replica, group, frontend = self._replica, self._group, self._frontend
-        now_ms = self._clock.now_ms()
+        self._turn_began_ms = now_ms = self._clock.now_ms()
         applied = self._applier.index
         replica.time.begin_turn(now_ms)
         self._poll_storage()
@@ -256,13 +259,25 @@ class Node:
             self._consensus.step(Transfer(NodeId(successor)))
 
     def _poll_storage(self) -> None:
-        for completion in self._storage.poll():
+        completions = self._storage.poll()
+        if self._deferred:
+            completions, self._deferred = self._deferred + completions, []
+        for completion in completions:
             if isinstance(completion, SnapshotSaved):
                 self._replica.on_snapshot_saved(completion)
             else:
                 self._consensus.step(completion)
                 if isinstance(completion, SnapshotInstalled) and completion.accepted:
                     self._replica.load_installed(completion.meta)
+
+    def _poll_log(self) -> None:
+        """Handle finished writes of the log, and defer what concerns snapshots and so the store."""
+        for completion in self._storage.poll():
+            # An installed snapshot replaces the log, so later writes must not overtake it.
+            if type(completion) is Written and SnapshotInstalled not in map(type, self._deferred):
+                self._consensus.step(completion)
+            else:
+                self._deferred.append(completion)
 
     def _write_down(self) -> None:
         """Start the storage's work, and handle what it finishes immediately."""
@@ -312,12 +327,19 @@ class Node:
                 self._consensus.step(Tick())
         return due
 
-    def _poll_peers_while_busy(self) -> None:
-        """Handle messages of peers during a long operation, so that the leader is not lost."""
-        if self._clock.now_ms() - self._last_tick_ms >= self._settings.tick_ms:
-            self.listen()
-            self._poll_peers()
-            self._busy_ticks += self._tick(self._clock.now_ms())
+    def _poll_while_busy(self) -> None:
+        """Handle urgent messages during a long operation, so that no leader or session is lost."""
+        if self._clock.now_ms() - self._last_tick_ms < self._settings.tick_ms:
+            return
+        self.listen()
+        self._poll_peers()
+        now_ms = self._clock.now_ms()
+        self._busy_ticks += self._tick(now_ms)
+        if (busy_ms := now_ms - self._turn_began_ms) >= _LONG_TURN_MS:
+            self._frontend.serve_renewals(now_ms, busy_ms)
+            self._storage.flush()
+            self._poll_log()
+            self._consensus.send_commits()
 
     def _do_chores(self, now_ms: float) -> None:
         """Make the node's own writes: compactions and ends of leases."""

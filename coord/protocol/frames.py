@@ -13,7 +13,19 @@ from msgspec import Meta
 
 from coord.protocol import limits
 from coord.protocol.model import Event
-from coord.protocol.requests import Id, Key, RangeEnd, ReadOp, Reply, Txn, TxnOp, WriteOp
+from coord.protocol.requests import (
+    Id,
+    Key,
+    LeaseKeepAlive,
+    RangeEnd,
+    ReadOp,
+    Reply,
+    Txn,
+    TxnOp,
+    WriteOp,
+)
+
+_RENEWALS = {LeaseKeepAlive}
 
 PROTOCOL_VERSION = 1
 
@@ -275,6 +287,11 @@ class Batch(msgspec.Struct, frozen=True, array_like=True):
     frames: tuple[WriteFrame, ...]
     budget: Budget | None = None
     """None until all members know budgets."""
+
+
+def only_renews(frame: WriteFrame) -> bool:
+    """Whether a frame has nothing but renewals of leases, which may overtake other writes."""
+    return _RENEWALS.issuperset(map(type, frame.ops))
 
 
 def work_of(ops: Sequence[WriteOp | TxnOp], depth: int = 0) -> int:

@@ -55,6 +55,7 @@ from coord.store.content import content_at
 from coord.store.dedup import INTERNAL_WRITER, LARGE_BYTES, Writer
 from coord.store.edits import delete, put
 from coord.store.footprint import Footprint
+from coord.store.lookahead import Lookahead
 from coord.store.meter import no_pause
 from coord.store.packer import Packer, PackingSettings
 from coord.store.plain import put_plainly
@@ -111,6 +112,8 @@ class Store:
         """The work done so far; answers do not depend on it."""
         self.footprint = Footprint(space, self._writers)
         """Estimated memory use; answers do not depend on it."""
+        self.lookahead = Lookahead(self._state)
+        """Finds the replies to renewals that are not applied yet."""
         self._handlers: dict[type[WriteOp], Callable[[Any], Reply]] = {
             Put: partial(put, space),
             DeleteRange: partial(delete, space),
@@ -222,7 +225,7 @@ class Store:
             index: its log index, greater than all applied before.
             batch: its contents; an entry without any (a new leader's no-op) need not be applied.
             pause: called regularly during long operations, so that the caller can handle urgent
-                work. The store must not be accessed then.
+                work. Only `revision` and `lookahead` may be used then.
 
         Returns:
             One tuple of replies per frame, with one reply per operation.

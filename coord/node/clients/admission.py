@@ -10,12 +10,10 @@ from collections import OrderedDict, deque
 
 from coord.auth.policy import Identity
 from coord.node.clients.writes import Origin, WriteBatch
-from coord.protocol.frames import WriteFrame, work_of
-from coord.protocol.requests import LeaseKeepAlive
+from coord.protocol.frames import WriteFrame, only_renews, work_of
 
 _SMALL_SHARE = 256  # a small frame has at most this share of the window
 _BYTES_PER_OP = 2048  # take as long to store and send as an operation takes to apply
-_RENEWALS = {LeaseKeepAlive}
 
 _Item = tuple[bytes, WriteFrame, Origin, Identity]
 
@@ -65,7 +63,7 @@ class Admission:
         admitted, refused = WriteBatch(), WriteBatch()
         for item, work in zip(drain.items(), works, strict=True):
             encoded, frame = item[:2]
-            if not work and (frame.writer not in self._lines or _only_renews(frame)):
+            if not work and (frame.writer not in self._lines or only_renews(frame)):
                 admitted.add(*item)
             elif self.waiting_bytes >= self._waiting_bytes_max:
                 refused.add(*item)
@@ -94,7 +92,7 @@ class Admission:
     def _work_of(self, encoded: bytes, frame: WriteFrame) -> int:
         """Return the work of a large frame; 0 for others."""
         work = work_of(frame.ops) + len(encoded) // _BYTES_PER_OP
-        return 0 if work <= self._small_ops or _only_renews(frame) else work
+        return 0 if work <= self._small_ops or only_renews(frame) else work
 
     def _take_next(self, into: WriteBatch) -> int:
         """Move a frame of the writer whose turn it is; return its work."""
@@ -109,7 +107,3 @@ class Admission:
     def _count(self, work: int) -> None:
         self._admitted += work
         self._work += work
-
-
-def _only_renews(frame: WriteFrame) -> bool:
-    return _RENEWALS.issuperset(map(type, frame.ops))

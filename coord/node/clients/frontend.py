@@ -25,6 +25,7 @@ from coord.transport.base import ClientListener, PeerTransport
 # get the interpreter lock.
 _PART_WAKE_MS = 1.0
 _EXPIRE_TICKS = 50
+_REFUSE_AFTER_MS = 500.0  # in a shorter iteration, excess requests wait in their connections
 
 
 class Connections:
@@ -117,7 +118,7 @@ class Frontend:
 
     def next_wake_ms(self, now_ms: float, tick_at_ms: float) -> float:
         """Return when there is work without new input; at the latest `tick_at_ms`."""
-        if self._read_server.busy or self.proposing.can_go_on:
+        if self._read_server.busy or self.proposing.can_go_on or self._intake.deferred:
             return now_ms
         if self._read_server.reads_long or self._streams.can_move(self._applier.store):
             return now_ms + _PART_WAKE_MS
@@ -150,6 +151,18 @@ class Frontend:
             return
         self._read_server.answer_ready(now_ms)
         self._intake.broadcast_changes(self._applier.store)
+        self._listener.flush()
+
+    def serve_renewals(self, now_ms: float, busy_ms: float) -> None:
+        """Take renewals to the log and answer committed ones, `busy_ms` into a long iteration."""
+        if self._applier.is_vacated:
+            return
+        may_refuse = busy_ms >= _REFUSE_AFTER_MS
+        self._intake.drain_urgent(self._applier.store, now_ms, may_refuse=may_refuse)
+        self.proposing.send_renewals(now_ms)
+        if self._writes.has_waiting_renewals:
+            for frame, replies in self._applier.look_ahead():
+                self._writes.reply(frame, replies, self._consensus.soft_state.leader)
         self._listener.flush()
 
     def go_on(self, now_ms: float) -> None:

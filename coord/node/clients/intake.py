@@ -32,13 +32,17 @@ from coord.protocol.frames import (
     WatchCreate,
     WatchCredit,
     WriteFrame,
+    WriteRejected,
+    only_renews,
 )
 from coord.protocol.ids import NodeId, Revision, Term
+from coord.protocol.limits import FRAME_BYTES_MAX
 from coord.protocol.requests import ErrorReply, ReadOp
 from coord.store.dedup import INTERNAL_WRITER
 from coord.store.machine import Store
 from coord.transport.base import ClientListener
 
+_BUSY = "the member is busy with a long request"
 _NOTIFIED_PER_TURN = 200
 _REFUSALS_MS = 1_000.0  # minimum interval between log lines about wrong passwords
 
@@ -77,6 +81,9 @@ class Intake:
         self._members_announced, self._users_announced = directory.edition, guard.edition
         self._to_notify: list[bytes] = []
         self._log_refusal_at_ms = 0.0
+        self.deferred: list[tuple[bytes, bytes]] = []
+        """Routes and messages that were received during a pause, for the next iteration."""
+        self._deferred_bytes = 0
 
     def drain(self, store: Store, now_ms: float) -> int:
         """Handle the messages that have arrived, within the limits of one iteration.
@@ -84,9 +91,55 @@ class Intake:
         Returns:
             The number of messages handled.
         """
-        arrived = self._clients.receive(
-            self._settings.drain_frames_max, self._settings.drain_bytes_max
-        )
+        arrived = self._receive(self._settings.drain_frames_max, self._settings.drain_bytes_max)
+        if self.deferred:
+            arrived, self.deferred, self._deferred_bytes = self.deferred + arrived, [], 0
+        if arrived:
+            self._handle(arrived, store, now_ms)
+        return len(arrived)
+
+    def drain_urgent(self, store: Store, now_ms: float, *, may_refuse: bool) -> None:
+        """During a pause, handle what keeps sessions and connections alive, and defer the rest.
+
+        As much is deferred as one iteration takes. With `may_refuse`, further requests are refused
+        to reach the renewals behind them; their clients repeat them.
+        """
+        frames_max, bytes_max = self._settings.drain_frames_max, self._settings.drain_bytes_max
+        if may_refuse:  # other messages cannot be refused, so there is a limit too
+            arrived = self._receive(2 * frames_max, 2 * bytes_max + FRAME_BYTES_MAX)
+        else:
+            arrived = self._receive(frames_max, bytes_max)
+        for route, payload in arrived:
+            try:
+                frame = client_frames.decode(payload)
+            except ProtocolError:
+                frame = None  # the next iteration answers it
+            is_full = len(self.deferred) >= frames_max or self._deferred_bytes >= bytes_max
+            is_renewal = type(frame) is WriteFrame and only_renews(frame)
+            if is_renewal or isinstance(frame, Hello | AnswerCredit):
+                self._handle([(route, payload)], store, now_ms)
+            elif may_refuse and is_full and isinstance(frame, WriteFrame | ReadFrame):
+                self._refuse_as_busy(route, frame)
+            else:
+                self.deferred.append((route, payload))
+                self._deferred_bytes += len(payload)
+
+    def _receive(self, frames_max: int, bytes_max: int) -> list[tuple[bytes, bytes]]:
+        """Receive up to these limits, towards which the deferred messages count."""
+        frames, size_bytes = frames_max - len(self.deferred), bytes_max - self._deferred_bytes
+        return self._clients.receive(frames, size_bytes) if frames > 0 and size_bytes > 0 else []
+
+    def _refuse_as_busy(self, route: bytes, frame: WriteFrame | ReadFrame) -> None:
+        code = ErrorCode.TOO_MANY_REQUESTS
+        rejected: WriteRejected | ReadRejected
+        if isinstance(frame, WriteFrame):
+            count = len(frame.ops)
+            rejected = WriteRejected(frame.writer, frame.first_seq, count, self.leader, code, _BUSY)
+        else:
+            rejected = ReadRejected(frame.request, self.leader, code, _BUSY)
+        self._outbox.refuse(route, node_frames.encode(rejected), code)
+
+    def _handle(self, arrived: list[tuple[bytes, bytes]], store: Store, now_ms: float) -> None:
         for route, payload in arrived:
             try:
                 frame = client_frames.decode(payload)
@@ -120,7 +173,6 @@ class Intake:
                 assert type(frame) is Hello
                 self._streams.mark_active(route, now_ms)
                 self._greet(route, frame, store)
-        return len(arrived)
 
     def _take_write(self, route: bytes, payload: bytes, frame: WriteFrame, now_ms: float) -> None:
         if frame.writer == INTERNAL_WRITER:

@@ -21,7 +21,7 @@ from coord.node.report import Report
 from coord.node.settings import NodeSettings
 from coord.node.state.applier import Applier
 from coord.protocol.codec import client_frames
-from coord.protocol.frames import WriteFrame
+from coord.protocol.frames import WriteFrame, only_renews
 from coord.protocol.ids import LogIndex, NodeId
 from coord.raft.messages import Propose, Role
 from coord.transport.base import PeerTransport
@@ -98,6 +98,19 @@ class Proposer:
             self._reject(self._writes.empty_drain(), ErrorCode.NO_LEADER)
         else:
             self._forward(self._writes.empty_drain(), soft_state.leader)
+
+    def send_renewals(self, now_ms: float) -> None:
+        """Like `send`, but only for renewals, which can be checked without the store."""
+        if not any(map(only_renews, self._writes.drain.frames)):
+            return
+        consensus, policy = self._consensus, self._guard.policy
+        leader = consensus.soft_state.leader
+        if consensus.serves and self.screening.is_open(self._applier.index):
+            known = self._writes.pop_renewals(lambda user: not policy.is_on or policy.knows(user))
+            for part in known.parts() if known.frames else ():
+                self.propose(part, self._time.counted_until_ms(now_ms))
+        elif not consensus.leads and leader not in (0, self._directory.spared_by):
+            self._forward(self._writes.pop_renewals(lambda _: True), leader)
 
     def _admit(self, now_ms: float) -> None:
         applied = self._applier.index

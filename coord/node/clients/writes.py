@@ -18,7 +18,7 @@ from coord.node.peers import ForwardRejected
 from coord.node.refusals import named
 from coord.protocol import limits
 from coord.protocol.codec import client_frames, encode_batch, node_frames
-from coord.protocol.frames import Batch, Budget, WriteFrame, WriteRejected, WriteReply
+from coord.protocol.frames import Batch, Budget, WriteFrame, WriteRejected, WriteReply, only_renews
 from coord.protocol.ids import LogIndex
 from coord.protocol.requests import ErrorReply, LeaseKeepAliveReply, PutReply, Reply
 from coord.raft.messages import Entry
@@ -45,6 +45,7 @@ class Waiter:
     route: bytes
     deadline_ms: float
     forward: int = 0
+    is_renewal: bool = False
 
 
 @attrs.define
@@ -118,6 +119,11 @@ class Writes:
         """Number of unanswered frames of own clients."""
         return len(self._waiters)
 
+    @property
+    def has_waiting_renewals(self) -> bool:
+        """Whether one of them has only renewals."""
+        return any(waiter.is_renewal for waiter in self._waiters.values())
+
     def take(
         self,
         route: bytes,
@@ -127,7 +133,9 @@ class Writes:
         identity: Identity = ANONYMOUS,
     ) -> None:
         """Accept a frame from a client of this node."""
-        self._waiters[frame.writer, frame.first_seq] = Waiter(route, deadline_ms)
+        self._waiters[frame.writer, frame.first_seq] = Waiter(
+            route, deadline_ms, 0, only_renews(frame)
+        )
         self.drain.add(encoded, frame, OWN, identity)
 
     def take_forwarded(
@@ -150,6 +158,14 @@ class Writes:
         """Return the collected frames and start a new batch."""
         drain, self.drain = self.drain, WriteBatch()
         return drain
+
+    def pop_renewals(self, is_allowed: Callable[[Identity], bool]) -> WriteBatch:
+        """Remove the renewals of some users from the collected frames, and return them."""
+        renewals = WriteBatch()
+        for encoded, frame, origin, identity in self.empty_drain().items():
+            batch = renewals if only_renews(frame) and is_allowed(identity) else self.drain
+            batch.add(encoded, frame, origin, identity)
+        return renewals
 
     def payload(self, drain: WriteBatch, time_ms: int, budget: Budget | None = None) -> bytes:
         """Build the log payload for a batch."""
@@ -176,9 +192,13 @@ class Writes:
         self._proposed.clear()
 
     def answer(self, frame: WriteFrame, replies: tuple[Reply, ...], leader: int) -> None:
-        """Answer the client that waits for `frame` here, if there is one."""
+        """Take the replies to an applied frame."""
         if self.on_applied is not None:
             self.on_applied(frame, replies)
+        self.reply(frame, replies, leader)
+
+    def reply(self, frame: WriteFrame, replies: tuple[Reply, ...], leader: int) -> None:
+        """Answer the client that waits for `frame` here, if there is one."""
         waiter = self._waiters.pop((frame.writer, frame.first_seq), None)
         if waiter is None or self._outbox.is_full(waiter.route):
             # A client that cannot receive the answer repeats the request with the same

@@ -38,6 +38,10 @@ class ClusterTime:
             self._since_ms += missed_ms
         self._read_ms = now_ms
 
+    def counted_until_ms(self, now_ms: float) -> float:
+        """Return the local time up to which the running iteration counts, for `reckon_ms`."""
+        return min(now_ms, max(self._read_ms, self._since_ms) + self._turn_ms)
+
     def reckon_ms(self, now_ms: float) -> int:
         """Return this node's estimate of the cluster time."""
         return self._base_ms + max(0, int(now_ms - self._since_ms))

@@ -5,6 +5,7 @@ loaded, the old store still answers stale reads if there is memory for both.
 """
 
 from collections.abc import Callable, Iterator
+from itertools import islice
 from typing import Protocol
 
 from coord.auth.policy import Policy
@@ -21,6 +22,7 @@ from coord.store.packer import PackingSettings
 from coord.store.restore import SnapshotLoader
 
 _SLICE_MS = 10.0  # time per loop iteration for applying entries, or for loading a snapshot
+_LOOKAHEAD_BYTES = 512 * 1024  # of entries, decoded in one pause
 
 
 class Writers(Protocol):
@@ -77,7 +79,7 @@ class Applier:
         self.index = LogIndex(meta.index)
         """Index of the last applied entry, including empty ones."""
         self.pause: Callable[[], None] = lambda: None
-        """Called during long operations to handle urgent work; must not access the store."""
+        """Called during long operations to handle urgent work; see `Store.apply`."""
         self.applied_bytes = 0
         """Payload bytes applied since the log in memory was last compacted."""
         self.operations = 0
@@ -126,7 +128,7 @@ class Applier:
         committed = self._consensus.committed
         ops, began_ms, took_ms = 0, now_ms(), 0.0
         for _ in range(min(entries_max, len(committed))):
-            entry = committed.popleft()
+            entry = committed[0]  # it stays there for `look_ahead`
             assert entry.index == self.index + 1, (entry.index, self.index)
             if entry.kind is EntryKind.NORMAL:
                 ops += self._apply_batch(entry, time, began_ms)
@@ -134,6 +136,7 @@ class Applier:
                 # The core also ignored an unreadable list when the entry was appended.
                 self.membership = decode_membership(entry.payload) or self.membership
                 self.members_changed = True
+            committed.popleft()
             self.index = LogIndex(entry.index)
             self.term = entry.term
             self.applied_bytes += len(entry.payload)
@@ -161,6 +164,19 @@ class Applier:
             self._streams.judge_again()  # before anyone is notified of this entry
         self._streams.publish(self.store, applied.first_revision, applied.last_revision)
         return ops
+
+    def look_ahead(self) -> Iterator[tuple[WriteFrame, tuple[Reply, ...]]]:
+        """Scan some more committed entries; yield the renewals whose replies are certain."""
+        if self._loading is not None:
+            return
+        lookahead, left_bytes = self.store.lookahead, _LOOKAHEAD_BYTES
+        lookahead.forget(self.index)
+        for entry in islice(self._consensus.committed, lookahead.index - self.index, None):
+            batch = decode_batch(entry.payload) if entry.kind is EntryKind.NORMAL else Batch(0, ())
+            yield from lookahead.scan(entry.index, batch)
+            left_bytes -= len(entry.payload)
+            if left_bytes <= 0:
+                return
 
     def start_loading(
         self, meta: SnapshotMeta, chunks: Iterator[bytes], packing: PackingSettings | None = None

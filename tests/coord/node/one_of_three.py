@@ -141,13 +141,18 @@ class Leader(OneOfThree):
     def settle(self) -> None:
         """Exchange messages until there are none."""
         self.node.turn()
-        while sent := self._take():
-            for message in sent:
-                if getattr(message, "to", 0) in self.silent:
-                    continue
-                if (answer := self._answer(message)) is not None:
-                    self.peers.arrived.append(peer_frames.encode(answer))
+        while self.answer_as_peers():
             self.node.turn()
+
+    def answer_as_peers(self) -> bool:
+        """Answer the messages that the node has sent; return whether there were any."""
+        sent = self._take()
+        for message in sent:
+            if getattr(message, "to", 0) in self.silent:
+                continue
+            if (answer := self._answer(message)) is not None:
+                self.peers.arrived.append(peer_frames.encode(answer))
+        return bool(sent)
 
     def _take(self) -> list[object]:
         sent, self.peers.sent = self.peers.sent, []
