@@ -77,8 +77,10 @@ def _patience_ms() -> float:
 def add(client: coord.Client, form: Format, name: str, address: str, learner: bool) -> None:
     """Add the member NAME, with ADDRESS for the other members.
 
-    Members started with --join add themselves. Adding one beforehand fixes its name and address,
-    and allows it to start with the cluster's --initial-cluster instead.
+    Members started with --join add themselves, unless the cluster requires log-ins and its peer
+    ports require no certificates. In that case, root must approve each new member with this
+    command. Adding a member beforehand also fixes its name and address, and allows it to start
+    with the cluster's --initial-cluster instead.
 
     \b
     Example:

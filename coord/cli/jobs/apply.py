@@ -57,7 +57,7 @@ def _source_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @write_out()
 @with_job_store
 async def apply(store: JobStore, form: Format, checks: bool, yes: bool, **given: Any) -> None:
-    """Add, change and remove schedules, gates and limits, as FILE or the application declares them.
+    """Add, change and remove schedules, gates, limits and quotas, as a source declares them.
 
     FILE is YAML, TOML or JSON, - for standard input, or module:function. Without it, the source is
     what the application in -A declares when it is imported. An invalid source changes nothing.
@@ -124,7 +124,7 @@ async def diff(store: JobStore, form: Format, checks: bool, **given: Any) -> Non
 async def export(
     store: JobStore, file: str, source: str | None, form: str | None, yes: bool
 ) -> None:
-    """Write the stored schedules, gates and limits as a file for `coord apply`, or print them.
+    """Print or save the stored schedules, gates, limits and quotas as a file for `coord apply`.
 
     The file has the edits of people, and all arguments as they are stored, including secret ones.
 
