@@ -22,7 +22,7 @@ from coord.cli.access import access_options, hand_on
 from coord.cli.exits import ExitCode
 from coord.cli.jobs.init_process import stay_as_init
 from coord.cli.jobs.relay_process import RelayProcess
-from coord.cli.jobs.reload import call_on_change
+from coord.cli.jobs.reload import call_on_change, times
 from coord.cli.jobs.until_empty import end_when_empty
 from coord.cli.own_store import own_store
 from coord.cli.settings import ConfigurableCommand, sources
@@ -369,6 +369,7 @@ async def _work(
 ) -> WorkerCounters:
     shutdown, pool = Shutdown(), ChildPool(settings.crew, SteadyTimer(), RunTimes())
     shut_down_on_signals(shutdown)
+    saved = times(Path.cwd()) if reload else None  # before any child imports these files
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(pool.stop)
         if not names_cluster(endpoints):
@@ -385,10 +386,7 @@ async def _work(
         about = f"worker {settings.name}: {work}, on {cluster}"
         worker_log.msg(_line(about))
         _rarely_collect()
-        async with (
-            _reloading(worker, relays, reload),
-            _served(worker, client, settings, listen_http),
-        ):
+        async with _served(worker, client, settings, listen_http):
             await pool.start()
             own = pool.application.endpoints
             if own and set(own).isdisjoint(endpoints_from(endpoints, {})):
@@ -401,6 +399,8 @@ async def _work(
                 beside = [end_when_empty(client, places, settings.queues, shutdown, relays)]
             else:
                 beside = [each.run() for each in relays]
+            if reload:
+                beside.append(call_on_change(Path.cwd(), lambda: _restart(worker, relays), saved))
             for each in beside:
                 stack.push_async_callback(_cancel, asyncio.create_task(each))
             await worker.run()
@@ -443,24 +443,10 @@ async def _served(
         server.close()
 
 
-@contextlib.asynccontextmanager
-async def _reloading(
-    worker: Worker, relays: Sequence[RelayProcess], reload: bool
-) -> AsyncIterator[None]:
-    def restart() -> None:
-        worker.restart_children()
-        for each in relays:
-            each.restart()
-
-    watching: asyncio.Task[None] | None = None
-    if reload:
-        watching = asyncio.create_task(call_on_change(Path.cwd(), restart))
-    try:
-        yield
-    finally:
-        if watching is not None:
-            watching.cancel()
-            await asyncio.wait((watching,))
+def _restart(worker: Worker, relays: Sequence[RelayProcess]) -> None:
+    worker.restart_children()
+    for each in relays:
+        each.restart()
 
 
 def _summary(name: str, tally: WorkerCounters) -> str:
