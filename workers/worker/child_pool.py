@@ -549,6 +549,11 @@ class ChildPool:
         head = child.head
         if head is not None and not child.concurrent:
             self._start_clock(head)
+        if isinstance(outcome, Failed) and outcome.is_misfit and self._is_outdated(child, held.job):
+            # Its refusal would count against the newer code, which would then never get the job.
+            self._retire(child)
+            self._return([held])
+            return
         must_recycle = self._limit_reached(child) and not child.assigned
         is_over = isinstance(outcome, Failed) and outcome.replace
         if must_recycle or is_over or (isinstance(held, HeldCall) and held.spoils_child):
@@ -556,6 +561,10 @@ class ChildPool:
         elif outcome.rss_bytes and not child.retiring:
             self._retire_if_grown(child, held, outcome.rss_bytes)
         self._notify_ended(held, outcome)
+
+    def _is_outdated(self, child: ChildProcess, job: Job) -> bool:
+        """Whether a later child has imported another declaration of the job's function."""
+        return child.application.parameters.get(job.name) != self.known.functions.get(job.name)
 
     def _notify_ended(self, held: HeldJob, outcome: Outcome) -> None:
         if not isinstance(held, HeldCall):

@@ -400,6 +400,22 @@ def test_children_are_replaced_when_the_source_changes(shop: Shop, tmp_path: Pat
     assert bytes(first.result) == b"1"
 
 
+@pytest.mark.parametrize(
+    ("option", "former"),
+    [("--reload", ""), ("-c2", ""), ("-c2", "@app.job\ndef added(gone: int): ...\n")],
+    ids=["reload", "new_function", "new_signature"],
+)
+def test_code_that_is_saved_after_the_first_child_has_imported_it_gets_its_jobs(
+    shop: Shop, endpoints: str, tmp_path: Path, option: str, former: str
+) -> None:
+    head = f"from coord.workers import App\napp = App(endpoints={endpoints!r})\n"
+    new = f"{head}@app.job\ndef added() -> int: return 22\n"
+    (tmp_path / "saved_app.py").write_text(f"{head}{former}open(__file__, 'w').write({new!r})\n")
+    # Without addresses of its own, the worker imports the application before anything else.
+    shop.worker("w", option, "--endpoints=required", app="saved_app", folder=tmp_path)
+    assert bytes(shop.ending(shop.enqueue(Job("added"))).result) == b"22"
+
+
 @pytest.mark.parametrize("with_children", [False, True])
 def test_the_programs_of_jobs_end_with_a_killed_worker(
     shop: Shop, tmp_path: Path, with_children: bool
