@@ -229,7 +229,8 @@ class Outgoing:
         try:
             stream = begin_to_connect(family, target)
         except (OSError, ValueError) as error:  # the second error: an invalid path
-            self._pause(now_ms, reason_of(error))
+            is_missing = isinstance(error, FileNotFoundError)
+            self._pause(now_ms, "no such socket file" if is_missing else reason_of(error))
             return
         watch_room: Interest = self._poller.watch_room
         spoken: network.socket | TlsStream = stream

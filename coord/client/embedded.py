@@ -244,7 +244,10 @@ def _wait(place: EmbeddedPlace, node: "subprocess.Popen[bytes]") -> None:
         if node.poll() is not None:
             raise Unavailable(f"the embedded store exited during its start: {_log_tail(place)}")
         if time.monotonic() > give_up_s:
-            raise Unavailable(f"the embedded store does not listen: {_log_tail(place)}")
+            raise Unavailable(
+                f"the embedded store (process {node.pid}) is still starting and does not listen "
+                f"yet; try again ({_log_tail(place)})"
+            )
         time.sleep(pause_ms / 1000.0)
         pause_ms = min(pause_ms * 1.5, _PAUSE_MS_MAX)
     # The node keeps running without us. This prevents Python's warning about an unfinished process.

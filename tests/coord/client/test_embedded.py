@@ -8,6 +8,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -20,7 +21,7 @@ from coord.client.embedded import (
     place_of,
     start_if_gone,
 )
-from coord.errors import Misuse
+from coord.errors import Misuse, Unavailable
 
 
 def test_its_folder_is_made_for_this_user_alone(tmp_path: Path) -> None:
@@ -68,6 +69,22 @@ def test_while_the_lock_is_held_nobody_else_starts_it(tmp_path: Path) -> None:
         address = ensure_running(environment)
     assert address == f"ipc://{tmp_path / 'client'}"
     assert not (tmp_path / "node.log").exists()
+
+
+def test_a_slow_start_is_reported_as_such(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("coord.client.embedded.START_MS_MAX", 0)
+    monkeypatch.setattr(subprocess, "Popen", Mock(return_value=Mock(pid=7, poll=lambda: None)))
+    with pytest.raises(Unavailable, match=r"process 7\) is still starting"):
+        ensure_running({"COORD_HOME": str(tmp_path)})
+
+
+def test_a_missing_socket_is_not_blamed_on_its_folder() -> None:
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        coord.connect(f"ipc://{folder}/client", timeout=0.3) as client,
+        pytest.raises(Unavailable, match="no such socket file"),
+    ):
+        client.get("a")
 
 
 def test_its_process_finds_modules_as_the_program_does_but_not_in_the_programs_folder(
