@@ -40,9 +40,9 @@ class Snippets:
     def run(self, before: str = "") -> Any:
         """Run up to the first statement with this text, or all; the page's `app` gets a kit."""
         for _, code in self._statements(before):
-            self._enter_kit()
+            self.enter_kit()
             exec(code, vars(self.module))
-        self._enter_kit()
+        self.enter_kit()
         return self.module
 
     async def run_async(self, before: str = "", until: Awaitable[object] | None = None) -> Any:
@@ -71,7 +71,8 @@ class Snippets:
     def close(self) -> None:
         self._kits.close()
 
-    def _enter_kit(self) -> None:
+    def enter_kit(self) -> None:
+        """Give the page's current `app` a kit, unless it has one."""
         app = getattr(self.module, "app", None)
         if isinstance(app, App) and app is not self._app:
             self.close()

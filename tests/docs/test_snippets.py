@@ -13,11 +13,10 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from dataclasses import dataclass
 from datetime import date
 from importlib.util import find_spec
 from pathlib import Path
-from types import ModuleType, SimpleNamespace
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
@@ -32,6 +31,7 @@ from coord.testing.local import in_loop, settle
 from coord.workers import App, Kit, State
 from tests.docs.pages import ROOT, TUTORIALS, blocks
 from tests.docs.snippets import Snippets
+from tests.docs.stubs import Paid, job, steps
 
 DOCS = ROOT / "docs"
 UNCLAIMED = {
@@ -56,55 +56,6 @@ def page(request, tmp_path, monkeypatch, shop) -> Iterator[Snippets]:
         monkeypatch.setitem(sys.modules, "page", snippets.module)
         yield snippets
     assert not snippets.pending or request.session.testsfailed > failed
-
-
-@pytest.fixture
-def shop(monkeypatch) -> Any:
-    """The module `shop.jobs`, which many pages import."""
-    app = App()
-
-    async def report(month: str) -> str:
-        return "written"
-
-    functions = {
-        "send": lambda to: 17,
-        "push": lambda text: None,
-        "report": report,
-        "scan": lambda folder: ["a", "bc"],
-        "parse": lambda path: len(path),
-        "merge": lambda counts: sum(counts),
-        "publish": lambda: None,
-    }
-    module = ModuleType("shop.jobs")
-    vars(module).update({name: job(app, name, f) for name, f in functions.items()}, app=app)
-    for name in ("shop", "shop.jobs", "shop.mail", "shop.reports"):
-        monkeypatch.setitem(sys.modules, name, module)
-    return module
-
-
-def job(app: App, name: str, function: Any) -> Any:
-    return app.job(name=name)(function)
-
-
-def steps(**results: object) -> dict[str, Any]:
-    """Return functions of these names that take any arguments, and return these results."""
-
-    def step(name: str) -> Any:
-        def function(*arguments):
-            return results[name]
-
-        function.__name__ = function.__qualname__ = name
-        if isinstance(results[name], Paid):
-            function.__annotations__["return"] = Paid
-        return function
-
-    return {name: step(name) for name in results}
-
-
-@dataclass
-class Paid:
-    id: str = "p1"
-    price: int = 1
 
 
 # Jobs
@@ -138,6 +89,10 @@ def test_each_job_of_a_batch_gets_its_result(page):
 def test_a_value_passes_the_codecs_unchanged(page, monkeypatch):
     monkeypatch.setenv("JOB_KEY_1", base64.b64encode(os.urandom(32)).decode())
     Path("jobs").mkdir()
+    Path("jobs/coord-values").touch()
+    large = os.urandom(300_000).hex()
+    assert job(page.run("required").app, "echo", lambda text: text).enqueue(large).result() == large
+    assert len(list(Path("jobs").iterdir())) > 1
     assert job(page.run().app, "echo", lambda text: text).enqueue("secret").result() == "secret"
 
 

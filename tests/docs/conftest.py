@@ -1,0 +1,34 @@
+"""The application that the examples of the docs presume."""
+
+import sys
+from types import ModuleType
+from typing import Any
+
+import pytest
+
+from coord.workers import App
+from tests.docs.stubs import job
+
+
+@pytest.fixture
+def shop(monkeypatch) -> Any:
+    """The module `shop.jobs`, which many pages import."""
+    app = App()
+
+    async def report(month: str) -> str:
+        return "written"
+
+    functions = {
+        "send": lambda to: 17,
+        "push": lambda text: None,
+        "report": report,
+        "scan": lambda folder: ["a", "bc"],
+        "parse": lambda path: len(path),
+        "merge": lambda counts: sum(counts),
+        "publish": lambda: None,
+    }
+    module = ModuleType("shop.jobs")
+    vars(module).update({name: job(app, name, f) for name, f in functions.items()}, app=app)
+    for name in ("shop", "shop.jobs", "shop.mail", "shop.reports"):
+        monkeypatch.setitem(sys.modules, name, module)
+    return module

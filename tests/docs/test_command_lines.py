@@ -1,0 +1,206 @@
+"""Every `coord` line in a code block is parsed, and those of the guides run, unless excused here.
+
+The tests supply the jobs and files that a page presumes; the last one gets all other pages.
+"""
+
+import contextlib
+import os
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+import pytest
+
+from coord.cli.recipes.connection import AioConnector
+from coord.recipes.parts.timer import WallTimer
+from coord.testing import started_cluster
+from coord.workers import App, Flow, State
+from tests.docs.command_lines import CommandLines, command_lines, parse
+from tests.docs.pages import ROOT, TUTORIALS, blocks
+from tests.docs.snippets import Snippets
+from tests.docs.stubs import steps
+
+ONLY_PARSED = {
+    r"^docs/commands/": "examples from --help, not a sequence; tests/coord/cli runs the commands",
+    r"^docs/operations.md": "tests/integration/test_operations.py runs its scripts",
+    r"^deploy/": "it needs Kubernetes",
+    r"^benchmarks/": "it is a measurement",
+    r": (serve|up|console|gateway|worker start)\b": "it runs until it is stopped",
+    r"://|--host |--endpoints|^docs/tls.md: member": "it names, or is sent to, another machine",
+    r"[ =]/": "it uses files outside the current folder",
+}
+"""Patterns of `PAGE: LINE`, and why such lines do not run here."""
+LINES = {
+    path.relative_to(ROOT).as_posix(): lines
+    for pattern in ("*.md", "benchmarks/*.md", "deploy/**/*.md", "docs/**/*.md", "examples/*.md")
+    for path in sorted(ROOT.glob(pattern))
+    if path not in TUTORIALS and (lines := command_lines(path.read_text()))
+}
+
+
+def runnable(name: str) -> list[str]:
+    return [each for each in LINES[name] if not re.search("|".join(ONLY_PARSED), f"{name}: {each}")]
+
+
+UNCLAIMED = {name for name in LINES if runnable(name)}
+
+
+def runs(*names: str) -> pytest.MarkDecorator:
+    UNCLAIMED.difference_update(names)
+    return pytest.mark.parametrize("name", names)
+
+
+@pytest.fixture(autouse=True)
+def isolated(tmp_path, monkeypatch) -> None:
+    """Keep commands away from the files, the settings and the embedded store of the user."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sys, "path", list(sys.path))  # -A adds the current folder
+    for variable in [each for each in os.environ if each.startswith("COORD_")]:
+        monkeypatch.delenv(variable)
+    monkeypatch.setenv("COORD_ENDPOINTS", "required")
+
+
+@pytest.fixture
+def lines(name, request) -> Iterator[CommandLines]:
+    failed = request.session.testsfailed
+    found = CommandLines((ROOT / name).read_text(), runnable(name))
+    yield found
+    assert not found.pending or request.session.testsfailed > failed
+
+
+@pytest.fixture
+def page(name, lines, shop, tmp_path, monkeypatch) -> Iterator[Snippets]:
+    """The Python of the page. Its commands share the store, the clock and the worker of its kit."""
+    with contextlib.closing(Snippets(ROOT / name, tmp_path)) as snippets:
+
+        def work() -> None:
+            shop.app = snippets.module.app
+            snippets.kit.run()
+
+        monkeypatch.setitem(sys.modules, "page", snippets.module)
+        snippets.given(app=shop.app)
+        snippets.enter_kit()
+        monkeypatch.setattr(WallTimer, "now_unix_ms", lambda _: snippets.kit.now_unix_ms)
+        lines.work = work
+        lines.connector = AioConnector(
+            lambda *_: contextlib.nullcontext(snippets.kit._world.cluster.client())
+        )
+        yield snippets
+
+
+@pytest.mark.parametrize("name", LINES)
+def test_every_line_is_a_valid_command(name, monkeypatch):
+    monkeypatch.setattr(click.Path, "convert", lambda _, path, *rest: path)  # it need not exist
+    for line in LINES[name]:
+        parse(line)
+
+
+@pytest.mark.parametrize("line", ["limit sett a", "limit set", "limit list a", "get a -w jason"])
+def test_an_invalid_line_is_noticed(line):
+    with pytest.raises(click.UsageError):
+        parse(line)
+
+
+def test_a_line_that_fails_is_noticed():
+    with pytest.raises(AssertionError, match="COORD_ENDPOINTS"):
+        CommandLines("", ["get a"]).run()
+
+
+def test_commands_are_found_in_both_kinds_of_blocks_but_not_in_sentences():
+    text = "coord is\n\n    ls | coord a \\\n    '#' # b\n\n```\n$ coord d \"$(coord c)\" &\n```\n"
+    assert command_lines(text) == ["a     '#'", "c", 'd "$(coord c)"']
+
+
+@runs("docs/jobs/apply.md")
+def test_a_changed_file_keeps_the_edit_of_an_operator(page, lines):
+    file = Path("shop.yaml")
+    file.write_text(blocks(page.text)[0].text)
+    page.given(app=App())  # the usual `push` has no audience
+    page.enter_kit()
+    lines.run("schedule set")
+    lines.run("apply")
+    file.write_text(file.read_text().replace("Good morning", "Hello"))
+    assert f"$ coord apply shop.yaml\n{lines.run('diff -A')}```" in page.text
+    Path("shop.py").write_text(
+        "from coord.workers import App, Limit\napp = App(endpoints='ipc://unused')\n"
+        "def declare(): app.limits.set('bank', Limit(concurrency=1))\ndeclare()"
+    )
+    del sys.modules["shop"]  # the commands collect what it declares during its import
+    assert "+ limit bank" in lines.run()
+    sys.modules["shop"].app.close()
+
+
+@runs("docs/jobs/declarations.md")
+def test_a_submitted_job_gets_its_declared_queue(page, lines):
+    page.run()
+    assert lines.run().startswith("billing:")
+
+
+@runs("docs/jobs/durable-functions.md", "docs/jobs/durable-progress.md")
+def test_a_durable_function_can_be_inspected(page, lines, shop):
+    @shop.app.job
+    def fulfil(flow: Flow) -> None:
+        flow.set_state("stage", "paid")
+        flow.step(steps(call_carrier=None)["call_carrier"])
+
+    assert "call_carrier#1" in lines.run(job=fulfil.enqueue().id)
+
+
+@runs("docs/jobs/durable-signals.md")
+def test_signals_reach_their_functions(page, lines):
+    fulfil = page.run().fulfil
+    order = fulfil.enqueue(17)
+    lines.run(job=fulfil.enqueue(18).id)
+    assert order.result() == "shipped"
+
+
+@runs("docs/jobs/events.md")
+def test_the_subscription_is_listed_and_removed(page, lines):
+    page.run("webhook")
+    assert "page_on_call" in lines.run()
+
+
+@runs("docs/jobs/limits.md")
+def test_a_waiting_job_is_explained(page, lines, shop):
+    lines.run("explain")
+    limited = shop.send.options(limits=("provider",))
+    limited.enqueue("ann")
+    assert "provider" in lines.run("remove", job=limited.enqueue("bob").id)
+    lines.run()
+
+
+@runs("docs/jobs/runs.md")
+def test_past_days_run(page, lines):
+    page.given(__name__="__main__")
+    page.run("__main__")
+    page.kit.advance(days=324)  # to the day after the latest that the page names
+    page.run("webhook")
+    lines.run()
+    assert page.kit.counts()[State.DONE] >= 16
+
+
+@runs("docs/celery.md")
+def test_a_schedule_of_beat_can_be_edited(page, lines, shop):
+    shop.app.schedule("celery.report", "@daily", shop.publish.call())
+    assert "celery.report" in lines.run()
+
+
+@pytest.mark.integration
+@runs("docs/users.md", "docs/kubernetes.md")
+def test_log_ins_can_be_switched_on(lines, tmp_path, monkeypatch):
+    monkeypatch.setattr("coord.auth.scram.ITERATIONS", 4096)
+    for user in ("root", "kube-apiserver"):
+        Path(f"{user}.password").write_text("password")
+    with started_cluster(tmp_path, nodes=1) as cluster:
+        monkeypatch.setenv("COORD_ENDPOINTS", cluster.endpoints)
+        lines.run("auth enable")
+        monkeypatch.setenv("COORD_USER", "root")
+        monkeypatch.setenv("COORD_PASSWORD_FILE", "root.password")
+        lines.run()
+
+
+@runs(*sorted(UNCLAIMED))
+def test_the_commands_of_other_pages_succeed(page, lines):
+    lines.run()
