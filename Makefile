@@ -6,7 +6,7 @@ DEMO_VENV := build/demo-venv
 SEEDS ?= 1000
 SECONDS ?= 60
 # Number of test processes; most tests spend their time waiting for processes they start.
-TESTERS ?= 2
+TESTERS ?= 3
 PYTEST = $(BIN)/python -m pytest -q -n $(TESTERS) --dist loadfile --no-loadscope-reorder
 LONG := tests/coord/simulation tests/coord/testing tests/workers/testing tests/integration
 LONG += tests/workers/worker tests/workers/console tests/coord/gateway tests/celery tests/examples
@@ -100,6 +100,7 @@ figures: bytecode ## measure and rewrite the figures of the README and docs/perf
 
 ##@ More tests
 
+test-long: TESTERS = 4
 test-long: bytecode ## run the simulations, and the tests that start clusters, workers and browsers
 	$(PYTEST) --timeout 300 $(addprefix --ignore=,$(PLANTED)) $(LONG)
 

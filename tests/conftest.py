@@ -22,6 +22,9 @@ if sys.platform == "darwin":
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
+# Thousands of collected tests make each full collection slow.
+gc.set_threshold(50_000, 20, 20)
+
 settings.register_profile("short", deadline=None, derandomize=True)
 settings.register_profile("fuzz", deadline=None, max_examples=3000)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "short"))

@@ -79,4 +79,5 @@ def test_the_container_file_uses_what_there_is() -> None:
     assert names - OPTIONS == set()
     told = {step: what for step, what in steps}
     assert json.loads(told["ENTRYPOINT"]) == ["coord", "serve"]
-    assert json.loads(told["HEALTHCHECK"].removeprefix("CMD "))[:2] == ["coord", "health"]
+    (port,) = (what.rpartition(":")[2] for _, what in steps if "SERVE_LISTEN_HTTP=" in what)
+    assert f"'localhost', {port})" in json.loads(told["HEALTHCHECK"].removeprefix("CMD "))[2]
