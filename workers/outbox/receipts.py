@@ -6,8 +6,10 @@ of restored backups.
 
 Relays keep the order of the rows of one key, but a program may enqueue its own row ahead of them.
 If the later call counts, as with debounce, that row leaves a mark, to which earlier ones give way.
+So does the last of several rows in a batch: the first might start before the next could replace it.
 """
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
@@ -93,12 +95,36 @@ async def _enqueue(
     store: JobStore, rows: Sequence[Row], lease: int, *, is_ahead: bool
 ) -> dict[str, JobId]:
     jobs = await _superseding(store, rows)
+    rest = [row for row in rows if row.id not in jobs]
+    last_for = _coalesced(rest)
+    ahead = set(last_for.values())
     news = {
-        row.id: _guarded(store, row, lease, is_ahead=is_ahead) for row in rows if row.id not in jobs
+        row.id: _guarded(store, row, lease, is_ahead=is_ahead or row.id in ahead)
+        for row in rest
+        if row.id not in last_for
     }
     jobs.update(zip(news, await store.enqueue_many(news.values()), strict=True))
+    jobs |= {row: jobs[last] for row, last in last_for.items()}
     unique = {row.id: jobs[row.id] for row in rows if row.new.job.unique}
     return jobs | await _count_as(store, unique, lease)
+
+
+def _coalesced(rows: Sequence[Row]) -> dict[str, str]:
+    """Map rows to the last one with their unique key, if that can stand for all of them."""
+    by_key = defaultdict[str, list[Row]](list)
+    for row in rows:
+        by_key[row.new.job.unique].append(row)
+    return {
+        row.id: last.id
+        for *earlier, last in by_key.values()
+        if _gives_way(last)
+        and not last.new.wait_max_ms  # which counts from the first call
+        and all(
+            each.new.when_taken is last.new.when_taken and each.time_us < last.time_us
+            for each in earlier
+        )
+        for row in earlier
+    }
 
 
 async def _after_error(

@@ -185,6 +185,30 @@ def test_a_row_gives_way_to_a_later_one_that_was_enqueued_first(kit, db, url, po
     assert kit.client.get(app.places.outbox, prefix=True).count == 0
 
 
+@pytest.mark.parametrize("policy", ["replace", "debounce"])
+@pytest.mark.parametrize("loses_answer", [False, True])
+def test_only_the_last_of_overdue_rows_is_enqueued(kit, db, url, monkeypatch, policy, loses_answer):
+    own = ship.options(unique=Unique(key="k", policy=policy), delay=1)
+    rows = [commit(db, own.call(order)) for order in (1, 2, 3)]
+    kit.advance(minutes=1)
+    enqueue_many, sent = JobStore.enqueue_many, []
+
+    async def recording(store, news):
+        sent.extend(new.job.args["order"] for new in news)
+        ids = await enqueue_many(store, news)
+        if ids and loses_answer:
+            raise MaybeDone("no answer")
+        return ids
+
+    monkeypatch.setattr(JobStore, "enqueue_many", recording)
+    if loses_answer:
+        with pytest.raises(MaybeDone):
+            Relay(outbox, url).run_once()
+    assert (Relay(outbox, url).run_once(), sent, results(kit)) == (3, [3], [3])
+    assert {outbox.find(each.id) for each in rows} == {kit.jobs()[0].id}
+    assert kit.client.get(app.places.outbox_marks, prefix=True).count == 0
+
+
 def test_a_refused_row_is_kept_and_holds_up_only_its_own_key(kit, db, url, monkeypatch):
     for order, key in enumerate("abab"):
         pending = commit(db, ship.options(order=key).call(order))
