@@ -1,10 +1,12 @@
 """The options of coord's jobs for Django's tasks, which have no retries or limits of their own."""
 
 import dataclasses
+import inspect
 import json
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from datetime import datetime, timedelta
-from functools import cache
+from functools import cache, partial
 from typing import Any, TypeVar, Unpack
 
 import attrs
@@ -87,7 +89,9 @@ def options_of(task: Any, defaults: JobOptions) -> JobOptions:
     if task.run_after is not None:
         changes |= {"at": _moment(task.run_after), "delay_ms": 0}
     if (unique := changes.get("unique", defaults.unique)) and unique.key == ARGS:
-        changes["unique"] = attrs.evolve(unique, key=_arguments)
+        # In a wider scope, the same position can have different names.
+        key = partial(_bound_arguments, task) if unique.scope == "job" else _arguments
+        changes["unique"] = attrs.evolve(unique, key=key)
     return defaults.changed(changes)
 
 
@@ -101,6 +105,17 @@ def _moment(run_after: datetime | timedelta) -> datetime:
     moment = timezone.now() + run_after if isinstance(run_after, timedelta) else run_after
     aware: datetime = moment if timezone.is_aware(moment) else timezone.make_aware(moment)
     return aware
+
+
+def _bound_arguments(
+    task: Any, args: list[Any], kwargs: dict[str, Any], using: object = None
+) -> str:
+    """Return the same key whether an argument is given by position or by name."""
+    context = [None] if task.takes_context else []
+    with suppress(TypeError):  # a decorator changes the signature, or the task will fail with this
+        bound = inspect.signature(task.func).bind(*context, *args, **kwargs)
+        args, kwargs = list(bound.args[len(context) :]), bound.kwargs
+    return _arguments(args, kwargs)
 
 
 def _arguments(args: list[Any], kwargs: dict[str, Any], using: object = None) -> str:

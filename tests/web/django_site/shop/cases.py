@@ -40,6 +40,7 @@ from coord.workers import (
     Quota,
     Relay,
     State,
+    Unique,
 )
 
 InvalidTask, exceptions, root, signals = MAIN.InvalidTask, MAIN.exceptions, MAIN.root, MAIN.signals
@@ -221,6 +222,14 @@ class Settings(SimpleTestCase):
                 found = tasks.echo.get_result(result.id)
                 assert b"secret" not in get_app().jobs.find(result.id).kv.value
         assert (found.args, found.return_value) == (["secret"], [["secret"], {}])
+
+    def test_a_unique_key_is_the_same_by_position_and_by_name(self):
+        def key(task, *args, **kwargs):
+            return call_of(task, *args, **kwargs).new_job(1).job.unique
+
+        with with_options(defaults={"unique": Unique()}):
+            assert key(tasks.fail, 1) == key(tasks.fail, how=1) != key(tasks.fail, how=2)
+            assert key(tasks.own_id, 1) == key(tasks.own_id, text=1) != key(tasks.own_id, other=1)
 
     def test_a_test_cannot_start_a_worker_on_the_real_database(self):
         for name in ("coord_worker", "coord_relay"):
