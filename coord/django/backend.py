@@ -30,7 +30,14 @@ from coord.django.framework import (
     is_task,
     normalize_json,
 )
-from coord.django.options import DEFAULTS, OF_FUNCTION, function_options, options_of, task_class
+from coord.django.options import (
+    DEFAULTS,
+    OF_FUNCTION,
+    function_options,
+    options_of,
+    task_class,
+    warn_of_ignored,
+)
 from coord.django.results import (
     change,
     new_result,
@@ -97,6 +104,7 @@ class _Shared:
         defaults = dict(options.get("defaults", {}))
         self.of_function = {name: defaults.pop(name, usual) for name, usual in OF_FUNCTION.items()}
         self.defaults = DEFAULTS.changed(defaults)
+        warn_of_ignored(defaults)
         self.tasks: dict[str, Any] = {}
         self.validated: dict[str, tuple[Any, JobOptions]] = {}
 

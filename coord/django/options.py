@@ -3,6 +3,7 @@
 import dataclasses
 import inspect
 import json
+import warnings
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from datetime import datetime, timedelta
@@ -13,7 +14,8 @@ import attrs
 from django.utils import timezone
 
 from coord.aliases import aliased
-from coord.django.framework import MAIN, Framework
+from coord.django.framework import MAIN, Framework, is_task
+from coord.errors import Misuse
 from coord.workers.jobs.job import PRIORITY_DEFAULT, PRIORITY_MAX
 from coord.workers.jobs.option_types import OptionChanges
 from coord.workers.jobs.options import ARGS, OPTIONS, JobOptions, resolve_options
@@ -63,16 +65,28 @@ def job_options(
         options: see JobOptions.
 
     Raises:
-        Misuse: an option does not exist, or its value is invalid.
+        Misuse: an option does not exist, its value is invalid, or this is above `@task`.
     """
     DEFAULTS.changed(options)
+    warn_of_ignored(options)
 
     def note(function: F) -> F:
-        vars(function)["job_options"] = resolve_options(options)
-        vars(function).update(no_retry_for=no_retry_for, restartable=restartable)
+        if is_task(function):
+            raise Misuse("write @job_options below @task")
+        noted, own = vars(function), {"no_retry_for": no_retry_for, "restartable": restartable}
+        noted["job_options"] = noted.get("job_options", {}) | resolve_options(options)
+        noted.update({name: value for name, value in own.items() if value is not None})
         return function
 
     return note
+
+
+def warn_of_ignored(options: Iterable[str]) -> None:
+    """Warn of the options that every task overrides with a field of its own."""
+    for name in options:
+        if field := {"queue": "queue_name", "priority": "priority"}.get(name):
+            text = f"the job option {name} has no effect on a task; use @task({field}=...)"
+            warnings.warn(text, stacklevel=3)
 
 
 def options_of(task: Any, defaults: JobOptions) -> JobOptions:

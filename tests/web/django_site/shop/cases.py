@@ -26,10 +26,11 @@ from coord.django import (
     enqueue_on_commit,
     get_app,
     job_id_of,
+    job_options,
 )  # fmt: skip
 from coord.django.commits import enqueue_at_commit
 from coord.django.framework import IS_BACKPORT, MAIN
-from coord.errors import Unavailable
+from coord.errors import Misuse, Unavailable
 from coord.workers import (
     AsyncKit,
     DuplicateJob,
@@ -230,6 +231,19 @@ class Settings(SimpleTestCase):
         with with_options(defaults={"unique": Unique()}):
             assert key(tasks.fail, 1) == key(tasks.fail, how=1) != key(tasks.fail, how=2)
             assert key(tasks.own_id, 1) == key(tasks.own_id, text=1) != key(tasks.own_id, other=1)
+
+    def test_no_option_is_dropped_in_silence(self):
+        with self.assertWarnsMessage(UserWarning, "@task(queue_name="):
+            job_options(queue="mail")
+        with (
+            with_options(defaults={"priority": 9}),
+            self.assertWarnsMessage(UserWarning, "@task(priority="),
+        ):
+            get_app()
+        with self.assertRaisesMessage(Misuse, "below @task"):
+            job_options(max_attempts=2)(tasks.echo)
+        both = job_options(group="g")(job_options(max_attempts=2, restartable=True)(lambda: 1))
+        assert (both.job_options, both.restartable) == ({"group": "g", "attempts_max": 2}, True)
 
     def test_a_test_cannot_start_a_worker_on_the_real_database(self):
         for name in ("coord_worker", "coord_relay"):
