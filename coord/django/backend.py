@@ -20,7 +20,7 @@ from django.utils.module_loading import import_string, module_has_submodule
 
 from coord.client.credentials import Access
 from coord.config import address_fault
-from coord.django.commits import enqueue_at_commit, open_transaction, take_shortcut
+from coord.django.commits import enqueue_at_commit, on_commit, open_transaction, take_shortcut
 from coord.django.framework import (
     IS_BACKPORT,
     MAIN,
@@ -213,7 +213,7 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             return self.enqueued(task, call, app.enqueue(call).id)
         row_id = uuid.uuid4().hex
         enqueue_at_commit(app, call.with_headers({ROW_ID: row_id}), row_id, using)
-        transaction.on_commit(lambda: self.enqueued(task, call, row_id), using, robust=True)
+        on_commit(app, lambda: self.enqueued(task, call, row_id), using, robust=True)
         return self._new_result(task, call, row_id)
 
     def add_to_outbox(

@@ -3,10 +3,12 @@
 import asyncio
 import logging
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import cache
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from django.core.signals import request_finished
 from django.db import connections, transaction
 
 from coord.errors import CoordError, Refused
@@ -35,6 +37,24 @@ def open_transaction(aliases: Sequence[str], *, skip_tests: bool = False) -> str
     return None
 
 
+def on_commit(app: App, work: Callable[[], object], using: str, *, robust: bool = False) -> None:
+    """Like `transaction.on_commit`; in the kit, the end of a request counts as its commit."""
+    if app.is_borrowed:
+        work = cache(work)  # once, although the test may run the callbacks too
+        vars(work)["coord_app"] = app
+        request_finished.connect(_commit_request)
+    transaction.on_commit(work, using, robust=robust)
+
+
+def _commit_request(**_: object) -> None:
+    """Run our callbacks that only the transaction of a test holds back."""
+    for connection in connections.all(initialized_only=True):
+        if open_transaction([connection.alias], skip_tests=True) is None:
+            for work in [each[1] for each in connection.run_on_commit]:
+                if isinstance(app := getattr(work, "coord_app", None), App) and app.is_borrowed:
+                    work()
+
+
 def enqueue_at_commit(app: App, call: Call[Any], row_id: str, using: str) -> None:
     """Enqueue a call after the commit, with a receipt by which `row_id` leads to its job."""
     with Sending([call]).within(app.hooks) as calls:
@@ -48,7 +68,7 @@ def enqueue_at_commit(app: App, call: Call[Any], row_id: str, using: str) -> Non
         if not isinstance(found, JobId):
             raise Refused(found)
 
-    transaction.on_commit(lambda: app.wait(enqueue()), using)
+    on_commit(app, lambda: app.wait(enqueue()), using)
 
 
 class _Shortcut:

@@ -367,6 +367,19 @@ class PlainEnqueue(TransactionTestCase):
             assert [tasks.echo.get_result(each.id) for each in results] == results
 
 
+class AtomicRequests(TestCase):
+    def test_the_task_of_a_view_runs_once_within_the_transaction_of_a_test(self):
+        tasks.ran.clear()
+        with with_options(enqueue="outbox"):
+            root.default_task_backend.discover()
+            with Kit(get_app()) as kit:
+                with self.captureOnCommitCallbacks(execute=True):
+                    self.client.post("/order/")
+                    kit.run()
+                    assert tasks.ran == [("ordered",)]
+                assert len(kit.jobs()) == 1
+
+
 class Admin(InKit, TestCase):
     def test_the_page_shows_superusers_the_queues_and_leads_to_the_console(self):
         self.ended(tasks.query.enqueue())  # which must not close the connection of this test
