@@ -6,7 +6,7 @@ import threading
 import uuid
 from collections.abc import Iterator, Mapping
 from datetime import timedelta
-from functools import cached_property, partial
+from functools import cached_property
 from typing import Any, ClassVar
 
 from asgiref.sync import sync_to_async
@@ -284,8 +284,18 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
             return await sync_to_async(self._result, thread_sensitive=False)(*given)
         return self._result(*given)
 
-    def discover(self) -> None:
-        """Import the module or package `tasks` of each app, and the URLs with their views."""
+    def discover(self) -> list[str]:
+        """Import the module or package `tasks` of each app, and the URLs with their views.
+
+        Returns:
+            The submodules that cannot be imported.
+        """
+        skipped = []
+
+        def skip(name: str, error: Exception) -> None:
+            log.warning("its tasks will not run: %s", error)
+            skipped.append(name)
+
         names = [
             f"{each.name}.tasks"
             for each in apps.get_app_configs()
@@ -293,13 +303,14 @@ class Backend(_BaseTaskBackend):  # type: ignore[misc]
         ]
         modules = [importlib.import_module(name) for name in (*names, *self.app.include)]
         for module in modules:  # other people's apps may have modules for packages that are absent
-            import_all(module, partial(log.warning, "its tasks will not run: %s"))
+            import_all(module, skip)
         if urls := getattr(settings, "ROOT_URLCONF", ""):
             modules.append(importlib.import_module(urls))
         found = [each for module in modules for each in vars(module).values() if is_task(each)]
         # Also those of other backends, for `using(backend=...)`.
         for task in (*found, *scheduled_tasks(self.options).values()):
             self._declare(task)
+        return skipped
 
     def check(self, **kwargs: Any) -> Iterator[Any]:
         """Yield what is wrong with the settings, without connecting."""

@@ -8,7 +8,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
 from coord.django.framework import is_task
-from coord.errors import Misuse
+from coord.errors import Misuse, Refused
 from coord.workers.reconcile.plan import Change
 from coord.workers.schedules.checks import check_rule
 from coord.workers.schedules.schedule import When, rule_of
@@ -73,12 +73,11 @@ def check_schedules(options: Mapping[str, Any]) -> None:
 
 
 def declared_schedules(backend: Any) -> dict[str, tuple[Any, Mapping[str, Any]]]:
-    """Return the task and the entry of each schedule of a backend, by name.
+    """Return the task and the entry of each schedule that a backend has discovered, by name.
 
     Raises:
         ImproperlyConfigured: two have the same name.
     """
-    backend.discover()
     found = {
         name: (task, backend.options["schedules"][name])
         for name, task in scheduled_tasks(backend.options).items()
@@ -93,7 +92,15 @@ def declared_schedules(backend: Any) -> dict[str, tuple[Any, Mapping[str, Any]]]
 
 
 def apply_schedules(backend: Any) -> list[Change]:
-    """Store the schedules of a backend, and remove its former ones; see `App.applying`."""
+    """Store the schedules of a backend, and remove its former ones; see `App.applying`.
+
+    Raises:
+        Refused: the task of a stored schedule cannot be imported here; nothing was changed.
+    """
+    if skipped := tuple(f"{name}." for name in backend.discover()):
+        for each in backend.app.schedules.list():
+            if (path := each.schedule.job.name).startswith(skipped):  # it would count as deleted
+                raise Refused(f"schedule {each.schedule.name}: {path} cannot be imported")
     declared = declared_schedules(backend)
     with backend.app.applying(f"django.{backend.alias}") as changes:
         for name, (task, entry) in declared.items():

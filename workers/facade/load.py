@@ -71,11 +71,13 @@ def _apps(module: ModuleType) -> dict[App, str]:
     return {found: name for name, found in vars(module).items() if isinstance(found, App)}
 
 
-def import_all(module: ModuleType, on_error: Callable[[AppNotFound], None] | None = None) -> None:
+def import_all(
+    module: ModuleType, on_error: Callable[[str, AppNotFound], None] | None = None
+) -> None:
     """Import all modules of a package, except tests and `__main__`, which runs when imported.
 
     Raises:
-        AppNotFound: one cannot be imported, and there is no `on_error` to take that.
+        AppNotFound: one cannot be imported, and there is no `on_error` to take its name and that.
     """
     for _, name, _ in pkgutil.iter_modules(getattr(module, "__path__", ())):
         is_test = name in ("tests", "conftest") or name.startswith("test_")
@@ -86,7 +88,7 @@ def import_all(module: ModuleType, on_error: Callable[[AppNotFound], None] | Non
             except AppNotFound as error:
                 if on_error is None:
                     raise
-                on_error(error)
+                on_error(below, error)
 
 
 def _spec(name: str) -> object:

@@ -55,6 +55,7 @@ class Command(ProcessCommand):
 
     def _store_schedules(self, backend: Backend, more: list[str]) -> None:
         """Store the schedules; if there are any, wait for the cluster as the worker would."""
+        backend.discover()
         has_any = bool(declared_schedules(backend))
         if any(each.partition("=")[0] in _OF_CONNECTION for each in more):
             if has_any:

@@ -4,9 +4,11 @@ import asyncio
 import dataclasses
 import io
 import socket
+import tempfile
 import unittest
 from datetime import UTC, datetime, timedelta
 from importlib.util import find_spec
+from pathlib import Path
 from unittest import mock
 
 import django
@@ -33,13 +35,16 @@ from coord.django.framework import IS_BACKPORT, MAIN
 from coord.errors import Misuse, Unavailable
 from coord.workers import (
     AsyncKit,
+    Cron,
     DuplicateJob,
     Encryption,
+    Job,
     JobFailed,
     Kit,
     Outbox,
     Quota,
     Relay,
+    Schedule,
     State,
     Unique,
 )
@@ -244,6 +249,16 @@ class Settings(SimpleTestCase):
             job_options(max_attempts=2)(tasks.echo)
         both = job_options(group="g")(job_options(max_attempts=2, restartable=True)(lambda: 1))
         assert (both.job_options, both.restartable) == ({"group": "g", "attempts_max": 2}, True)
+
+    def test_a_task_that_cannot_be_imported_does_not_count_as_deleted(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        Path(folder, "pdf.py").write_text("import not_installed_here")
+        self.enterContext(mock.patch.object(tasks, "__path__", [folder], create=True))
+        with Kit(get_app()) as kit, self.assertLogs("coord.django"):
+            call_command("coord_schedules", stdout=io.StringIO())
+            kit.schedules.set(Schedule("bills", Job("shop.tasks.pdf.bills"), Cron("0 3 * * *")))
+            with self.assertRaisesMessage(CommandError, "pdf.bills cannot be imported"):
+                call_command("coord_schedules")
 
     def test_a_test_cannot_start_a_worker_on_the_real_database(self):
         for name in ("coord_worker", "coord_relay"):
