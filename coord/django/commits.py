@@ -11,7 +11,7 @@ from weakref import WeakKeyDictionary
 from django.core.signals import request_finished
 from django.db import connections, transaction
 
-from coord.errors import CoordError, Refused
+from coord.errors import CoordError, Misuse, Refused
 from coord.workers.app.call import Call, Sending
 from coord.workers.facade.app import App
 from coord.workers.jobs.checks import check_job
@@ -83,7 +83,7 @@ class _Shortcut:
         if now_s < self._open_until_s:
             return None
         is_probe = self._open_until_s > 0  # nobody waits again until one has succeeded
-        task = asyncio.create_task(self._attempt(pending))
+        task = asyncio.create_task(self.attempt(pending))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
         await asyncio.wait((task,), timeout=0 if is_probe else SHORTCUT_S)
@@ -92,9 +92,15 @@ class _Shortcut:
         self._open_until_s = now_s + PAUSE_S
         return None
 
-    async def _attempt(self, pending: Pending[Any]) -> JobId | None:
-        job_id = await _enqueue(pending)
-        self._open_until_s = 0.0 if job_id else time.monotonic() + PAUSE_S
+    async def attempt(self, pending: Pending[Any]) -> JobId | None:
+        try:
+            job_id = (await pending.enqueue_async()).id
+        except CoordError as error:
+            log.warning("the row %s is left to the relay: %s", pending.id, error)
+            is_up = isinstance(error, Misuse)  # only this row was refused, as by a quota
+            self._open_until_s = 0.0 if is_up else time.monotonic() + PAUSE_S
+            return None
+        self._open_until_s = 0.0
         return job_id
 
 
@@ -104,13 +110,5 @@ _shortcuts: WeakKeyDictionary[App, _Shortcut] = WeakKeyDictionary()
 def take_shortcut(app: App, pending: Pending[Any]) -> JobId | None:
     """Enqueue a committed row if the cluster answers quickly; None if it is left to the relay."""
     if app.is_borrowed:  # a test must not depend on real time
-        return app.wait(_enqueue(pending))
+        return app.wait(_Shortcut().attempt(pending))
     return app.wait(_shortcuts.setdefault(app, _Shortcut()).enqueue(pending))
-
-
-async def _enqueue(pending: Pending[Any]) -> JobId | None:
-    try:
-        return (await pending.enqueue_async()).id
-    except CoordError as error:
-        log.warning("the row %s is left to the relay: %s", pending.id, error)
-        return None

@@ -366,6 +366,17 @@ class PlainEnqueue(TransactionTestCase):
                 kit.advance(days=8, hours=20)
                 assert tasks.own_id.get_result(result.id).return_value == result.id
 
+    def test_a_refused_row_does_not_leave_later_ones_to_the_relay(self):
+        full = mock.patch("coord.workers.Pending.enqueue_async", side_effect=Misuse("no room"))
+        with (
+            with_options(enqueue="outbox", space="full/"),
+            full as tried,
+            self.assertLogs("coord.django"),
+        ):
+            tasks.echo.enqueue()
+            tasks.echo.enqueue()
+        assert tried.call_count == 2
+
     def test_with_the_outbox_it_does_not_wait_for_a_cluster_that_is_silent(self):
         calls = []
 
