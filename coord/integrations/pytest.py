@@ -50,22 +50,27 @@ def kit(coord_app: "App") -> Iterator["Kit"]:
 
 
 class _Guard:
-    @pytest.fixture(autouse=True)
-    def _coord_guard(self, request: pytest.FixtureRequest) -> Iterator[None]:
-        """Fail a test in which an App connects outside a kit, even if the error is swallowed."""
+    """Fails a test in which an App connects outside a kit, even if the error is swallowed."""
+
+    _has_refused = False
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_runtest_protocol(self, item: pytest.Item) -> Iterator[None]:
+        """Guard a test with its fixtures of all scopes, such as Django's `setUpTestData`."""
         from coord.workers.facade.connections import Connections
 
-        connect, refused = Connections.store, []
+        async def refuse(_: Connections) -> Any:
+            self._has_refused = True
+            raise RuntimeError(_REFUSAL)
 
-        async def guarded(connections: Connections) -> Any:
-            if type(connections) is Connections:  # a kit has a subclass
-                refused.append(connections)
-                raise RuntimeError(_REFUSAL)
-            return await connect(connections)
-
+        self._has_refused = False
         with pytest.MonkeyPatch.context() as patch:
-            if not request.node.get_closest_marker(_MARKER):
-                patch.setattr(Connections, "store", guarded)
+            if not item.get_closest_marker(_MARKER):
+                patch.setattr(Connections, "store", refuse)  # a kit's subclass has its own
             yield
-        if refused:
+
+    @pytest.fixture(autouse=True)
+    def _coord_guard(self) -> Iterator[None]:
+        yield
+        if self._has_refused:
             pytest.fail(_REFUSAL, pytrace=False)

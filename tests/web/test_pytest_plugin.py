@@ -1,0 +1,36 @@
+"""The guard of the plugin for pytest, in a project of its own."""
+
+import pytest
+
+pytestmark = pytest.mark.integration
+CASES = """
+import contextlib, os, pytest
+from coord.workers import App
+
+app = App(space=os.path.basename(os.environ["SCRATCH"]) + "/")
+ship = app.job(name="ship")(lambda: 1)
+
+@pytest.fixture(scope="module")
+def orders():
+    with contextlib.suppress(Exception):
+        ship.enqueue()
+
+def test_forgetful(orders): ...
+
+def test_in_the_kit(kit):
+    assert ship.enqueue().result() == 1
+
+@pytest.mark.coord_cluster
+def test_nothing_has_arrived():
+    assert not app.jobs.queues()
+"""
+
+
+def test_the_guard_covers_fixtures_that_tests_share(start, tmp_path):
+    (tmp_path / "test_shop.py").write_text(CASES)
+    (tmp_path / "pytest.ini").write_text("[pytest]\ncoord_app = test_shop:app\n")
+    command = "-m", "pytest", "-q", "-p", "coord.integrations.pytest"
+    start(*command, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1").wait(300)
+    log = (tmp_path / "log").read_text()
+    assert "3 passed, 1 error" in log, log
+    assert "ERROR test_shop.py::test_forgetful" in log
