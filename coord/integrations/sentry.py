@@ -33,6 +33,7 @@ __all__ = ["Sentry"]
 _FLUSH_S = 1.5  # within a stopping worker's time for hooks
 _MINUTE_MS = 60_000
 _CRON_FIELDS = 5
+_SLUG_CHARS_MAX = 50
 _WAITS_SUMMED = 100  # of a job's backoff; later ones count as the longest
 _IS_VERSION_2 = sentry_sdk.VERSION.startswith("2.")
 # Their frames pass arguments and results along.
@@ -152,7 +153,7 @@ class Sentry(Hooks):
         if name and wanted:
             config = _config_of(job)
             capture_checkin(
-                monitor_slug=re.sub(r"[^a-z0-9_-]", "-", name.lower())[:50],
+                monitor_slug=_slug(name),
                 # The same in every process that has an attempt of this job.
                 check_in_id=hashlib.sha256(f"{job_id} {job.created_unix_ms}".encode()).hexdigest()[
                     :32
@@ -161,6 +162,15 @@ class Sentry(Hooks):
                 duration=took_s,
                 monitor_config=config and config | self._monitor_config,
             )
+
+
+def _slug(name: str) -> str:
+    """Return the name of a schedule's monitor. Paths of tasks often differ only at the end."""
+    slug = re.sub(r"[^a-z0-9_-]", "-", name.lower())
+    if len(slug) <= _SLUG_CHARS_MAX:
+        return slug
+    suffix = "-" + hashlib.sha256(name.encode()).hexdigest()[:8]
+    return slug[: _SLUG_CHARS_MAX - len(suffix)] + suffix
 
 
 def _span(job_id: JobId, job: Job) -> AbstractContextManager[Any]:

@@ -196,6 +196,16 @@ def test_sentry_gets_one_event_for_a_dead_job_and_none_for_what_only_steers(sent
     assert "arguments" not in event["contexts"]["job"]
 
 
+def test_schedules_with_long_names_do_not_share_a_monitor(sent):
+    app = App(hooks=[Sentry(monitors=True)])
+    call = app.job(name="f")(lambda: None).call()
+    with Kit(app) as kit:
+        for ending in ("daily", "weekly"):
+            app.schedule("x" * 50 + ending, "0 3 * * *", call)
+        kit.advance(days=1)
+    assert [len(slug) for slug in {each["monitor_slug"] for each in sent("check_in")}] == [50, 50]
+
+
 def test_a_monitor_gets_two_check_ins_for_each_due_time(sent):
     app = App(hooks=[Sentry(monitors=["Nightly.Report"], monitor_config={"checkin_margin": 5})])
     errors = [None, OSError(), None, OSError(), OSError()]
