@@ -15,7 +15,7 @@ import attrs
 
 from coord.errors import ErrorCode, Misuse
 from coord.workers.child.attempt import Execution, is_coroutine
-from coord.workers.testing.kit_reach import CLOSED
+from coord.workers.testing.kit_reach import CLOSED, refuse_in_a_loop
 
 R = TypeVar("R")
 
@@ -64,12 +64,15 @@ class Driver:
         """Run a coroutine to its end, and the functions called meanwhile.
 
         Raises:
-            RuntimeError: this thread already runs an event loop.
-            Misuse: the kit is closed.
+            Misuse: the kit is closed, or this thread already runs an event loop.
         """
-        if self._loop.is_closed():
+        try:
+            refuse_in_a_loop()
+            if self._loop.is_closed():
+                raise Misuse(CLOSED, ErrorCode.INVALID_OPTION)
+        except Misuse:
             work.close()
-            raise Misuse(CLOSED, ErrorCode.INVALID_OPTION)
+            raise
         task = self._loop.create_task(work)
         try:
             while not task.done():

@@ -85,7 +85,7 @@ def refuse_in_a_loop() -> None:
     except RuntimeError:
         return
     detail = "this would block the event loop; in coroutines use the methods that end in _async"
-    raise Misuse(detail, ErrorCode.INVALID_OPTION)
+    raise Misuse(f"{detail}, and AsyncKit", ErrorCode.INVALID_OPTION)
 
 
 def waiting_in(loop: asyncio.AbstractEventLoop) -> Wait:

@@ -253,3 +253,11 @@ def test_a_coroutine_beyond_its_limit_of_real_time_is_ended(shop: Shop, limit: s
         with pytest.raises(JobFailed, match="10 ms exceeded"):
             endless.enqueue().result()
         assert shop.app.job_type("send").enqueue("after that").result() == "sent to after that"
+
+
+def test_running_the_blocking_kit_in_a_coroutine_names_the_async_one():
+    async def run():
+        kit.run()
+
+    with Kit(App()) as kit, pytest.raises(Misuse, match="AsyncKit"):
+        asyncio.run(run())
